@@ -3,16 +3,16 @@
 //!
 //! Owns: nothing but the wiring: who is reached where. `docs/internals/threads.md` draws it.
 
-use crate::clock::Clock;
-use crate::crowds::Crowds;
-use crate::failure::Failure;
+use crate::access::connection_limits::ConnectionLimits;
+use crate::access::logins::Logins;
 use crate::heads::amqp::policies::Known;
-use crate::holders::Holders;
-use crate::jobs::Jobs;
-use crate::logins::Logins;
-use crate::loops::Loops;
-use crate::shard_cell::ShardCell;
-use crate::wal_thread::WalQueue;
+use crate::net::holders::Holders;
+use crate::net::loops::Loops;
+use crate::process::clock::Clock;
+use crate::process::failure::Failure;
+use crate::shards::jobs::Jobs;
+use crate::shards::shard_cell::ShardCell;
+use crate::shards::wal_thread::WalQueue;
 use arc_swap::ArcSwap;
 use kernel::{Catalog, Shard};
 use model::ShardId;
@@ -40,7 +40,7 @@ pub struct Node {
     pub runtime: tokio::runtime::Handle,
     pub loops: Loops,
     pub logins: Logins,
-    pub crowds: Arc<Crowds>,
+    pub connection_limits: Arc<ConnectionLimits>,
     pub policies: Known,
 }
 
@@ -72,7 +72,7 @@ impl Node {
             runtime: parts.runtime,
             loops: parts.loops,
             logins: Logins::default(),
-            crowds: Arc::default(),
+            connection_limits: Arc::default(),
             policies: Known::default(),
         })
     }

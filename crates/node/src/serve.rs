@@ -12,23 +12,29 @@
 //!
 //! Failure (`failure.rs`): what is in flight has been failed by the kernel; its answers get `LAST_ANSWERS` to leave; exit 70.
 
-use crate::accept::{self, Shared, Terms};
-use crate::admission::Admission;
-use crate::clock::Clock;
-use crate::connection::Bounds;
-use crate::failure::{self, Failure};
-use crate::fetch_memory::FetchMemory;
+use crate::access::logins;
 use crate::heads::amqp::AmqpListener;
 use crate::heads::kafka::KafkaListener;
 use crate::http::{self, About, Pages};
-use crate::loops::Loops;
+use crate::net::accept::{self, Shared, Terms};
+use crate::net::admission::Admission;
+use crate::net::connection::Bounds;
+use crate::net::fetch_memory::FetchMemory;
+use crate::net::loops::Loops;
+use crate::net::request_memory::RequestMemory;
 use crate::node::{Node, Parts};
-use crate::notify::Notify;
-use crate::request_memory::RequestMemory;
+use crate::process::clock::Clock;
+use crate::process::failure::{self, Failure};
+use crate::process::machine;
+use crate::process::notify::Notify;
+use crate::process::spare_memory;
 use crate::settings::{Listener, Loaded, Settings};
-use crate::shard_cell::Mail;
-use crate::storage::{self, Storage, StorageSettings};
-use crate::{jobs, logins, machine, spare_memory, timers, volume, wal_thread};
+use crate::shards::jobs;
+use crate::shards::shard_cell::Mail;
+use crate::shards::storage::{self, Storage, StorageSettings};
+use crate::shards::timers;
+use crate::shards::volume;
+use crate::shards::wal_thread;
 use head_kafka::coordinator::GroupSettings;
 use kernel::Shard;
 use ops::health::Phase;

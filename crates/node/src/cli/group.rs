@@ -14,7 +14,7 @@ use crate::client::groups::{self, Committer};
 use crate::client::refusal::ClientError;
 use crate::client::topics::Topic;
 use crate::client::{Client, is_ok};
-use crate::moment::{Place, read_duration_ms, read_time};
+use crate::text::moment::{Place, read_duration_ms, read_time};
 use clap::{Args, Subcommand};
 use head_kafka::wire::ErrorCode;
 use head_kafka::wire::messages::describe_groups::DescribedGroupMember;

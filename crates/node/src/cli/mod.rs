@@ -18,6 +18,7 @@ mod output;
 mod permission;
 mod policy;
 mod produce;
+mod ready;
 mod record_text;
 mod topic;
 mod user;
@@ -256,10 +257,10 @@ fn serve(matches: &ArgMatches) -> ExitCode {
         Ok(loaded) => loaded,
         Err(error) => return usage(&error),
     };
-    if let Err(why) = crate::planted::switch_on() {
+    if let Err(why) = crate::process::planted::switch_on() {
         return usage(&why);
     }
-    crate::logging::start(&loaded.settings.log_format, &loaded.settings.log_level);
+    crate::process::logging::start(&loaded.settings.log_format, &loaded.settings.log_level);
     let ready_fd = matches.get_one::<u32>("ready-json").copied();
     match crate::serve::run(&loaded, ready_fd) {
         Ok(code) => ExitCode::from(code),
@@ -275,7 +276,7 @@ fn ready(matches: &ArgMatches) -> ExitCode {
         Ok(loaded) => loaded,
         Err(error) => return usage(&error),
     };
-    match crate::ready::ask(loaded.settings.http_bind) {
+    match ready::ask(loaded.settings.http_bind) {
         Ok(phase) => {
             println!("{phase}");
             ExitCode::SUCCESS

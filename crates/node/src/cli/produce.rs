@@ -15,7 +15,7 @@ use super::record_text::{read_json, unescape};
 use super::topic::{counted, now_ms};
 use crate::client::Client;
 use crate::client::producer::{Producer, Wanted};
-use crate::interrupt;
+use crate::process::interrupt;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use model::batch::NewRecord;

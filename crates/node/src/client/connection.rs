@@ -7,7 +7,7 @@
 
 use super::refusal::ClientError;
 use super::request::Request;
-use crate::interrupt;
+use crate::process::interrupt;
 use bytes::Bytes;
 use head_kafka::wire::messages::api_versions::{ApiVersion, ApiVersionsRequest};
 use head_kafka::wire::{ApiKey, ErrorCode, Field, Format, Writer, frame};

@@ -7,7 +7,7 @@ use super::connection::Sent;
 use super::refusal::{ClientError, is_retriable};
 use super::request::Request;
 use super::{Client, Tries, is_ok};
-use crate::nearest::nearest;
+use crate::text::nearest::nearest;
 use head_kafka::wire::messages::delete_groups::DeleteGroupsRequest;
 use head_kafka::wire::messages::describe_groups::{DescribeGroupsRequest, DescribedGroup};
 use head_kafka::wire::messages::find_coordinator::FindCoordinatorRequest;

@@ -139,7 +139,7 @@ impl Producer {
     /// Gets ready to write to a topic.
     pub fn new(client: &mut Client, topic: Topic, wanted: Wanted) -> Result<Producer, ClientError> {
         let numbering = if wanted.acks == -1 { Some(producer_id(client)?) } else { None };
-        let unkeyed = crate::random::seed() as usize % topic.partitions.len().max(1);
+        let unkeyed = crate::process::random::seed() as usize % topic.partitions.len().max(1);
         Ok(Producer {
             topic,
             wanted,

@@ -3,7 +3,7 @@
 
 use super::refusal::ClientError;
 use super::{Client, Tries, is_ok};
-use crate::nearest::nearest;
+use crate::text::nearest::nearest;
 use head_kafka::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, ListOffsetsTopicResponse,
 };

@@ -11,14 +11,14 @@ pub mod policies;
 pub mod tables;
 
 use super::{Door, Guest, Over, Session};
-use crate::accept;
-use crate::crowds::{self, Full, Place};
-use crate::logins::{self, GUEST};
+use crate::access::connection_limits::{self, Full, Place};
+use crate::access::logins::{self, GUEST};
+use crate::net::accept;
+use crate::net::outbox::{Delivery, Outbox};
+use crate::net::tls;
 use crate::node::Node;
-use crate::outbox::{Delivery, Outbox};
-use crate::random;
+use crate::process::random;
 use crate::settings::{Listener, Settings};
-use crate::tls;
 use bytes::{Bytes, BytesMut};
 use head_amqp::connection::{Connection, OpenError, Question};
 use head_amqp::figures::ConnectionFigures;
@@ -215,8 +215,11 @@ impl AmqpSession {
         let access = &catalog.access;
         let namespace = access.namespace(vhost).ok_or(OpenError::NoSuchVhost)?;
         let principal = access.principal(namespace.id, user).ok_or(OpenError::NoAccess)?;
-        let limit_of_user = access.user(user).and_then(|account| crowds::limit(&account.settings));
-        let place = self.node.crowds.enter((vhost, crowds::limit(&namespace.settings)), (user, limit_of_user));
+        let limit_of_user = access.user(user).and_then(|account| connection_limits::limit(&account.settings));
+        let place = self
+            .node
+            .connection_limits
+            .enter((vhost, connection_limits::limit(&namespace.settings)), (user, limit_of_user));
         self.place = Some(place.map_err(|full| match full {
             Full::Vhost { limit } => OpenError::VhostFull { limit },
             Full::User { limit } => OpenError::UserFull { limit },

@@ -4,11 +4,11 @@
 //! Owns: advertised addresses. Must not know: requests.
 
 use super::{Door, Guest, Over, Session};
-use crate::accept;
-use crate::outbox::Delivery;
-use crate::random;
+use crate::net::accept;
+use crate::net::outbox::Delivery;
+use crate::net::tls;
+use crate::process::random;
 use crate::settings::Listener;
-use crate::tls;
 use bytes::{Bytes, BytesMut};
 use head_kafka::session::{self, Close};
 use kernel::auth::Principal;

@@ -11,7 +11,7 @@
 pub mod amqp;
 pub mod kafka;
 
-use crate::outbox::{Delivery, Outbox};
+use crate::net::outbox::{Delivery, Outbox};
 use bytes::{Bytes, BytesMut};
 use kernel::{Catalog, Command, Ctx};
 use model::{HolderId, Now, ShardId, Ticket};

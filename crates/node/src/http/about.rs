@@ -55,7 +55,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             shards: figures.iter().enumerate().map(|(number, figures)| shard(pages, number, figures)).collect(),
         },
         memory: MemoryShape {
-            resident_bytes: crate::machine::resident_bytes(),
+            resident_bytes: crate::process::machine::resident_bytes(),
             tail_bytes: figures.iter().map(|figures| figures.tail_bytes).sum(),
             mailbox_bytes: node.map_or(0, |node| mailbox_bytes(node)),
             input_bytes: pages.metrics.input.get(),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! What an operation answers: JSON, or a problem in one shape (RFC 9457) with its status.
 
-use crate::asker::Unanswered;
+use crate::shards::asker::Unanswered;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use kernel::error::CoordinatorError;

@@ -9,8 +9,8 @@
 
 use super::groups::{self, Committed};
 use super::topics;
-use crate::asker::Asker;
 use crate::node::Node;
+use crate::shards::asker::Asker;
 use head_kafka::coordinator::messages::Answer;
 use kernel::reply::Described;
 use model::PartitionId;

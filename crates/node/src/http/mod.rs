@@ -21,10 +21,10 @@ mod topics;
 pub use about::About;
 pub use management::resume_policies;
 
-use crate::accept;
-use crate::asker::Asker;
-use crate::disk_usage::DiskUsage;
+use crate::net::accept;
 use crate::node::Node;
+use crate::shards::asker::Asker;
+use crate::shards::disk_usage::DiskUsage;
 use answer::Refused;
 use axum::Router;
 use axum::extract::rejection::PathRejection;
@@ -226,7 +226,7 @@ async fn levels(pages: &Pages) -> Levels {
         started_at_s: pages.about.started_at_ms / 1000,
         shards: node.map_or_else(Vec::new, about::figures),
         mailbox_bytes: node.map_or(0, |node| about::mailbox_bytes(node)),
-        resident_bytes: crate::machine::resident_bytes(),
+        resident_bytes: crate::process::machine::resident_bytes(),
         limits: pages.about.limits,
         disk: disk.map(|disk| DiskLevels {
             used_bytes: disk.used_bytes,

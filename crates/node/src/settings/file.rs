@@ -7,7 +7,7 @@
 use super::SettingsError;
 use super::list::LIST;
 use super::value::Kind;
-use crate::nearest::nearest;
+use crate::text::nearest::nearest;
 use std::ops::Range;
 use std::path::Path;
 use toml::Spanned;

@@ -13,7 +13,7 @@ pub mod value;
 
 pub use list::Settings;
 
-use crate::nearest::nearest;
+use crate::text::nearest::nearest;
 use file::ListenerKind;
 use list::{Declaration, LIST};
 use std::collections::BTreeMap;

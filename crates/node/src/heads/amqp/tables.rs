@@ -3,7 +3,7 @@
 //!
 //! What JSON has no word for becomes what is nearest: a time its seconds, bytes that are no text their base64. A number is the smallest type of those that RabbitMQ's API makes: signed, 64 bits.
 
-use crate::base64;
+use crate::text::base64;
 use bytes::Bytes;
 use head_amqp::wire::{Array, Table, TableWriter, Value};
 use serde_json::{Map, json};

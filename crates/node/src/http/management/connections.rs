@@ -5,8 +5,8 @@ use super::refusal::Refusal;
 use super::{Answer, Asked, Vhost, gone, tables};
 use crate::heads::amqp::Look;
 use crate::http::PATIENCE;
+use crate::net::outbox::Delivery;
 use crate::node::Node;
-use crate::outbox::Delivery;
 use head_amqp::figures::{ChannelFigures, ConsumerFigures as Tagged};
 use kernel::subscription::ConsumerId;
 use kernel::survey::ConsumerFigures;
@@ -191,8 +191,8 @@ pub fn end_of(look: &Look) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::asker::Asker;
-    use crate::shard_cell::tests::{Rig, rig};
+    use crate::shards::asker::Asker;
+    use crate::shards::shard_cell::tests::{Rig, rig};
     use tokio::sync::mpsc::error::TryRecvError;
 
     #[test]

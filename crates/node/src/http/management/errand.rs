@@ -9,10 +9,10 @@
 
 use super::refusal::Refusal;
 use crate::http::PATIENCE;
+use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
-use crate::outbox::{Delivery, Outbox};
-use crate::random;
-use crate::shard_cell::Mail;
+use crate::process::random;
+use crate::shards::shard_cell::Mail;
 use bytes::{Bytes, BytesMut};
 use head_amqp::connection::{Connection, Question};
 use head_amqp::wire::frame::{self, ContentHeader};

@@ -6,7 +6,7 @@
 
 use super::refusal::Refusal;
 use super::{Answer, Asked, Vhost, gone, json, put, queues, survey, tables};
-use crate::base64;
+use crate::text::base64;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use head_amqp::wire::Table;

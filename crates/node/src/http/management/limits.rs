@@ -4,7 +4,7 @@
 use super::refusal::Refusal;
 use super::vhosts::change_vhost;
 use super::{Answer, Asked, gone, put};
-use crate::crowds::{CONNECTIONS_MAX, limit};
+use crate::access::connection_limits::{CONNECTIONS_MAX, limit};
 use kernel::auth::facts::{Account, Fact, FactKey, Settings};
 use serde_json::{Value, json as object};
 

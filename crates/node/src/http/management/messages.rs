@@ -4,7 +4,7 @@
 use super::errand::{Errand, Said};
 use super::refusal::Refusal;
 use super::{Answer, Asked, Vhost, json, tables};
-use crate::base64;
+use crate::text::base64;
 use bytes::Bytes;
 use head_amqp::wire::frame::properties_bytes;
 use head_amqp::wire::methods::{BasicGet, BasicNack, BasicPublish, ConfirmSelect, QueueDeclare};

@@ -32,11 +32,12 @@ pub use policies::resume as resume_policies;
 pub use rates::Rates;
 
 use super::{PATIENCE, Pages};
-use crate::asker::Asker;
+use crate::access::logins;
 use crate::heads::amqp::tables;
-use crate::logins;
+use crate::http::query;
 use crate::node::Node;
-use crate::{base64, http::query};
+use crate::shards::asker::Asker;
+use crate::text::base64;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};

@@ -61,7 +61,7 @@ impl Asked<'_> {
             "type": "disc",
             "running": true,
             "uptime": about.started.elapsed().as_millis() as u64,
-            "mem_used": crate::machine::resident_bytes(),
+            "mem_used": crate::process::machine::resident_bytes(),
             "mem_alarm": false,
             "disk_free_alarm": false,
             "being_drained": false,

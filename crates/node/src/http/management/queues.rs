@@ -99,7 +99,7 @@ impl Asked<'_> {
         self.tell_policies(vhost, &mut row, |policies| head_amqp::policies_of_queue(policies, queue));
         if *consumer_count == 0 {
             let since_ms = self.node.clock.now().wall_ms.saturating_sub(*unused_ms);
-            row["idle_since"] = crate::moment::write_rfc3339(since_ms as i64).into();
+            row["idle_since"] = crate::text::moment::write_rfc3339(since_ms as i64).into();
         }
         if *flow != Flow::default() {
             row["message_stats"] = self.stats(queue.id, *flow);

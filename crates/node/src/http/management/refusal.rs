@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Why a page of the management API is not given, as RabbitMQ's tells it: a status, and `{"error", "reason"}`.
 
-use crate::asker::Unanswered;
+use crate::shards::asker::Unanswered;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;

@@ -6,7 +6,9 @@
 use super::limits;
 use super::refusal::Refusal;
 use super::{Answer, Asked, gone, json, put};
-use crate::{base64, logins, passwords};
+use crate::access::logins;
+use crate::access::passwords;
+use crate::text::base64;
 use kernel::auth::facts::{Account, Fact, FactKey};
 use kernel::auth::registry::{Change, Changed};
 use serde_json::{Map, Value, json as object};

@@ -3,9 +3,9 @@
 
 use super::refusal::Refusal;
 use super::{Answer, Asked, Vhost, gone, json, put};
-use crate::logins;
+use crate::access::logins;
+use crate::net::outbox::Delivery;
 use crate::node::Node;
-use crate::outbox::Delivery;
 use head_amqp::wire::methods::{ExchangeDelete, QueueDelete};
 use kernel::auth::facts::{Fact, FactKey, Grant, NameGrant, Namespace, Settings};
 use kernel::auth::registry::Changed;

@@ -8,7 +8,7 @@
 //! the queue holds what the kernel allows and needs no bound of its own. Slots are filled a step at a time, between jobs.
 
 use crate::node::Node;
-use crate::shard_cell::Mail;
+use crate::shards::shard_cell::Mail;
 use bytes::Bytes;
 use kernel::log::read::BlockRead;
 use kernel::spill::Work;

@@ -31,21 +31,25 @@ pub enum Full {
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct Crowds(Mutex<HashMap<Of, u64>>);
+pub struct ConnectionLimits(Mutex<HashMap<Of, u64>>);
 
-/// A place in both crowds, given back when it is dropped.
+/// A place in both connection_limits, given back when it is dropped.
 #[derive(Debug)]
 pub struct Place {
-    crowds: Arc<Crowds>,
+    connection_limits: Arc<ConnectionLimits>,
     of: [Of; 2],
 }
 
-impl Crowds {
+impl ConnectionLimits {
     /// Takes a place, if there is one within these limits.
     ///
     /// # Errors
     /// Which of them is reached.
-    pub fn enter(self: &Arc<Crowds>, vhost: (&str, Option<u64>), user: (&str, Option<u64>)) -> Result<Place, Full> {
+    pub fn enter(
+        self: &Arc<ConnectionLimits>,
+        vhost: (&str, Option<u64>),
+        user: (&str, Option<u64>),
+    ) -> Result<Place, Full> {
         let of = [Of::Vhost(vhost.0.into()), Of::User(user.0.into())];
         let mut counts = self.0.lock();
         let is_full = |of: &Of, limit: u64| counts.get(of).copied().unwrap_or(0) >= limit;
@@ -56,13 +60,13 @@ impl Crowds {
             return Err(Full::User { limit });
         }
         of.iter().for_each(|of| *counts.entry(of.clone()).or_default() += 1);
-        Ok(Place { crowds: self.clone(), of })
+        Ok(Place { connection_limits: self.clone(), of })
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut counts = self.crowds.0.lock();
+        let mut counts = self.connection_limits.0.lock();
         for of in &self.of {
             if let Some(count) = counts.get_mut(of) {
                 *count -= 1;
@@ -80,8 +84,8 @@ mod tests {
 
     #[test]
     fn who_comes_beyond_a_limit_waits_for_somebody_to_leave() {
-        let crowds = Arc::new(Crowds::default());
-        let enter = |vhost, user| crowds.enter(("/", vhost), ("ann", user));
+        let connection_limits = Arc::new(ConnectionLimits::default());
+        let enter = |vhost, user| connection_limits.enter(("/", vhost), ("ann", user));
         let first = enter(Some(2), Some(1)).unwrap();
         assert_eq!(enter(Some(2), Some(1)).unwrap_err(), Full::User { limit: 1 });
         let second = enter(Some(2), None).unwrap();
@@ -90,6 +94,6 @@ mod tests {
         drop(first);
         drop(enter(Some(2), None).unwrap());
         drop(second);
-        assert!(crowds.0.lock().is_empty());
+        assert!(connection_limits.0.lock().is_empty());
     }
 }

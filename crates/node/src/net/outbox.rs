@@ -8,7 +8,7 @@
 //! itself allows; nothing is ever dropped.
 
 use crate::heads::amqp::Look;
-use crate::loops::{Place, Sleeper};
+use crate::net::loops::{Place, Sleeper};
 use kernel::Reply;
 use kernel::queue::{self, Notice};
 use model::Ticket;

@@ -11,8 +11,8 @@
 //! idempotent producers came and went. `malloc_trim` gives back every whole free page, and for some milliseconds holds up whoever allocates meanwhile.
 //! So it is called when little comes and goes, and only when the process has grown since the last time.
 
-use crate::machine;
 use crate::node::Node;
+use crate::process::machine;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -15,13 +15,13 @@
 //!   less than `MOVED_BYTES_MIN` in `HOLD_US_MAX` is disconnected.
 //! - A panic ends this connection only; it is counted, and the shards are told that the holder is gone.
 
-use crate::fetch_memory::FetchShare;
 use crate::heads::{Over, Session};
+use crate::net::fetch_memory::FetchShare;
+use crate::net::outbox::{Delivery, Outbox};
+use crate::net::request_memory::{STEP_BYTES, Share};
+use crate::net::tls::Tls;
 use crate::node::Node;
-use crate::outbox::{Delivery, Outbox};
-use crate::request_memory::{STEP_BYTES, Share};
-use crate::shard_cell::{MAILBOX_BYTES_MAX, Mail};
-use crate::tls::Tls;
+use crate::shards::shard_cell::{MAILBOX_BYTES_MAX, Mail};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, Now, ShardId, Ticket};

@@ -11,8 +11,8 @@
 //! ```
 //! Checking the first costs tens of milliseconds and 19 MiB on purpose: it is done on a thread for that.
 
-use crate::base64;
-use crate::random;
+use crate::process::random;
+use crate::text::base64;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{Algorithm, Argon2, Params, Version};
 use hmac::{Hmac, KeyInit, Mac};

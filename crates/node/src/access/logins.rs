@@ -8,10 +8,11 @@
 //! before is known again at once, by a keyed hash of user, credentials and password; the key is this process's and never leaves it. So a thousand clients that
 //! come back together cost one check. Bound: `REMEMBERED_MAX` users; beyond, all are forgotten.
 
-use crate::asker::Asker;
+use crate::access::passwords;
+use crate::net::outbox::Delivery;
 use crate::node::Node;
-use crate::outbox::Delivery;
-use crate::{passwords, random};
+use crate::process::random;
+use crate::shards::asker::Asker;
 use hmac::{Hmac, KeyInit, Mac};
 use kernel::auth::access::ADMINISTRATOR;
 use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant, Namespace};

@@ -269,14 +269,14 @@ impl Loops {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::accept::{self, Shared, Terms};
-    use crate::admission::Admission;
-    use crate::connection::Bounds;
-    use crate::fetch_memory::FetchMemory;
     use crate::heads::kafka::KafkaListener;
-    use crate::request_memory::RequestMemory;
+    use crate::net::accept::{self, Shared, Terms};
+    use crate::net::admission::Admission;
+    use crate::net::connection::Bounds;
+    use crate::net::fetch_memory::FetchMemory;
+    use crate::net::request_memory::RequestMemory;
     use crate::settings::Listener;
-    use crate::shard_cell::tests::{Rig, rig_with};
+    use crate::shards::shard_cell::tests::{Rig, rig_with};
     use std::io::{Read, Write};
     use std::net::TcpStream;
     use tokio::sync::watch;

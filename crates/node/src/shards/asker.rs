@@ -7,9 +7,9 @@
 //! and clients' commands come in between. Nothing asked here sets a watch or belongs to a session, so nothing is left at the shards
 //! when an asker ends; answers that are still on their way are dropped with its outbox.
 
+use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
-use crate::outbox::{Delivery, Outbox};
-use crate::shard_cell::Mail;
+use crate::shards::shard_cell::Mail;
 use kernel::auth::Principal;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, NamespaceId, ShardId, Ticket};
@@ -139,7 +139,7 @@ impl Drop for Asker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard_cell::tests::{Rig, rig};
+    use crate::shards::shard_cell::tests::{Rig, rig};
     use kernel::command::{DeclareTopic, Describe, TopicSettings};
     use kernel::error::DescribeError;
     use model::{PartitionId, TopicId};

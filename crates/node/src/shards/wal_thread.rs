@@ -9,9 +9,9 @@
 //!
 //! Bound: the memory tail (`memory.tail_bytes_max`), from which the kernel admits frames.
 
-use crate::jobs::Job;
 use crate::node::Node;
-use crate::shard_cell::Mail;
+use crate::shards::jobs::Job;
+use crate::shards::shard_cell::Mail;
 use media::local::wal::SlotPreparation;
 use model::media::{MediaError, WalDone, WalOp};
 use model::{Lsn, ShardId};
@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::storage::AnyWal;
+use crate::shards::storage::AnyWal;
 
 /// Silence after which a log proves its last frame durable.
 const SETTLE_MS: u64 = 20;

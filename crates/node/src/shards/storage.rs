@@ -8,8 +8,8 @@
 //!      -> identity says "made" -> hello to every shard
 //! ```
 
-use crate::clock::Clock;
-use crate::random;
+use crate::process::clock::Clock;
+use crate::process::random;
 use head_kafka::coordinator::{self, GroupSettings};
 use kernel::Shard;
 use kernel::shard::{Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};

@@ -4,13 +4,13 @@
 //! Owns: how sockets listen, the choice at the bounds (`admission.rs`). Must not know: what is spoken (`heads/`).
 //! The loop never waits for anything but the next connection; when the system is out of file descriptors it makes room and rests.
 
-use crate::admission::{Admission, Verdict};
-use crate::connection::{Bounds, Connection, End, Outcome};
-use crate::fetch_memory::FetchMemory;
 use crate::heads::{Door, Guest, Session};
+use crate::net::admission::{Admission, Verdict};
+use crate::net::connection::{Bounds, Connection, End, Outcome};
+use crate::net::fetch_memory::FetchMemory;
+use crate::net::request_memory::RequestMemory;
+use crate::net::tls::Tls;
 use crate::node::Node;
-use crate::request_memory::RequestMemory;
-use crate::tls::Tls;
 use ops::metrics::{CloseReason, Protocol};
 use rustls::ServerConfig;
 use std::io;
@@ -161,7 +161,7 @@ struct Counted {
     shared: Arc<Shared>,
     peer: IpAddr,
     protocol: Protocol,
-    outbox: Arc<crate::outbox::Outbox>,
+    outbox: Arc<crate::net::outbox::Outbox>,
 }
 
 impl Counted {

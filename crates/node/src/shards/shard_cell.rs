@@ -16,10 +16,10 @@
 //! Bound: mail is at most what connections have under way (`kafka.inflight_*` each) plus one completion an operation; a connection
 //! that finds more than `MAILBOX_BYTES_MAX` waiting stops reading until it is less.
 
-use crate::jobs::Job;
-use crate::loops::Sleeper;
+use crate::net::loops::Sleeper;
+use crate::net::outbox::Delivery;
 use crate::node::Node;
-use crate::outbox::Delivery;
+use crate::shards::jobs::Job;
 use kernel::log::read::Checked;
 use kernel::shard::{ShardFigures, ShardMessage};
 use kernel::spill::{Work, WorkDone};
@@ -360,11 +360,11 @@ impl Drop for PanicIsFatal<'_> {
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::clock::Clock;
-    use crate::failure::Failure;
-    use crate::loops::Loops;
+    use crate::net::loops::Loops;
+    use crate::net::outbox::Outbox;
     use crate::node::Parts;
-    use crate::outbox::Outbox;
+    use crate::process::clock::Clock;
+    use crate::process::failure::Failure;
     use kernel::Reply;
     use kernel::auth::Principal;
     use kernel::command::{DeclareTopic, Origin, TopicSettings};
@@ -431,7 +431,7 @@ pub mod tests {
         let (holder, outbox) = node.holders.join();
         let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder };
         let command = Command::DeclareTopic(DeclareTopic {
-            topic: TopicId::from_random(crate::random::bytes()),
+            topic: TopicId::from_random(crate::process::random::bytes()),
             name: Arc::from(name),
             partition_count: 1,
             settings: TopicSettings::default(),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Who is connected: from the number that a reply is addressed to, to the outbox it goes into.
 
-use crate::outbox::Outbox;
+use crate::net::outbox::Outbox;
 use model::HolderId;
 use parking_lot::RwLock;
 use std::collections::HashMap;

@@ -6,7 +6,7 @@
 //! At a bound the oldest connection that never made a request is closed to make room (*evict*); only if there is none the new one
 //! is *refused*. So a peer that opens connections and says nothing cannot lock out clients that talk.
 
-use crate::outbox::Outbox;
+use crate::net::outbox::Outbox;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;

@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Sockets: listeners, connections, TLS and the memory that connections may hold.
+//!
+//! Must not know: what a request means.
+
+pub mod accept;
+pub mod admission;
+pub mod connection;
+pub mod fetch_memory;
+pub mod holders;
+pub mod loops;
+pub mod outbox;
+pub mod request_memory;
+pub mod tls;

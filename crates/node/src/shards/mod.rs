@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The drivers of the kernel's shards: recovery, the shard token, the WAL thread, blocking jobs and timers.
+//!
+//! Must not know: sockets, protocols.
+
+pub mod asker;
+pub mod disk_usage;
+pub mod jobs;
+pub mod shard_cell;
+pub mod storage;
+pub mod timers;
+pub mod volume;
+pub mod wal_thread;
