@@ -13,9 +13,9 @@
 mod config;
 pub mod coordinator;
 mod errors;
-mod everything;
 mod fetch_session;
 mod map;
+mod metadata_cache;
 mod random;
 pub mod session;
 mod verbs;
@@ -24,7 +24,7 @@ pub mod wire;
 #[cfg(test)]
 mod tests;
 
-pub use everything::Everything;
+pub use metadata_cache::MetadataCache;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
@@ -60,7 +60,7 @@ pub struct Settings {
     /// A connection without any request for this long is closed.
     pub idle_ms_max: u64,
     /// What clients were last told of all topics.
-    pub everything: Everything,
+    pub metadata_cache: MetadataCache,
     /// Where records are kept, as clients are told; and the volume that it stands on.
     pub log_dir: Arc<str>,
     pub volume: Arc<Volume>,
@@ -100,7 +100,7 @@ impl Default for Settings {
             request_bytes_per_s_min: 1024,
             request_grace_ms: 30_000,
             idle_ms_max: 600_000,
-            everything: Everything::default(),
+            metadata_cache: MetadataCache::default(),
             log_dir: Arc::from("/polylog-data"),
             volume: Arc::default(),
             broker_config: Arc::from([]),

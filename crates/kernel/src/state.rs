@@ -96,7 +96,7 @@ pub struct HostedTopic {
 }
 
 /// A head's machine, and the last frame that changed what it remembers.
-pub struct Beside {
+pub struct HostedCoordinator {
     pub machine: Box<dyn Coordinator>,
     pub last_lsn: Lsn,
 }
@@ -117,7 +117,7 @@ pub struct State {
     pub producer_next: u64,
     /// When the last record came into a queue, as the queues' clock has it (`shard/queues/clock.rs`).
     pub queue_ms: u64,
-    pub coordinators: BTreeMap<u8, Beside>,
+    pub coordinators: BTreeMap<u8, HostedCoordinator>,
     /// Durable queues, which are partitions.
     pub queue_names: QueueNames,
 
@@ -147,7 +147,7 @@ pub struct State {
 impl State {
     pub fn new(catalog: Catalog, coordinators: Vec<Box<dyn Coordinator>>) -> State {
         let coordinators =
-            coordinators.into_iter().map(|machine| (machine.which(), Beside { machine, last_lsn: Lsn(0) }));
+            coordinators.into_iter().map(|machine| (machine.which(), HostedCoordinator { machine, last_lsn: Lsn(0) }));
         State {
             applied: Lsn(0),
             partitions: Partitions::new(),

@@ -667,9 +667,9 @@ fn write_nullable(out: &mut Vec<u8>, piece: Option<&[u8]>) {
     }
 }
 
-mod glance;
+mod scan;
 
-pub use glance::{Glimpse, Keys, glance, look_for_keys};
+pub use scan::{Glimpse, Keys, look_for_keys, scan};
 
 #[cfg(test)]
 mod tests;

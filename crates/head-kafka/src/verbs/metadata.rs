@@ -5,8 +5,8 @@
 use super::{Cx, Outcome, first_error, topic_defaults};
 use crate::config::TopicConfig;
 use crate::errors;
-use crate::everything::Asked;
 use crate::map;
+use crate::metadata_cache::Asked;
 use crate::wire::messages::metadata::{
     MetadataBroker, MetadataPartition, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataTopic,
 };
@@ -91,12 +91,12 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
     let told_at = (&cx.settings.advertised_host, cx.settings.advertised_port);
     let operations = [running.include_cluster_operations, running.include_topic_operations];
     let asked = Asked::new(cx.who, cx.format, told_at, operations);
-    let everything = &cx.settings.everything;
-    let answer = everything.find(cx.catalog, &asked).unwrap_or_else(|| {
+    let cache = &cx.settings.metadata_cache;
+    let answer = cache.find(cx.catalog, &asked).unwrap_or_else(|| {
         let mut writer = Writer::body();
         running.response(cx, running.topics(cx)).write(&mut writer, cx.format);
         let answer = writer.into_bytes();
-        everything.keep(cx.catalog, asked, &answer);
+        cache.keep(cx.catalog, asked, &answer);
         answer
     });
     // No topic that is there is answered with an error.

@@ -18,7 +18,7 @@ use crate::log::tail::{Tail, TailEntry};
 use crate::reply::Located;
 use crate::spill::segments::Segments;
 use bytes::Bytes;
-use model::batch::{Header, glance};
+use model::batch::{Header, scan};
 use model::{Corrupt, LeaderEpoch, Offset};
 use std::ops::ControlFlow;
 
@@ -266,7 +266,7 @@ fn largest_in(batch: &Bytes, header: &Header, from: Offset, malformed: &mut u64)
 fn each_record(batch: &Bytes, header: &Header, mut take: impl FnMut(Found)) -> bool {
     let mut before = -1;
     let mut ascends = true;
-    let looked = glance(batch, header, usize::MAX, |record| {
+    let looked = scan(batch, header, usize::MAX, |record| {
         // Deltas ascend within the batch (with gaps, once compacted), or an offset beyond it could be answered.
         ascends = record.offset_delta > before && record.offset_delta <= header.last_offset_delta;
         if !ascends {

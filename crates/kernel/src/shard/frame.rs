@@ -181,8 +181,8 @@ impl Shard {
         }
         let body = Bytes::from(body);
         if self.queues.take_open() {
-            self.queues.parcels_closed(&body);
-            self.parcels_closed(lsn, &body);
+            self.queues.deliveries_closed(&body);
+            self.deliveries_closed(lsn, &body);
         }
         self.tail.push(body.clone(), std::mem::take(&mut self.frame.batches));
         let touched = std::mem::take(&mut self.state.touched);

@@ -12,7 +12,7 @@ use crate::log::partition::Partition;
 use crate::queue::{QueueError, Routed};
 use crate::reply::{Published, Reply};
 use crate::shard::Shard;
-use crate::shard::queues::Parcel;
+use crate::shard::queues::PendingDelivery;
 use bytes::Bytes;
 use model::media::MediaError;
 use model::{HolderId, Lsn, Offset, PartitionId, Ticket};
@@ -55,7 +55,7 @@ struct Waiting {
 enum What {
     Published { holder: HolderId, ticket: Ticket, published: Published },
     Routed { holder: HolderId, ticket: Ticket, routed: Routed },
-    Parcel(Box<Parcel>),
+    PendingDelivery(Box<PendingDelivery>),
     Other(Box<Effect>),
 }
 
@@ -68,7 +68,7 @@ impl What {
             What::Routed { holder, ticket, routed } => {
                 Effect::Reply { holder, ticket, reply: Reply::Routed(Ok(routed)) }
             }
-            What::Parcel(parcel) => parcel.effect(),
+            What::PendingDelivery(pending_delivery) => pending_delivery.effect(),
             What::Other(effect) => *effect,
         }
     }
@@ -130,19 +130,19 @@ impl Shard {
     }
 
     /// Lets records out when frame `after` is durable.
-    pub(super) fn parcel_after(&mut self, after: Lsn, parcel: Parcel) {
+    pub(super) fn delivery_after(&mut self, after: Lsn, pending_delivery: PendingDelivery) {
         if after <= self.release.durable {
-            self.effects.push_back(parcel.effect());
+            self.effects.push_back(pending_delivery.effect());
         } else {
-            self.wait(after, What::Parcel(Box::new(parcel)));
+            self.wait(after, What::PendingDelivery(Box::new(pending_delivery)));
         }
     }
 
     /// Frame `lsn` is closed: records on their way may stand in it.
-    pub(super) fn parcels_closed(&mut self, lsn: Lsn, body: &Bytes) {
+    pub(super) fn deliveries_closed(&mut self, lsn: Lsn, body: &Bytes) {
         for waiting in self.release.waiting.iter_mut().rev().take_while(|waiting| waiting.after >= lsn) {
-            if let What::Parcel(parcel) = &mut waiting.what {
-                parcel.closed(body);
+            if let What::PendingDelivery(pending_delivery) = &mut waiting.what {
+                pending_delivery.closed(body);
             }
         }
     }

@@ -16,12 +16,12 @@ use std::sync::Arc;
 
 /// Records in memory, some of which have to be asked for first.
 #[derive(Clone, Debug, Default)]
-struct Shelf {
+struct QueueRecords {
     records: BTreeMap<(u8, u64), Look>,
     away: RefCell<BTreeSet<(u8, u64)>>,
 }
 
-impl Records for Shelf {
+impl Records for QueueRecords {
     fn look(&self, lane: u8, key: u64) -> Look {
         if self.away.borrow().contains(&(lane, key)) {
             return Look::Away;
@@ -137,7 +137,7 @@ fn settings() -> impl Strategy<Value = Settings> {
 struct Check {
     ledger: Ledger,
     plain: Plain,
-    shelf: Shelf,
+    queue_records: QueueRecords,
     now: Now,
     log: Vec<Outcome>,
     /// After each verb: how long the log was, what survived by then, and what the plain list says of it.
@@ -163,7 +163,7 @@ impl Check {
         Check {
             ledger,
             plain,
-            shelf: Shelf::default(),
+            queue_records: QueueRecords::default(),
             now,
             log: Vec::new(),
             marks,
@@ -195,9 +195,11 @@ impl Check {
                     let meta = Meta { bytes: *bytes, came_ms: now.wall_ms, expires_ms };
                     // What is absent has no bytes to be counted.
                     let is_absent = *is_absent && *bytes == 0;
-                    self.shelf.records.insert((*lane, key), if is_absent { Look::Absent } else { Look::Known(meta) });
+                    self.queue_records
+                        .records
+                        .insert((*lane, key), if is_absent { Look::Absent } else { Look::Known(meta) });
                     if *is_away {
-                        self.shelf.away.borrow_mut().insert((*lane, key));
+                        self.queue_records.away.borrow_mut().insert((*lane, key));
                     }
                     self.plain.append(*lane, key, meta, is_absent);
                 }
@@ -276,7 +278,7 @@ impl Check {
                 assert_eq!(left, self.plain.left(handle, *moves));
             }
             Verb::Take(holder, no_ack) => loop {
-                let taken = self.ledger.take(now, HolderId(*holder), *no_ack, &self.shelf, &mut out);
+                let taken = self.ledger.take(now, HolderId(*holder), *no_ack, &self.queue_records, &mut out);
                 match taken {
                     Taken::Away => self.fetch(),
                     Taken::First(step) => {
@@ -306,7 +308,7 @@ impl Check {
                 // Nothing comes due that was not told.
                 if due_us.is_none_or(|due_us| due_us > self.now.mono_us) && self.ledger.wanted().is_none() {
                     let mut none = Vec::new();
-                    assert_eq!(self.ledger.step(self.now, &self.shelf, &mut none), None);
+                    assert_eq!(self.ledger.step(self.now, &self.queue_records, &mut none), None);
                     assert!(none.is_empty(), "{none:?}");
                 }
             }
@@ -325,7 +327,7 @@ impl Check {
 
     fn fetch(&mut self) {
         let wanted = self.ledger.wanted().expect("something is wanted");
-        assert!(self.shelf.away.borrow_mut().remove(&wanted), "what is wanted is away");
+        assert!(self.queue_records.away.borrow_mut().remove(&wanted), "what is wanted is away");
     }
 
     fn note(&mut self, step: Step) {
@@ -345,7 +347,7 @@ impl Check {
     /// Everything that is to be done after a verb.
     fn settle_down(&mut self, mut out: Vec<Outcome>) {
         loop {
-            let Some(step) = self.ledger.step(self.now, &self.shelf, &mut out) else {
+            let Some(step) = self.ledger.step(self.now, &self.queue_records, &mut out) else {
                 if self.ledger.wanted().is_some() {
                     self.fetch();
                     continue;
@@ -396,8 +398,8 @@ impl Check {
         self.grants.clear();
         // Keys beyond the log are given out again.
         let ends: BTreeMap<u8, u64> = [0, 5].map(|lane| (lane, self.plain.end(lane))).into();
-        self.shelf.records.retain(|(lane, key), _| *key < ends[lane]);
-        self.shelf.away.borrow_mut().retain(|(lane, key)| *key < ends[lane]);
+        self.queue_records.records.retain(|(lane, key), _| *key < ends[lane]);
+        self.queue_records.away.borrow_mut().retain(|(lane, key)| *key < ends[lane]);
         self.settle_down(Vec::new());
     }
 

@@ -36,7 +36,7 @@ use kernel::log::partition::{Hosted, HostedRow};
 use kernel::shard::{Loaded, SHARED_BYTES_MIN, ShardConfig};
 use kernel::spill::checkpoint::load;
 use kernel::spill::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
-use kernel::state::{Beside, State};
+use kernel::state::{HostedCoordinator, State};
 use kernel::{Catalog, Ctx, Shard};
 use media::disk::real::{DirLock, RealDisk};
 use media::disk::{DirName, Disk, FileName, list, read_all};
@@ -435,7 +435,7 @@ impl OneShard {
 
     fn keep_note(&mut self, which: u8, note: &Note) {
         let beside = self.state.coordinators.entry(which);
-        let beside = beside.or_insert_with(|| Beside { machine: machine(which), last_lsn: Lsn(0) });
+        let beside = beside.or_insert_with(|| HostedCoordinator { machine: machine(which), last_lsn: Lsn(0) });
         beside.machine.apply(note);
     }
 

@@ -14,7 +14,7 @@ pub const UNDER_WAY_MAX: usize = 5;
 
 /// One batch.
 #[derive(Clone, Debug)]
-pub struct Parcel {
+pub struct PendingDelivery {
     pub op: Op,
     pub first: u64,
     pub count: u32,
@@ -31,15 +31,15 @@ pub struct Parcel {
 pub struct Outbox {
     pub numbered: bool,
     pub next_sequence: i32,
-    parcels: VecDeque<Parcel>,
+    parcels: VecDeque<PendingDelivery>,
     /// Set by a refusal: nothing is sent before this, and not before everything under way is answered.
     blocked_until_us: Option<u64>,
-    last_acked: Option<Parcel>,
+    last_acked: Option<PendingDelivery>,
 }
 
 impl Outbox {
     /// One more to be sent.
-    pub fn push(&mut self, parcel: Parcel) {
+    pub fn push(&mut self, parcel: PendingDelivery) {
         self.parcels.push_back(parcel);
     }
 
@@ -59,7 +59,7 @@ impl Outbox {
     }
 
     /// The batch to send now; it is under way from here on.
-    pub fn next_parcel(&mut self, now_us: u64) -> Option<&Parcel> {
+    pub fn next_parcel(&mut self, now_us: u64) -> Option<&PendingDelivery> {
         if let Some(until_us) = self.blocked_until_us {
             if now_us < until_us || self.parcels.iter().any(|parcel| parcel.under_way) {
                 return None;
@@ -75,7 +75,7 @@ impl Outbox {
     }
 
     /// The batch of that operation was acknowledged.
-    pub fn acked(&mut self, op: Op, base: u64) -> Option<Parcel> {
+    pub fn acked(&mut self, op: Op, base: u64) -> Option<PendingDelivery> {
         let mut parcel = self.remove(op)?;
         parcel.base = Some(base);
         self.last_acked = Some(parcel.clone());
@@ -83,7 +83,7 @@ impl Outbox {
     }
 
     /// Takes a batch out for good.
-    pub fn remove(&mut self, op: Op) -> Option<Parcel> {
+    pub fn remove(&mut self, op: Op) -> Option<PendingDelivery> {
         let at = self.parcels.iter().position(|parcel| parcel.op == op)?;
         self.parcels.remove(at)
     }
@@ -94,7 +94,7 @@ impl Outbox {
     }
 
     /// The batch of that operation.
-    pub fn parcel(&self, op: Op) -> Option<&Parcel> {
+    pub fn parcel(&self, op: Op) -> Option<&PendingDelivery> {
         self.parcels.iter().find(|parcel| parcel.op == op)
     }
 
@@ -122,12 +122,12 @@ impl Outbox {
     }
 
     /// The last batch that was acknowledged, while nothing newer has been sent: a broker must know it again.
-    pub fn repeatable(&self) -> Option<&Parcel> {
+    pub fn repeatable(&self) -> Option<&PendingDelivery> {
         self.last_acked.as_ref().filter(|_| self.numbered && self.parcels.iter().all(|parcel| parcel.tries == 0))
     }
 
     /// All that are left, in order.
-    pub fn drain(&mut self) -> Vec<Parcel> {
+    pub fn drain(&mut self) -> Vec<PendingDelivery> {
         self.blocked_until_us = None;
         self.parcels.drain(..).collect()
     }

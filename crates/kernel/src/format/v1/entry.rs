@@ -46,7 +46,7 @@ use crate::format::v1::queue;
 use crate::format::v1::routes::{self, put_binding, put_exchange, read_binding, read_exchange};
 use crate::log::partition::{Hosted, HostedRow};
 use crate::queue::{DeadLetter, Queue, QueueSettings};
-use crate::slip::Times;
+use crate::record_meta::Times;
 use crate::state::routes::RouteChange;
 use crate::subscription::Outcome;
 use bytes::Bytes;

@@ -4,7 +4,7 @@
 //! Owns: the way of a dead letter, what is remembered for it when a record comes. Must not know: why a queue gives a record up (its ledger does), how a protocol tells of it.
 //!
 //! ```text
-//! ledger: Leave -> wait here -> the record is found, or read first -> a copy with its history (`slip.rs`)
+//! ledger: Leave -> wait here -> the record is found, or read first -> a copy with its history (`record_meta.rs`)
 //!                            -> the queues that the dead letter's topic leads to -> one frame { appends, settled }
 //! ```
 //! A dead letter goes to whatever takes it: where there is no such topic, no binding, or no room in a queue, it is gone, and so is one that
@@ -15,13 +15,13 @@
 use crate::command::Origin;
 use crate::format::v1::entry::entry_bytes;
 use crate::queue::{AttributeValue, Attributes, DeadLetter, Death, Queue, Route, Sent};
+use crate::record_meta::{Later, RecordMeta};
 use crate::shard::Shard;
 use crate::shard::queues::Opened;
 use crate::shard::queues::holds::{self, Held};
 use crate::shard::queues::intake::{Load, OUTCOME_BYTES, alone};
 use crate::shard::queues::records::{Found, Where};
 use crate::shard::queues::routes::By;
-use crate::slip::{Later, Slip};
 use crate::subscription::{Handle, Look, Why};
 use bytes::Bytes;
 use model::batch::{self, Batch, Record, Records};
@@ -90,11 +90,11 @@ impl Shard {
             if *left == 0 || !self.may_give() {
                 return true;
             }
-            let Some(Opened { shelf, .. }) = self.opened(id) else {
+            let Some(Opened { queue_records, .. }) = self.opened(id) else {
                 self.queues.leaving.remove(id);
                 return false;
             };
-            let found = match shelf.find(handle.key) {
+            let found = match queue_records.find(handle.key) {
                 Ok(found) => Some(found),
                 Err(Look::Away) => {
                     self.read_wanted(id, handle.key);
@@ -164,13 +164,13 @@ impl Shard {
             Where::Open(range) => Bytes::copy_from_slice(self.frame.body().get(range)?),
         };
         let record = Record::of(&fields, found.timestamp_ms)?;
-        let slip = Slip::read(&record);
-        match slip.later {
+        let record_meta = RecordMeta::read(&record);
+        match record_meta.later {
             Some(Later { due_ms, .. }) if holds::is_bucket(&queue) => {
-                self.not_yet(now, (namespace, &queue), (&record, found.origin), due_ms, &slip)
+                self.not_yet(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
             }
             Some(later) => {
-                let asked = (later, slip.keys, slip.priority);
+                let asked = (later, record_meta.keys, record_meta.priority);
                 self.letter_due(now, holds::behind(namespace), &record, found.origin, asked).map(Fate::Goes)
             }
             None => self.letter_of(now, namespace, &queue, why, (&record, found.origin)).map(Fate::Goes),
@@ -184,11 +184,11 @@ impl Shard {
         (behind, bucket): (NamespaceId, &Queue),
         (record, origin): (&Record<'_>, Origin),
         due_ms: u64,
-        slip: &Slip,
+        record_meta: &RecordMeta,
     ) -> Option<Fate> {
         let fields = record.without_first_header();
         let batch = alone(&Record::of(&fields, record.timestamp_ms)?, origin);
-        Some(match self.put_later(now, behind, Some(bucket), due_ms, slip, &batch) {
+        Some(match self.put_later(now, behind, Some(bucket), due_ms, record_meta, &batch) {
             Ok((Held { queue, due_ms }, batch)) => {
                 Fate::Goes(Letter { batch, queues: vec![queue], priority: 0, due_ms })
             }
@@ -212,7 +212,7 @@ impl Shard {
         let batch = alone(&record, origin);
         let Later { topic, ttl_ms, .. } = later;
         let route = Route { topic, keys, attributes: None, batch, origin, priority, ttl_ms, delay_ms: None };
-        let batch = self.with_slip(now, &queues, &route).into_owned();
+        let batch = self.with_record_meta(now, &queues, &route).into_owned();
         Some(Letter { batch, queues, priority, due_ms: None })
     }
 
@@ -225,34 +225,34 @@ impl Shard {
         (record, origin): (&Record<'_>, Origin),
     ) -> Option<Letter> {
         let DeadLetter { topic, key } = queue.settings.dead_letter.as_ref()?;
-        let slip = Slip::read(record);
-        let bare = if slip.is_empty() { None } else { Some(record.without_first_header()) };
+        let record_meta = RecordMeta::read(record);
+        let bare = if record_meta.is_empty() { None } else { Some(record.without_first_header()) };
         let record = match &bare {
             Some(fields) => Record::of(fields, record.timestamp_ms)?,
             None => *record,
         };
-        let keys = match (key, &slip.deaths) {
+        let keys = match (key, &record_meta.deaths) {
             (Some(key), _) => vec![Bytes::copy_from_slice(key)],
             (None, Some(deaths)) => deaths.sent.keys.clone(),
-            (None, None) if !slip.keys.is_empty() => slip.keys.clone(),
+            (None, None) if !record_meta.keys.is_empty() => record_meta.keys.clone(),
             (None, None) => vec![Bytes::copy_from_slice(record.key.unwrap_or_default())],
         };
         let death = Death { queue: queue.name.clone(), why, count: 1, first_ms: now.wall_ms, sent: None };
-        let priority = slip.priority;
-        let slip = slip.dies(death, Sent { topic: topic.clone(), keys: keys.clone() });
+        let priority = record_meta.priority;
+        let record_meta = record_meta.dies(death, Sent { topic: topic.clone(), keys: keys.clone() });
         let mut queues = self.queues_by(namespace, By::Shard, topic, &keys, Some(&attributes(&record))).ok()?;
         if why != Why::Rejected {
             queues.retain(|id| {
                 // A log has what the queue of its name has.
                 let log_name = || self.state.partitions.get(*id).map(|log| &log.hosted.name);
                 let name = self.live(*id).map(|live| &live.queue.name).or_else(log_name);
-                !name.is_some_and(|name| slip.circles(name))
+                !name.is_some_and(|name| record_meta.circles(name))
             });
         }
         if queues.is_empty() {
             return None;
         }
-        let batch = slip.put_on(&alone(&record, origin))?;
+        let batch = record_meta.put_on(&alone(&record, origin))?;
         Some(Letter { batch, queues, priority, due_ms: None })
     }
 
@@ -270,7 +270,7 @@ impl Shard {
     }
 
     /// The records as these queues take them: with a slip, if there is something to be remembered that they do not say themselves.
-    pub(super) fn with_slip<'a>(&self, now: Now, queues: &[PartitionId], route: &'a Route) -> Cow<'a, Batch> {
+    pub(super) fn with_record_meta<'a>(&self, now: Now, queues: &[PartitionId], route: &'a Route) -> Cow<'a, Batch> {
         let Route { keys, batch, ttl_ms, priority, .. } = route;
         let expires_ms = ttl_ms.map(|ttl_ms| now.wall_ms.saturating_add(ttl_ms));
         let own_key = batch::first_key(batch).unwrap_or_default();
@@ -286,14 +286,14 @@ impl Shard {
             && any(|queue| queue.settings.dead_letter.as_ref().is_some_and(|dead_letter| dead_letter.key.is_none()));
         let needs_priority = *priority > 0 && any(|queue| queue.settings.dead_letter.is_some());
         let needs_time = !says_time && any(|queue| queue.settings.ledger.ttl_ms.is_some());
-        let slip = Slip {
+        let record_meta = RecordMeta {
             came_ms: needs_time.then_some(now.wall_ms),
             expires_ms,
             priority: if needs_priority { *priority } else { 0 },
             keys: if needs_keys { keys.clone() } else { Vec::new() },
-            ..Slip::default()
+            ..RecordMeta::default()
         };
-        let marked = if slip.is_empty() { None } else { slip.put_on(batch) };
+        let marked = if record_meta.is_empty() { None } else { record_meta.put_on(batch) };
         marked.map_or(Cow::Borrowed(batch), Cow::Owned)
     }
 }

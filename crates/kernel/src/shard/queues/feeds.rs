@@ -17,11 +17,11 @@
 use crate::command::{Origin, Publish};
 use crate::format::v1::entry::entry_bytes;
 use crate::queue::{Attributes, Route};
+use crate::record_meta::{self, RecordMeta, Times};
 use crate::routing::Set;
 use crate::shard::Shard;
 use crate::shard::queues::deaths::attributes;
 use crate::shard::queues::intake::Load;
-use crate::slip::{self, Slip, Times};
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -139,11 +139,11 @@ impl Shard {
         let Open { set, records, subject, has_likeness } = gathered;
         let mut queues = self.state.with_logs(set.queues.to_vec());
         queues.retain(|queue| *queue != own);
-        let batch = records.finish(slip::numbering(Origin::Kernel));
+        let batch = records.finish(record_meta::numbering(Origin::Kernel));
         let route = Route::plain(Arc::from(""), vec![subject], batch, Origin::Kernel);
-        let batch = match self.with_slip(now, &queues, &route) {
+        let batch = match self.with_record_meta(now, &queues, &route) {
             // A client's header that looks like a slip is none: one is put before it.
-            Cow::Borrowed(batch) if has_likeness => Slip::default().put_on(batch),
+            Cow::Borrowed(batch) if has_likeness => RecordMeta::default().put_on(batch),
             batch => Some(batch.into_owned()),
         };
         Copy { queues, batch: batch.unwrap_or(route.batch) }

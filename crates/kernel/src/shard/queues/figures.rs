@@ -169,10 +169,10 @@ impl Shard {
             let ledger = &live.ledger;
             let active = ledger.active().filter(|_| ledger.settings().single_active);
             let consumers = ledger.attached().take(CONSUMERS_TOLD_MAX).filter_map(|(attach, leases)| {
-                let seat = self.queues.seats.get(attach.consumer)?;
+                let consumer_entry = self.queues.consumer_table.get(attach.consumer)?;
                 Some(ConsumerFigures {
-                    holder: seat.holder,
-                    consumer: seat.consumer,
+                    holder: consumer_entry.holder,
+                    consumer: consumer_entry.consumer,
                     priority: attach.priority,
                     no_ack: attach.no_ack,
                     exclusive: attach.exclusive,

@@ -29,9 +29,9 @@
 //! buckets wait, and `held` waits for none. In buckets there are as many as there is room for on the disk.
 
 use crate::queue::{Queue, QueueError, QueueSettings, Route, Routed};
+use crate::record_meta::{Later, RecordMeta};
 use crate::shard::Shard;
 use crate::shard::queues::intake::Load;
-use crate::slip::{Later, Slip};
 use crate::state::queues::LiveQueue;
 use crate::subscription::Settings;
 use model::batch::{self, Batch, Records};
@@ -147,8 +147,9 @@ impl Shard {
         let later = Later { due_ms, topic: route.topic.clone(), ttl_ms: route.ttl_ms };
         // By the clock that it waits by: its publisher's may be set otherwise.
         let (came_ms, keys) = (Some(now.wall_ms), route.keys.clone());
-        let slip = Slip { came_ms, keys, priority: route.priority, later: Some(later), ..Slip::default() };
-        self.put_later(now, behind(namespace), None, due_ms, &slip, &route.batch).map(Some)
+        let record_meta =
+            RecordMeta { came_ms, keys, priority: route.priority, later: Some(later), ..RecordMeta::default() };
+        self.put_later(now, behind(namespace), None, due_ms, &record_meta, &route.batch).map(Some)
     }
 
     /// Where records wait that are due then, and what they are there. `from` is the bucket that they leave.
@@ -158,7 +159,7 @@ impl Shard {
         behind: NamespaceId,
         from: Option<&Queue>,
         due_ms: u64,
-        slip: &Slip,
+        record_meta: &RecordMeta,
         batch: &Batch,
     ) -> Result<(Held, Batch), QueueError> {
         let [narrow_ms, _] = WIDTHS_MS;
@@ -175,8 +176,8 @@ impl Shard {
         if bucket.is_none() && self.live(queue).is_some_and(|live| live.ledger.depth().held >= HELD_MAX) {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
-        let slip = Slip { expires_ms: bucket.map(|bucket| bucket.opens_ms), ..slip.clone() };
-        let batch = slip.put_on(batch).ok_or(QueueError::NotForThis)?;
+        let record_meta = RecordMeta { expires_ms: bucket.map(|bucket| bucket.opens_ms), ..record_meta.clone() };
+        let batch = record_meta.put_on(batch).ok_or(QueueError::NotForThis)?;
         Ok((Held { queue, due_ms: bucket.is_none().then_some(due_ms) }, batch))
     }
 

@@ -12,12 +12,12 @@ use crate::error::PublishError;
 use crate::format::v1::entry::{SHARE_PLACE_BYTES, SharePlace, entry_bytes, weigh};
 use crate::queue::{Atomic, Lease, Life, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::quota::{Admit, Incoming};
+use crate::record_meta;
 use crate::reply::Reply;
 use crate::shard::Shard;
 use crate::shard::queues::holds::Held;
 use crate::shard::queues::records::Held as HeldRecords;
 use crate::shard::queues::routes::By;
-use crate::slip;
 use crate::subscription::{ConsumerId, Overflow};
 use crate::survey::Flow;
 use model::batch::{self, Batch, Builder, HEADER_BYTES, Record, Records};
@@ -64,7 +64,7 @@ pub(super) fn singles(batch: &Batch) -> Vec<Batch> {
     }
     let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return Vec::new() };
     let records = Records::of(&inner, batch.header()).map_while(Result::ok);
-    let origin = slip::origin(batch.header());
+    let origin = record_meta::origin(batch.header());
     records.map(|record| alone(&record, origin)).collect()
 }
 
@@ -72,7 +72,7 @@ pub(super) fn singles(batch: &Batch) -> Vec<Batch> {
 pub(super) fn alone(record: &Record<'_>, origin: Origin) -> Batch {
     let mut builder = Builder::default();
     builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
-    builder.finish(slip::numbering(origin))
+    builder.finish(record_meta::numbering(origin))
 }
 
 impl Shard {
@@ -114,7 +114,7 @@ impl Shard {
     /// Does a question wait? A change does for which there is no room in the log: who declares something waits for a spill, as who publishes
     /// does, and is not refused for it. And so does what its holder asks behind it, if it may be about that.
     pub(super) fn must_wait(&self, ctx: &Ctx, command: &Command) -> bool {
-        let is_known = |consumer: &ConsumerId| self.queues.seats.of(ctx.holder, *consumer).is_some();
+        let is_known = |consumer: &ConsumerId| self.queues.consumer_table.of(ctx.holder, *consumer).is_some();
         match command {
             // Those wait by themselves; these are about what the holder has already.
             Command::Route(_) | Command::Atomic(_) | Command::Settle(_) | Command::Credit(_) => return false,
@@ -194,7 +194,7 @@ impl Shard {
             return Ok(Plan { queues, batch, origin: *origin, priority: 0, held: Some(held) });
         }
         let queues = self.queues_by(ctx.namespace, By::Client(ctx), topic, keys, attributes.as_deref())?;
-        let batch = self.with_slip(now, &queues, route);
+        let batch = self.with_record_meta(now, &queues, route);
         Ok(Plan { queues, batch, origin: *origin, priority: *priority, held: None })
     }
 

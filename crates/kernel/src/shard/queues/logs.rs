@@ -12,11 +12,11 @@
 use crate::auth::Action;
 use crate::command::Ctx;
 use crate::queue::{Denied, QueueError};
+use crate::record_meta;
 use crate::routing::BindError;
 use crate::shard::Shard;
 use crate::shard::queues::intake::{Load, singles};
 use crate::shard::queues::routes::By;
-use crate::slip;
 use model::batch::{self, Keys};
 use model::partitioner::place_of;
 use model::{Lsn, NamespaceId, Now, PartitionId};
@@ -60,7 +60,7 @@ impl Shard {
         let shard = self.config.shard;
         let here = || topic.partitions.iter().filter(|placement| placement.shard == shard);
         let count = here().count();
-        let batch = slip::take_off_all(load.batch);
+        let batch = record_meta::take_off_all(load.batch);
         let mut unbounded = usize::MAX;
         if hosted.compaction.is_some()
             && batch::look_for_keys(batch.bytes(), batch.header(), &mut unbounded) != Some(Keys::All)

@@ -15,21 +15,21 @@
 //! half of it goes to `scratch/` before (`scratch`).
 
 mod clock;
+mod consumer_table;
 mod deaths;
 mod feeds;
 mod figures;
 mod holds;
 mod intake;
 mod logs;
-mod parcel;
+mod pending_delivery;
 mod records;
 mod routes;
 mod scratch;
-mod seats;
 mod turns;
 mod uses;
 
-pub(super) use parcel::Parcel;
+pub(super) use pending_delivery::PendingDelivery;
 pub(crate) use records::Away;
 
 use crate::auth::{self, Action, Resource, Verdict};
@@ -46,6 +46,7 @@ use crate::shard::Shard;
 use crate::state::queues::{Counted, LiveQueue};
 use crate::subscription::Grant;
 use clock::Clock;
+use consumer_table::ConsumerTable;
 use deaths::Leaving;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -53,10 +54,9 @@ use holds::Buckets;
 use model::batch::Batch;
 use model::planted::{Bug, planted};
 use model::{Lsn, NamespaceId, Now, PartitionId, Ticket};
-use parcel::Parcels;
-use records::{Found, Held, Pieces, Shelf};
+use pending_delivery::PendingDeliveries;
+use records::{Found, Held, Pieces, QueueRecords};
 use scratch::Scratch;
-use seats::Seats;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use uses::Taker;
@@ -81,10 +81,10 @@ pub(super) struct Queues {
     volatile_next: u64,
     volatile_bytes: u64,
     scratch: Scratch,
-    seats: Seats,
+    consumer_table: ConsumerTable,
     /// Queues that have a turn.
     turns: VecDeque<PartitionId>,
-    parcels: Parcels,
+    pending_deliveries: PendingDeliveries,
     /// A parcel waits for bytes of the open frame.
     has_open: bool,
     /// The last frame that a parcel waits for.
@@ -112,7 +112,7 @@ pub(super) struct Queues {
 
 impl Queues {
     pub(super) fn consumer_count(&self) -> usize {
-        self.seats.len()
+        self.consumer_table.len()
     }
 
     /// Of volatile queues, on the medium.
@@ -128,8 +128,8 @@ impl Queues {
 /// A queue as its ledger needs it to decide.
 struct Opened<'a> {
     live: &'a mut LiveQueue,
-    shelf: Shelf<'a>,
-    seats: &'a mut Seats,
+    queue_records: QueueRecords<'a>,
+    consumer_table: &'a mut ConsumerTable,
 }
 
 /// What was asked, with the frame that must be durable for it to be said.
@@ -261,15 +261,16 @@ impl Shard {
     }
 
     fn opened(&mut self, id: PartitionId) -> Option<Opened<'_>> {
-        let Queues { volatile, seats, pieces, .. } = &mut self.queues;
+        let Queues { volatile, consumer_table, pieces, .. } = &mut self.queues;
         if id.0 >= VOLATILE_FROM {
             let VolatileQueue { live, held } = &mut **volatile.get_mut(&id)?;
-            return Some(Opened { live, shelf: Shelf::volatile(held, pieces.get(id)), seats });
+            return Some(Opened { live, queue_records: QueueRecords::volatile(held, pieces.get(id)), consumer_table });
         }
         let partition = self.state.queue_mut(id)?;
         let live = partition.queue.as_deref_mut()?;
-        let shelf = Shelf::logged(&partition.tail, &partition.runs, &self.tail, self.frame.body(), pieces.get(id));
-        Some(Opened { live, shelf, seats })
+        let queue_records =
+            QueueRecords::logged(&partition.tail, &partition.runs, &self.tail, self.frame.body(), pieces.get(id));
+        Some(Opened { live, queue_records, consumer_table })
     }
 
     /// The queue of that name, if the asker may do this to it.
@@ -348,7 +349,7 @@ impl Shard {
             let id = PartitionId(VOLATILE_FROM + queues.volatile_next);
             queues.volatile_next += 1;
             if let Life::Holder(holder) = settings.life {
-                queues.seats.holder(holder).owned.insert(id);
+                queues.consumer_table.holder(holder).owned.insert(id);
             }
             queues.volatile_names.entry(namespace).or_default().insert(name.clone(), id);
             let queue = Arc::new(Queue { id, name, settings });
@@ -413,7 +414,7 @@ impl Shard {
         self.bucket_gone(id);
         let Some(live) = self.live(id) else { return (0, Lsn(0)) };
         let ready = live.ledger.depth().ready;
-        let seats: Vec<_> = live.ledger.consumers().map(|(seat, _)| seat).collect();
+        let consumer_table: Vec<_> = live.ledger.consumers().map(|(consumer_entry, _)| consumer_entry).collect();
         let (namespace, queue, counted) = (live.namespace, live.queue.clone(), live.counted);
         self.count_change(counted, Counted::default());
         let lsn = if id.0 >= VOLATILE_FROM {
@@ -426,7 +427,7 @@ impl Shard {
                 names.remove(&queue.name);
             }
             if let Life::Holder(holder) = queue.settings.life {
-                self.queues.seats.disown(holder, id);
+                self.queues.consumer_table.disown(holder, id);
             }
             self.unbind_queue(id, Vec::new())
         } else {
@@ -434,10 +435,10 @@ impl Shard {
         };
         self.queues.pieces.remove(id);
         self.queues.leaving.remove(id);
-        for seat in seats {
-            if let Some(seat) = self.queues.seats.leave(seat) {
-                let notice = Notice::ConsumerGone(seat.consumer);
-                self.emit_after(lsn, Effect::Notice { holder: seat.holder, notice });
+        for consumer_entry in consumer_table {
+            if let Some(consumer_entry) = self.queues.consumer_table.leave(consumer_entry) {
+                let notice = Notice::ConsumerGone(consumer_entry.consumer);
+                self.emit_after(lsn, Effect::Notice { holder: consumer_entry.holder, notice });
             }
         }
         (ready, lsn)

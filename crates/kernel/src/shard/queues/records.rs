@@ -16,7 +16,7 @@ use crate::format::v1::entry::weigh;
 use crate::log::partition::RunRef;
 use crate::log::read::Walk;
 use crate::log::tail::{Tail, TailEntry};
-use crate::slip::{self, Times};
+use crate::record_meta::{self, Times};
 use crate::subscription::{Look, Meta, Outcome, Records};
 use bytes::Bytes;
 use model::batch::{self, Header};
@@ -41,14 +41,14 @@ pub(super) struct Found {
     pub origin: Origin,
     /// The frame that it is in; 0: what it is in needs no log any more, or never did.
     pub lsn: Lsn,
-    /// It has a slip (`slip.rs`), which no consumer sees.
-    pub has_slip: bool,
+    /// It has a slip (`record_meta.rs`), which no consumer sees.
+    pub has_record_meta: bool,
     meta: Meta,
 }
 
 /// See the module.
 #[derive(Debug)]
-pub(super) struct Shelf<'a> {
+pub(super) struct QueueRecords<'a> {
     place: Place<'a>,
     last: RefCell<Option<(u64, Found)>>,
     /// Records are asked for in their order: whoever looks for the next need not pass over all before it again.
@@ -95,7 +95,7 @@ impl Placed {
         let Placed { timestamp_ms, value_bytes, times, .. } = self;
         let expires_ms = times.and_then(|times| times.expires_ms);
         let meta = Meta { bytes: value_bytes, came_ms, expires_ms };
-        Found { fields, timestamp_ms, origin, lsn, has_slip: times.is_some(), meta }
+        Found { fields, timestamp_ms, origin, lsn, has_record_meta: times.is_some(), meta }
     }
 }
 
@@ -118,23 +118,23 @@ fn record_at(records: &[u8], header: &Header, base: u64, key: u64, mark: &Cell<M
     })
 }
 
-impl<'a> Shelf<'a> {
+impl<'a> QueueRecords<'a> {
     pub(super) fn logged(
         entries: &'a VecDeque<TailEntry>,
         runs: &'a [RunRef],
         frames: &'a Tail,
         open: &'a [u8],
         piece: Option<&'a RefCell<Piece>>,
-    ) -> Shelf<'a> {
-        Shelf::of(Place::Logged { entries, runs, frames, open, piece })
+    ) -> QueueRecords<'a> {
+        QueueRecords::of(Place::Logged { entries, runs, frames, open, piece })
     }
 
-    pub(super) fn volatile(held: &'a Held, piece: Option<&'a RefCell<Piece>>) -> Shelf<'a> {
-        Shelf::of(Place::Volatile { held, piece })
+    pub(super) fn volatile(held: &'a Held, piece: Option<&'a RefCell<Piece>>) -> QueueRecords<'a> {
+        QueueRecords::of(Place::Volatile { held, piece })
     }
 
-    fn of(place: Place<'a>) -> Shelf<'a> {
-        Shelf { place, last: RefCell::new(None), mark: Cell::default() }
+    fn of(place: Place<'a>) -> QueueRecords<'a> {
+        QueueRecords { place, last: RefCell::new(None), mark: Cell::default() }
     }
 
     /// Finds the record of this key.
@@ -195,7 +195,7 @@ fn in_frame(entry: &TailEntry, frames: &Tail, open: &[u8], key: u64, mark: &Cell
     Ok(placed.found(fields, origin, lsn, came_ms))
 }
 
-impl Records for Shelf<'_> {
+impl Records for QueueRecords<'_> {
     fn look(&self, _lane: u8, key: u64) -> Look {
         if let Some((last, found)) = &*self.last.borrow()
             && *last == key
@@ -254,7 +254,7 @@ impl Piece {
         let placed = record_at(records, header, header.base_offset.0, key, mark).ok_or(Look::Absent)?;
         let came_ms = placed.times.and_then(|times| times.came_ms).unwrap_or(placed.timestamp_ms.max(0) as u64);
         let fields = Where::Here(records.slice(placed.fields.clone()));
-        Ok(placed.found(fields, slip::origin(header), Lsn(0), came_ms))
+        Ok(placed.found(fields, record_meta::origin(header), Lsn(0), came_ms))
     }
 }
 

@@ -85,7 +85,7 @@ impl Shard {
                 break;
             }
         }
-        self.send_parcels();
+        self.send_deliveries();
     }
 
     /// The queue has given these up: they are sent on when it has its turn.
@@ -102,12 +102,12 @@ impl Shard {
         let (mut late, mut pauses, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
         let records_max = TURN_RECORDS_MAX.min(*left);
         let waits = self.is_behind_buckets(id);
-        let Some(Opened { live, shelf, seats }) = self.opened(id) else { return false };
+        let Some(Opened { live, queue_records, consumer_table }) = self.opened(id) else { return false };
         let looks = looks_at_head(live) && !waits;
         let (mut has_more, mut moved) = (true, Flow::default());
         while granted.len() < records_max {
             let step = match looks {
-                true => live.ledger.step(now, &shelf, &mut live.decided),
+                true => live.ledger.step(now, &queue_records, &mut live.decided),
                 false => live.ledger.first_step(now),
             };
             let Some(step) = step else {
@@ -118,17 +118,17 @@ impl Shard {
                 Step::Deliver(grant) => {
                     *(if grant.no_ack { &mut moved.delivered_no_ack } else { &mut moved.delivered }) += 1;
                     moved.redelivered += u64::from(grant.redelivered);
-                    if let Some(seat) = grant.consumer.filter(|_| !grant.no_ack) {
-                        for pause in seats.given(seat, Lease { queue: id, handle: grant.handle }) {
+                    if let Some(consumer_entry) = grant.consumer.filter(|_| !grant.no_ack) {
+                        for pause in consumer_table.given(consumer_entry, Lease { queue: id, handle: grant.handle }) {
                             if pause.queue == id {
-                                live.ledger.set_paused(pause.seat, pause.paused);
+                                live.ledger.set_paused(pause.consumer_entry, pause.paused);
                             } else {
                                 pauses.push(pause);
                             }
                         }
                     }
                     // It was looked at a moment ago.
-                    granted.extend(shelf.take(grant.handle.key).map(|found| (grant, found)));
+                    granted.extend(queue_records.take(grant.handle.key).map(|found| (grant, found)));
                 }
                 Step::Pause => break,
                 step => aside(step, &mut late, &mut given_up),
@@ -160,7 +160,10 @@ impl Shard {
 
     fn delivery(&self, queue: PartitionId, grant: &Grant, found: &Found) -> Delivery {
         Delivery {
-            consumer: grant.consumer.and_then(|seat| self.queues.seats.get(seat)).map(|seat| seat.consumer),
+            consumer: grant
+                .consumer
+                .and_then(|consumer_entry| self.queues.consumer_table.get(consumer_entry))
+                .map(|consumer_entry| consumer_entry.consumer),
             lease: Lease { queue, handle: grant.handle },
             redelivered: grant.redelivered,
             failures: grant.failures,
@@ -174,8 +177,10 @@ impl Shard {
 
     fn tell_late(&mut self, queue: PartitionId, late: Vec<(HolderId, Option<ConsumerId>, Handle)>) {
         let lease_ms_max = self.live(queue).and_then(|live| live.ledger.settings().lease_ms_max).unwrap_or(0);
-        for (holder, seat, handle) in late {
-            let consumer = seat.and_then(|seat| self.queues.seats.get(seat)).map(|seat| seat.consumer);
+        for (holder, consumer_entry, handle) in late {
+            let consumer = consumer_entry
+                .and_then(|consumer_entry| self.queues.consumer_table.get(consumer_entry))
+                .map(|consumer_entry| consumer_entry.consumer);
             let notice = Notice::Late { consumer, lease: Lease { queue, handle }, lease_ms_max };
             self.emit_after(self.queues.sent_lsn, Effect::Notice { holder, notice });
         }
@@ -190,12 +195,12 @@ impl Shard {
         }
         let (mut late, mut given_up) = (Vec::new(), Vec::new());
         let taken = loop {
-            let Some(Opened { live, shelf, .. }) = self.opened(id) else {
+            let Some(Opened { live, queue_records, .. }) = self.opened(id) else {
                 return self.reply_now(holder, ticket, Reply::Taken(Err(QueueError::NoQueue)));
             };
-            match live.ledger.take(now, holder, no_ack, &shelf, &mut live.decided) {
+            match live.ledger.take(now, holder, no_ack, &queue_records, &mut live.decided) {
                 Taken::First(step) => aside(step, &mut late, &mut given_up),
-                Taken::Grant(grant) => break shelf.take(grant.handle.key).map(|found| (grant, found)),
+                Taken::Grant(grant) => break queue_records.take(grant.handle.key).map(|found| (grant, found)),
                 Taken::Empty => break None,
                 Taken::Away => {
                     let wanted = live.ledger.wanted().map(|(_, key)| key);

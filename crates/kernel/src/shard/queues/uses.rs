@@ -11,7 +11,7 @@ use crate::quota::Parked;
 use crate::reply::Reply;
 use crate::shard::Shard;
 use crate::shard::queues::Outcome;
-use crate::shard::queues::seats::{Pause, Seat};
+use crate::shard::queues::consumer_table::{ConsumerEntry, Pause};
 use crate::subscription::{Attach, AttachError, ConsumerId, Release};
 use crate::survey::Flow;
 use model::planted::{Bug, planted};
@@ -31,10 +31,10 @@ pub(super) struct Taker {
 impl Shard {
     pub(super) fn consume(&mut self, now: Now, ctx: &Ctx, consume: &Consume) -> Outcome<u64> {
         let id = self.find_queue(ctx, &consume.queue, Action::Read)?;
-        if self.queues.seats.of(ctx.holder, consume.consumer).is_some() {
+        if self.queues.consumer_table.of(ctx.holder, consume.consumer).is_some() {
             return Err(QueueError::ConsumerExists);
         }
-        let number = self.queues.seats.number();
+        let number = self.queues.consumer_table.number();
         let attach = Attach {
             consumer: number,
             holder: ctx.holder,
@@ -52,11 +52,11 @@ impl Shard {
             AttachError::Exclusive => QueueError::ConsumerExclusive,
             AttachError::TooMany => QueueError::Overloaded { retry_after_ms: None },
         })?;
-        let seat = Seat { holder: ctx.holder, consumer: consume.consumer, queue: id, pool: None };
-        self.queues.seats.sit(number, seat);
+        let consumer_entry = ConsumerEntry { holder: ctx.holder, consumer: consume.consumer, queue: id, pool: None };
+        self.queues.consumer_table.sit(number, consumer_entry);
         if let Some(pool) = consume.pool {
-            self.queues.seats.set_pool(ctx.holder, pool);
-            let pauses = self.queues.seats.join(number, pool.id, std::iter::empty());
+            self.queues.consumer_table.set_pool(ctx.holder, pool);
+            let pauses = self.queues.consumer_table.join(number, pool.id, std::iter::empty());
             self.pause(&pauses);
         }
         // A client is told that it consumes before it is sent anything.
@@ -69,9 +69,9 @@ impl Shard {
 
     /// What is on its way to the consumer arrives before the answer.
     pub(super) fn cancel(&mut self, now: Now, ctx: &Ctx, consumer: ConsumerId) -> Outcome<u64> {
-        if let Some(number) = self.queues.seats.of(ctx.holder, consumer)
-            && let Some(seat) = self.queues.seats.leave(number)
-            && let Some(live) = self.at_work(seat.queue)
+        if let Some(number) = self.queues.consumer_table.of(ctx.holder, consumer)
+            && let Some(consumer_entry) = self.queues.consumer_table.leave(number)
+            && let Some(live) = self.at_work(consumer_entry.queue)
         {
             if planted(Bug::LeaseGivenTwice) {
                 for handle in live.ledger.leases_of(number) {
@@ -79,9 +79,9 @@ impl Shard {
                 }
             }
             live.ledger.detach(number);
-            self.left(now, seat.queue);
+            self.left(now, consumer_entry.queue);
             // It may have been given something in this drain.
-            self.send_parcels();
+            self.send_deliveries();
         }
         Ok((0, self.queues.sent_lsn))
     }
@@ -96,26 +96,28 @@ impl Shard {
     }
 
     pub(super) fn credit(&mut self, ctx: &Ctx, credit: Credit) {
-        let seats = &mut self.queues.seats;
+        let consumer_table = &mut self.queues.consumer_table;
         let number = match credit {
             Credit::Room { consumer, .. } | Credit::Records { consumer, .. } | Credit::Join { consumer, .. } => {
-                seats.of(ctx.holder, consumer)
+                consumer_table.of(ctx.holder, consumer)
             }
             Credit::Pool(pool) => {
-                let pauses = seats.set_pool(ctx.holder, pool);
+                let pauses = consumer_table.set_pool(ctx.holder, pool);
                 return self.pause(&pauses);
             }
         };
-        let Some((number, queue)) = number.and_then(|number| Some((number, seats.get(number)?.queue))) else { return };
+        let Some((number, queue)) = number.and_then(|number| Some((number, consumer_table.get(number)?.queue))) else {
+            return;
+        };
         let Some(live) = self.at_work(queue) else { return };
         match credit {
             Credit::Room { bytes, .. } => live.ledger.add_room(number, bytes),
             Credit::Records { records_max, .. } => live.ledger.set_credit(number, records_max, None),
             Credit::Join { pool, .. } => {
                 let held = live.ledger.leases_of(number).into_iter().map(|handle| Lease { queue, handle });
-                let seats = &mut self.queues.seats;
-                seats.set_pool(ctx.holder, pool);
-                let pauses = seats.join(number, pool.id, held);
+                let consumer_table = &mut self.queues.consumer_table;
+                consumer_table.set_pool(ctx.holder, pool);
+                let pauses = consumer_table.join(number, pool.id, held);
                 self.pause(&pauses);
             }
             Credit::Pool(_) => {}
@@ -123,9 +125,9 @@ impl Shard {
     }
 
     pub(super) fn pause(&mut self, pauses: &[Pause]) {
-        for Pause { queue, seat, paused } in pauses {
+        for Pause { queue, consumer_entry, paused } in pauses {
             if let Some(live) = self.at_work(*queue) {
-                live.ledger.set_paused(*seat, *paused);
+                live.ledger.set_paused(*consumer_entry, *paused);
             }
         }
     }
@@ -136,7 +138,7 @@ impl Shard {
         let found = found.and_then(|id| if is_for_consumers(&id) { Err(QueueError::NotForThis) } else { Ok(id) });
         match found {
             Ok(queue) => {
-                self.queues.seats.holder(ctx.holder).queues.insert(queue);
+                self.queues.consumer_table.holder(ctx.holder).queues.insert(queue);
                 self.take_one(now, Taker { queue, holder: ctx.holder, ticket, no_ack });
             }
             Err(error) => self.answer(ctx, ticket, Err(error), Reply::Taken),
@@ -164,7 +166,7 @@ impl Shard {
                 self.moved(lease.queue, Flow { acked: ended, ..Flow::default() });
             }
         }
-        let pauses = self.queues.seats.ended(ctx.holder, &settle.leases);
+        let pauses = self.queues.consumer_table.ended(ctx.holder, &settle.leases);
         self.pause(&pauses);
     }
 
@@ -179,7 +181,7 @@ impl Shard {
         self.queues.takers = others;
         let own: VecDeque<Taker> = own;
         own.iter().for_each(|taker| self.reply_now(holder, taker.ticket, Reply::Taken(Ok(None))));
-        let Some(known) = self.queues.seats.gone(holder).filter(|_| !self.failed) else { return };
+        let Some(known) = self.queues.consumer_table.gone(holder).filter(|_| !self.failed) else { return };
         for id in known.owned {
             self.remove_queue(id);
         }
@@ -187,7 +189,11 @@ impl Shard {
             let Some(live) = self.at_work(id) else { continue };
             let consumers = live.ledger.consumer_count();
             if planted(Bug::HeldRecordsDropped) {
-                let held: Vec<_> = known.consumers.values().flat_map(|seat| live.ledger.leases_of(*seat)).collect();
+                let held: Vec<_> = known
+                    .consumers
+                    .values()
+                    .flat_map(|consumer_entry| live.ledger.leases_of(*consumer_entry))
+                    .collect();
                 for handle in held {
                     let _ended = live.ledger.ack(handle, &mut live.decided);
                 }

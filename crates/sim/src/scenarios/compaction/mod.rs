@@ -14,7 +14,7 @@ mod plan;
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
 use super::trouble::Fault;
 use super::{Outcome, Setup};
-use crate::actors::outbox::{Outbox, Parcel};
+use crate::actors::outbox::{Outbox, PendingDelivery};
 use crate::history::{History, Op};
 use crate::process::Output;
 use crate::rng::scatter;
@@ -148,7 +148,7 @@ impl<'a> Run<'a> {
         any
     }
 
-    fn submit_batch(&mut self, producer: usize, partition: PartitionId, parcel: &Parcel, asked: Asked) {
+    fn submit_batch(&mut self, producer: usize, partition: PartitionId, parcel: &PendingDelivery, asked: Asked) {
         let Some((placement, _)) = self.partitions.get(&partition).copied() else { return };
         let batch = parcel.batch.clone();
         // Also where it has none: stored before anybody looked, they must be found and removed.
@@ -316,7 +316,7 @@ impl<'a> Run<'a> {
         let compression = batch.header().compression().unwrap_or(Compression::None);
         self.world.sightings.saw_if(compression != Compression::None, "compressed batch");
         self.judge.sends(partition, &contents, numbering, compression, now.wall_ms);
-        outbox.push(Parcel { op, first, count: records, batch, tries: 0, under_way: false, base: None });
+        outbox.push(PendingDelivery { op, first, count: records, batch, tries: 0, under_way: false, base: None });
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use super::drive::{Checked, Drive, SETTLE_US_MAX, Wired, judge, play};
 use super::trouble::Fault;
 use super::{Outcome, Setup};
 use crate::actors::kafka::{Answer, Line, version_of};
-use crate::actors::outbox::{Outbox, Parcel};
+use crate::actors::outbox::{Outbox, PendingDelivery};
 use crate::history::{Event, History, Op, Producer as Sender};
 use crate::network::Arrival;
 use crate::records;
@@ -324,7 +324,7 @@ impl<'a> Run<'a> {
         let event =
             Event::Send { op, client: producer, partition: key.number(), first, count: records, producer: sender };
         self.history.push(now.mono_us, event);
-        outbox.push(Parcel { op, first, count: records, batch, tries: 0, under_way: false, base: None });
+        outbox.push(PendingDelivery { op, first, count: records, batch, tries: 0, under_way: false, base: None });
     }
 
     fn produce(&mut self, client: usize) -> bool {

@@ -12,7 +12,7 @@ pub mod plan;
 use super::drive::{Checked, Drive, SETTLE_US_MAX, judge, play};
 use super::trouble::{Fault, Trouble};
 use super::{Outcome, Setup};
-use crate::actors::outbox::{Outbox, Parcel};
+use crate::actors::outbox::{Outbox, PendingDelivery};
 use crate::history::{Event, History, Op, Producer as Sender};
 use crate::process::Output;
 use crate::records;
@@ -422,7 +422,7 @@ impl<'a> Run<'a> {
             producer: sender,
         };
         self.history.push(now.mono_us, event);
-        outbox.push(Parcel { op, first, count: records, batch, tries: 0, under_way: false, base: None });
+        outbox.push(PendingDelivery { op, first, count: records, batch, tries: 0, under_way: false, base: None });
     }
 
     fn send_next(&mut self, producer: usize, partition: PartitionId, now_us: u64) -> bool {
@@ -434,7 +434,7 @@ impl<'a> Run<'a> {
         true
     }
 
-    fn submit_batch(&mut self, producer: usize, placement: Placement, parcel: &Parcel, asked: Asked) {
+    fn submit_batch(&mut self, producer: usize, placement: Placement, parcel: &PendingDelivery, asked: Asked) {
         let epoch = self.world.process().catalog().leader_epoch(&placement);
         let publish = Publish {
             partition: placement.partition,

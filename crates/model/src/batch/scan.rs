@@ -32,7 +32,7 @@ pub struct Glimpse {
 /// # Errors
 /// [`InflateError::TooLarge`]: compressed records inflate beyond `inflated_max`, or beyond what any batch may. The other: they are not well
 /// formed; what `take` was given before is then not to be relied on.
-pub fn glance(
+pub fn scan(
     batch: &[u8],
     header: &Header,
     inflated_max: usize,
@@ -77,7 +77,7 @@ pub fn look_for_keys(batch: &[u8], header: &Header, inflated_left: &mut usize) -
         return None;
     }
     let mut keys = Keys::All;
-    let looked = glance(batch, header, left, |record| {
+    let looked = scan(batch, header, left, |record| {
         if record.has_key {
             return ControlFlow::Continue(());
         }
@@ -217,9 +217,9 @@ mod tests {
         Records::of(&inflated, header).map(|record| record.ok().map(glimpse)).collect()
     }
 
-    fn glanced(batch: &Bytes, header: &Header) -> Option<Vec<Glimpse>> {
+    fn scanned(batch: &Bytes, header: &Header) -> Option<Vec<Glimpse>> {
         let mut seen = Vec::new();
-        let all = glance(batch, header, usize::MAX, |glimpse| {
+        let all = scan(batch, header, usize::MAX, |glimpse| {
             seen.push(glimpse);
             ControlFlow::Continue(())
         });
@@ -228,7 +228,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_glance_sees_what_a_walk_sees(
+        fn a_scan_sees_what_a_walk_sees(
             records in proptest::collection::vec(record(), 1..60),
             number in 0..5u8,
             spoiled in proptest::option::of((any::<usize>(), any::<u8>())),
@@ -243,7 +243,7 @@ mod tests {
             let header = Header { record_count: records.len() as i32 + lie, ..Header::read(&plain).unwrap() };
             let batch = Batch { bytes: plain.into(), header };
             let batch = compressed(&batch, Compression::from_number(number).unwrap()).unwrap();
-            prop_assert_eq!(glanced(batch.bytes(), batch.header()), walked(batch.bytes(), batch.header()));
+            prop_assert_eq!(scanned(batch.bytes(), batch.header()), walked(batch.bytes(), batch.header()));
         }
     }
 

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A consumer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seat {
+pub(super) struct ConsumerEntry {
     pub holder: HolderId,
     /// As its holder numbers it.
     pub consumer: ConsumerId,
@@ -53,25 +53,25 @@ impl Shared {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pause {
     pub queue: PartitionId,
-    pub seat: ConsumerId,
+    pub consumer_entry: ConsumerId,
     pub paused: bool,
 }
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(super) struct Seats {
-    by_number: HashMap<ConsumerId, Seat, FixedState>,
+pub(super) struct ConsumerTable {
+    by_number: HashMap<ConsumerId, ConsumerEntry, FixedState>,
     holders: HashMap<HolderId, Holder, FixedState>,
     number: u64,
 }
 
-impl Seats {
+impl ConsumerTable {
     pub(super) fn len(&self) -> usize {
         self.by_number.len()
     }
 
-    pub(super) fn get(&self, seat: ConsumerId) -> Option<&Seat> {
-        self.by_number.get(&seat)
+    pub(super) fn get(&self, consumer_entry: ConsumerId) -> Option<&ConsumerEntry> {
+        self.by_number.get(&consumer_entry)
     }
 
     /// The seat of a holder's consumer.
@@ -96,30 +96,30 @@ impl Seats {
         ConsumerId(self.number)
     }
 
-    pub(super) fn sit(&mut self, number: ConsumerId, seat: Seat) {
-        self.by_number.insert(number, seat);
-        let holder = self.holder(seat.holder);
-        holder.consumers.insert(seat.consumer, number);
-        holder.queues.insert(seat.queue);
+    pub(super) fn sit(&mut self, number: ConsumerId, consumer_entry: ConsumerEntry) {
+        self.by_number.insert(number, consumer_entry);
+        let holder = self.holder(consumer_entry.holder);
+        holder.consumers.insert(consumer_entry.consumer, number);
+        holder.queues.insert(consumer_entry.queue);
     }
 
     /// A consumer is gone. What it holds still counts in its pool.
-    pub(super) fn leave(&mut self, number: ConsumerId) -> Option<Seat> {
-        let seat = self.by_number.remove(&number)?;
-        if let Some(holder) = self.holders.get_mut(&seat.holder) {
-            holder.consumers.remove(&seat.consumer);
-            if let Some(pool) = seat.pool.and_then(|pool| holder.pools.get_mut(&pool)) {
+    pub(super) fn leave(&mut self, number: ConsumerId) -> Option<ConsumerEntry> {
+        let consumer_entry = self.by_number.remove(&number)?;
+        if let Some(holder) = self.holders.get_mut(&consumer_entry.holder) {
+            holder.consumers.remove(&consumer_entry.consumer);
+            if let Some(pool) = consumer_entry.pool.and_then(|pool| holder.pools.get_mut(&pool)) {
                 pool.members.remove(&number);
             }
         }
-        Some(seat)
+        Some(consumer_entry)
     }
 
     /// A holder is gone, and its seats with it.
     pub(super) fn gone(&mut self, holder: HolderId) -> Option<Holder> {
         let known = self.holders.remove(&holder)?;
-        for seat in known.consumers.values() {
-            self.by_number.remove(seat);
+        for consumer_entry in known.consumers.values() {
+            self.by_number.remove(consumer_entry);
         }
         Some(known)
     }
@@ -133,9 +133,9 @@ impl Seats {
 
     /// A consumer shares a pool from now on, with what it holds.
     pub(super) fn join(&mut self, number: ConsumerId, pool: u64, held: impl Iterator<Item = Lease>) -> Vec<Pause> {
-        let Some(seat) = self.by_number.get_mut(&number) else { return Vec::new() };
-        let before = seat.pool.replace(pool);
-        let holder = seat.holder;
+        let Some(consumer_entry) = self.by_number.get_mut(&number) else { return Vec::new() };
+        let before = consumer_entry.pool.replace(pool);
+        let holder = consumer_entry.holder;
         let pools = &mut self.holders.entry(holder).or_default().pools;
         if let Some(before) = before.filter(|before| *before != pool).and_then(|before| pools.get_mut(&before)) {
             before.members.remove(&number);
@@ -148,7 +148,7 @@ impl Seats {
 
     /// A record was given to a consumer. Whoever must be paused now, if its pool is full by it.
     pub(super) fn given(&mut self, number: ConsumerId, lease: Lease) -> Vec<Pause> {
-        let Some(Seat { holder, pool: Some(pool), .. }) = self.by_number.get(&number).copied() else {
+        let Some(ConsumerEntry { holder, pool: Some(pool), .. }) = self.by_number.get(&number).copied() else {
             return Vec::new();
         };
         let shared = self.holder(holder).pools.entry(pool).or_default();
@@ -179,7 +179,8 @@ impl Seats {
             return Vec::new();
         };
         let paused = shared.is_full();
-        let seats = shared.members.iter().filter_map(|number| Some((*number, self.by_number.get(number)?.queue)));
-        seats.map(|(seat, queue)| Pause { queue, seat, paused }).collect()
+        let consumer_table =
+            shared.members.iter().filter_map(|number| Some((*number, self.by_number.get(number)?.queue)));
+        consumer_table.map(|(consumer_entry, queue)| Pause { queue, consumer_entry, paused }).collect()
     }
 }

@@ -46,7 +46,7 @@ const ROWS_MAX: usize = 64;
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Slip {
+pub struct RecordMeta {
     /// When it came (wall clock, milliseconds), where its own time says something else.
     pub came_ms: Option<u64>,
     /// When it expires by itself.
@@ -91,15 +91,15 @@ fn read_times(fields: &mut Fields<'_>) -> Times {
     Times { came_ms: fields.varint().checked_sub(1), expires_ms: fields.varint().checked_sub(1) }
 }
 
-impl Slip {
+impl RecordMeta {
     /// Is there nothing to be kept?
     pub fn is_empty(&self) -> bool {
-        *self == Slip::default()
+        *self == RecordMeta::default()
     }
 
     /// What a record has with it. One that is not well formed says nothing.
-    pub fn read(record: &Record<'_>) -> Slip {
-        let Some(stored) = of(record) else { return Slip::default() };
+    pub fn read(record: &Record<'_>) -> RecordMeta {
+        let Some(stored) = of(record) else { return RecordMeta::default() };
         let mut fields = Fields::of(stored);
         let Times { came_ms, expires_ms } = read_times(&mut fields);
         let (priority, keys) = (fields.u8(), read_keys(&mut fields));
@@ -108,7 +108,11 @@ impl Slip {
             Later { due_ms, topic, ttl_ms: fields.varint().checked_sub(1) }
         });
         let deaths = (!fields.failed() && !fields.is_empty()).then(|| Arc::new(read_deaths(&mut fields)));
-        if fields.end().is_ok() { Slip { came_ms, expires_ms, priority, keys, deaths, later } } else { Slip::default() }
+        if fields.end().is_ok() {
+            RecordMeta { came_ms, expires_ms, priority, keys, deaths, later }
+        } else {
+            RecordMeta::default()
+        }
     }
 
     /// The same records, each with this slip. `None`: they cannot be opened.
@@ -132,7 +136,7 @@ impl Slip {
     }
 
     /// The record has died in a queue just now, and is sent on. It keeps no time to live.
-    pub fn dies(self, death: Death, sent: Sent) -> Slip {
+    pub fn dies(self, death: Death, sent: Sent) -> RecordMeta {
         let now_ms = death.first_ms;
         let (before, mut rows) = match self.deaths {
             Some(deaths) => (Some(deaths.sent.clone()), deaths.rows.clone()),
@@ -145,7 +149,7 @@ impl Slip {
         };
         rows.truncate(ROWS_MAX - 1);
         rows.insert(0, row);
-        Slip { came_ms: Some(now_ms), expires_ms: None, deaths: Some(Arc::new(Deaths { sent, rows })), ..self }
+        RecordMeta { came_ms: Some(now_ms), expires_ms: None, deaths: Some(Arc::new(Deaths { sent, rows })), ..self }
     }
 
     /// Would the record, which has died just now, go round in circles by coming to this queue? It has died there before, and nobody has
@@ -177,7 +181,7 @@ fn with_header(batch: &Batch, stored: &[u8]) -> Option<Batch> {
 pub fn take_off(fields: &Bytes) -> Option<(Option<Arc<Deaths>>, Bytes)> {
     let record = Record::of(fields, 0)?;
     of(&record)?;
-    Some((Slip::read(&record).deaths, record.without_first_header().into()))
+    Some((RecordMeta::read(&record).deaths, record.without_first_header().into()))
 }
 
 /// The same of all records of a batch, which have one or none.
@@ -265,16 +269,17 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_goes_with_its_records_and_comes_off_without_a_trace() {
+    fn a_record_meta_goes_with_its_records_and_comes_off_without_a_trace() {
         let headers = vec![("colour".into(), Some("red".into())), ("nothing".into(), None)];
         let record = NewRecord { timestamp_ms: 7, key: Some("k".into()), value: Some("v".into()), headers };
         let later = NewRecord { timestamp_ms: 9, ..NewRecord::default() };
         let batch = build(&[record, later], Numbering::NONE);
-        let slip = Slip { came_ms: Some(3), priority: 7, keys: vec!["k".into(), "l".into()], ..Slip::default() };
-        let slip = slip.dies(death("q", Why::Expired, 9), sent("dead"));
+        let record_meta =
+            RecordMeta { came_ms: Some(3), priority: 7, keys: vec!["k".into(), "l".into()], ..RecordMeta::default() };
+        let record_meta = record_meta.dies(death("q", Why::Expired, 9), sent("dead"));
         let later = Some(Later { due_ms: 1 << 40, topic: "later".into(), ttl_ms: Some(0) });
-        for slip in [Slip { expires_ms: Some(5), later, ..Slip::default() }, slip] {
-            let with = slip.put_on(&batch).expect("records");
+        for record_meta in [RecordMeta { expires_ms: Some(5), later, ..RecordMeta::default() }, record_meta] {
+            let with = record_meta.put_on(&batch).expect("records");
             assert_eq!(Batch::check(with.bytes().clone(), usize::MAX), Ok(with.clone()));
             let read = |batch: &Batch| -> Vec<(i64, Bytes)> {
                 let records = Records::of(&batch.bytes()[HEADER_BYTES..], batch.header());
@@ -285,10 +290,10 @@ mod tests {
             assert_eq!(take_off_all(&batch), Cow::Borrowed(&batch));
             for ((with_ms, with), (ms, fields)) in read(&with).iter().zip(read(&batch)) {
                 let record = Record::of(with, 0).expect("a record");
-                assert_eq!(Slip::read(&record), slip);
-                let times = Times { came_ms: slip.came_ms, expires_ms: slip.expires_ms };
+                assert_eq!(RecordMeta::read(&record), record_meta);
+                let times = Times { came_ms: record_meta.came_ms, expires_ms: record_meta.expires_ms };
                 assert_eq!(Times::of(&record), Some(times));
-                assert_eq!((*with_ms, take_off(with)), (ms, Some((slip.deaths.clone(), fields.clone()))));
+                assert_eq!((*with_ms, take_off(with)), (ms, Some((record_meta.deaths.clone(), fields.clone()))));
                 assert_eq!(take_off(&fields), None);
             }
         }
@@ -296,25 +301,29 @@ mod tests {
 
     #[test]
     fn deaths_are_counted_by_queue_and_reason_and_the_last_stands_first() {
-        let mut slip = Slip::default();
+        let mut record_meta = RecordMeta::default();
         let deaths = [("a", Why::Rejected, 1), ("b", Why::Expired, 2), ("a", Why::Expired, 3), ("a", Why::Rejected, 4)];
         for (queue, why, ms) in deaths {
-            slip = slip.dies(death(queue, why, ms), sent(queue));
+            record_meta = record_meta.dies(death(queue, why, ms), sent(queue));
         }
-        let rows = &slip.deaths.as_ref().expect("deaths").rows;
+        let rows = &record_meta.deaths.as_ref().expect("deaths").rows;
         let told: Vec<_> = rows.iter().map(|row| (&*row.queue, row.why, row.count, row.first_ms)).collect();
         assert_eq!(told, [("a", Why::Rejected, 2, 1), ("a", Why::Expired, 1, 3), ("b", Why::Expired, 1, 2)]);
         let came: Vec<_> = rows.iter().map(|row| row.sent.as_ref().map(|sent| &*sent.topic)).collect();
         assert_eq!(came, [None, Some("b"), Some("a")], "how it had come there the first time");
-        let slip = (0..100).fold(slip, |slip, queue| slip.dies(death(&queue.to_string(), Why::Expired, 5), sent("x")));
-        let rows = &slip.deaths.as_ref().expect("deaths").rows;
+        let record_meta = (0..100).fold(record_meta, |record_meta, queue| {
+            record_meta.dies(death(&queue.to_string(), Why::Expired, 5), sent("x"))
+        });
+        let rows = &record_meta.deaths.as_ref().expect("deaths").rows;
         assert_eq!((rows.len(), &*rows[0].queue), (ROWS_MAX, "99"));
     }
 
     #[test]
     fn a_circle_is_one_that_nobody_rejects_in() {
         let of = |deaths: &[(&str, Why)]| {
-            deaths.iter().fold(Slip::default(), |slip, (queue, why)| slip.dies(death(queue, *why, 1), sent("x")))
+            deaths.iter().fold(RecordMeta::default(), |record_meta, (queue, why)| {
+                record_meta.dies(death(queue, *why, 1), sent("x"))
+            })
         };
         let expired = of(&[("a", Why::Dropped), ("b", Why::Expired)]);
         assert!(expired.circles("a") && expired.circles("b") && !expired.circles("c"));
@@ -325,18 +334,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_slip_or_none(stored in any::<Vec<u8>>(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+        fn any_bytes_are_a_record_meta_or_none(stored in any::<Vec<u8>>(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
             let batch = build(&[NewRecord::default()], Numbering::NONE);
             let mut near = Vec::new();
-            let slip = Slip::default().dies(death("q", Why::Failed, 1), sent("x")).dies(death("r", Why::Dropped, 1), sent("y"));
-            put_deaths(&mut near, slip.deaths.as_ref().expect("deaths"));
+            let record_meta = RecordMeta::default().dies(death("q", Why::Failed, 1), sent("x")).dies(death("r", Why::Dropped, 1), sent("y"));
+            put_deaths(&mut near, record_meta.deaths.as_ref().expect("deaths"));
             let mut near = [&[0, 0, 0, 0, 0], &near[..]].concat();
             let at = at.index(near.len());
             near[at] = byte;
             for stored in [stored, near] {
                 let marked = with_header(&batch, &stored).expect("records");
                 let record = Records::of(&marked.bytes()[HEADER_BYTES..], marked.header()).next().expect("one").expect("a record");
-                let _ = Slip::read(&record);
+                let _ = RecordMeta::read(&record);
             }
         }
     }

@@ -48,9 +48,9 @@ struct Kept {
 
 /// See the module. Clones are the same memory.
 #[derive(Clone, Debug, Default)]
-pub struct Everything(Arc<Mutex<VecDeque<Kept>>>);
+pub struct MetadataCache(Arc<Mutex<VecDeque<Kept>>>);
 
-impl Everything {
+impl MetadataCache {
     /// The answer to this, if topics are still what they were.
     pub fn find(&self, catalog: &Catalog, asked: &Asked) -> Option<Bytes> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -80,17 +80,17 @@ mod tests {
         let host = Arc::from("here");
         let asked =
             |version, port| Asked::new(&who, Format { version, flexible: false }, (&host, port), [false, false]);
-        let (catalog, everything) = (Catalog::new(Arc::from([])), Everything::default());
+        let (catalog, cache) = (Catalog::new(Arc::from([])), MetadataCache::default());
         let answer = Bytes::from(vec![7; KEPT_BYTES_MIN]);
-        everything.keep(&catalog, asked(5, 9092), &answer);
-        everything.keep(&catalog, asked(6, 9092), &answer.slice(1..));
-        assert_eq!(everything.find(&catalog.clone(), &asked(5, 9092)), Some(answer.clone()));
-        assert_eq!([asked(6, 9092), asked(5, 9093)].map(|asked| everything.find(&catalog, &asked)), [None, None]);
+        cache.keep(&catalog, asked(5, 9092), &answer);
+        cache.keep(&catalog, asked(6, 9092), &answer.slice(1..));
+        assert_eq!(cache.find(&catalog.clone(), &asked(5, 9092)), Some(answer.clone()));
+        assert_eq!([asked(6, 9092), asked(5, 9093)].map(|asked| cache.find(&catalog, &asked)), [None, None]);
         let changed = Catalog::new(Arc::from([]));
-        assert_eq!(everything.find(&changed, &asked(5, 9092)), None);
+        assert_eq!(cache.find(&changed, &asked(5, 9092)), None);
         for port in 0..10 {
-            everything.keep(&changed, asked(5, port), &answer);
+            cache.keep(&changed, asked(5, port), &answer);
         }
-        assert_eq!(everything.0.lock().unwrap().len(), KEPT_MAX);
+        assert_eq!(cache.0.lock().unwrap().len(), KEPT_MAX);
     }
 }

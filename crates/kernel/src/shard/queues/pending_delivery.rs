@@ -8,18 +8,18 @@
 
 use crate::effect::Effect;
 use crate::queue::{Delivery, TakenRecord};
+use crate::record_meta;
 use crate::reply::Reply;
 use crate::shard::Shard;
 use crate::shard::queues::Queues;
 use crate::shard::queues::records::{Found, Where};
-use crate::slip;
 use bytes::Bytes;
 use model::{HolderId, Lsn, Ticket};
 use std::ops::Range;
 
 /// See the module.
 #[derive(Debug)]
-pub(in crate::shard) struct Parcel {
+pub(in crate::shard) struct PendingDelivery {
     holder: HolderId,
     /// It answers a take: how many are still ready.
     take: Option<(Ticket, u64)>,
@@ -30,16 +30,16 @@ pub(in crate::shard) struct Parcel {
     slips: Vec<usize>,
 }
 
-impl Parcel {
-    pub(super) fn new(holder: HolderId, take: Option<(Ticket, u64)>) -> Parcel {
-        Parcel { holder, take, deliveries: Vec::new(), open: Vec::new(), slips: Vec::new() }
+impl PendingDelivery {
+    pub(super) fn new(holder: HolderId, take: Option<(Ticket, u64)>) -> PendingDelivery {
+        PendingDelivery { holder, take, deliveries: Vec::new(), open: Vec::new(), slips: Vec::new() }
     }
 
     pub(in crate::shard) fn effect(self) -> Effect {
-        let Parcel { holder, take, mut deliveries, slips, .. } = self;
+        let PendingDelivery { holder, take, mut deliveries, slips, .. } = self;
         for at in slips {
             let delivery = &mut deliveries[at];
-            if let Some((deaths, record)) = slip::take_off(&delivery.record) {
+            if let Some((deaths, record)) = record_meta::take_off(&delivery.record) {
                 (delivery.deaths, delivery.record) = (deaths, record);
             }
         }
@@ -62,29 +62,31 @@ impl Parcel {
 
 /// Parcels that are being filled, and the frame that each waits for. Few: they are looked for from the end.
 #[derive(Debug, Default)]
-pub(super) struct Parcels(Vec<(Lsn, Parcel)>);
+pub(super) struct PendingDeliveries(Vec<(Lsn, PendingDelivery)>);
 
 /// Beyond, a holder's deliveries of one drain may leave in more than one parcel.
 const LOOKED_AT_MAX: usize = 16;
 
-impl Parcels {
-    fn of(&mut self, holder: HolderId, after: Lsn) -> &mut Parcel {
-        let Parcels(parcels) = self;
-        let mut known = parcels.iter().enumerate().rev().take(LOOKED_AT_MAX);
-        let known = known.find(|(_, (lsn, parcel))| (*lsn, parcel.holder) == (after, holder)).map(|(at, _)| at);
+impl PendingDeliveries {
+    fn of(&mut self, holder: HolderId, after: Lsn) -> &mut PendingDelivery {
+        let PendingDeliveries(pending_deliveries) = self;
+        let mut known = pending_deliveries.iter().enumerate().rev().take(LOOKED_AT_MAX);
+        let known = known
+            .find(|(_, (lsn, pending_delivery))| (*lsn, pending_delivery.holder) == (after, holder))
+            .map(|(at, _)| at);
         let at = known.unwrap_or_else(|| {
-            parcels.push((after, Parcel::new(holder, None)));
-            parcels.len() - 1
+            pending_deliveries.push((after, PendingDelivery::new(holder, None)));
+            pending_deliveries.len() - 1
         });
-        &mut parcels[at].1
+        &mut pending_deliveries[at].1
     }
 }
 
 impl Queues {
     /// The open frame is closed while parcels are being filled: those that stand in it have their bytes.
-    pub(in crate::shard) fn parcels_closed(&mut self, body: &Bytes) {
-        let Parcels(parcels) = &mut self.parcels;
-        parcels.iter_mut().for_each(|(_, parcel)| parcel.closed(body));
+    pub(in crate::shard) fn deliveries_closed(&mut self, body: &Bytes) {
+        let PendingDeliveries(pending_deliveries) = &mut self.pending_deliveries;
+        pending_deliveries.iter_mut().for_each(|(_, pending_delivery)| pending_delivery.closed(body));
     }
 }
 
@@ -92,20 +94,25 @@ impl Shard {
     /// Puts a delivery into its holder's parcel. Its record's bytes may be known only later.
     pub(super) fn pack(&mut self, holder: HolderId, after: Lsn, delivery: Delivery, found: Found) {
         let after = if after <= self.durable_lsn() { Lsn(0) } else { after };
-        let has_slip = found.has_slip;
+        let has_record_meta = found.has_record_meta;
         let bytes = self.bytes_of(found);
-        Shard::put(self.queues.parcels.of(holder, after), delivery, bytes, has_slip);
+        Shard::put(self.queues.pending_deliveries.of(holder, after), delivery, bytes, has_record_meta);
     }
 
-    fn put(parcel: &mut Parcel, mut delivery: Delivery, bytes: Result<Bytes, Range<usize>>, has_slip: bool) {
-        if has_slip {
-            parcel.slips.push(parcel.deliveries.len());
+    fn put(
+        pending_delivery: &mut PendingDelivery,
+        mut delivery: Delivery,
+        bytes: Result<Bytes, Range<usize>>,
+        has_record_meta: bool,
+    ) {
+        if has_record_meta {
+            pending_delivery.slips.push(pending_delivery.deliveries.len());
         }
         match bytes {
             Ok(record) => delivery.record = record,
-            Err(range) => parcel.open.push((parcel.deliveries.len(), range)),
+            Err(range) => pending_delivery.open.push((pending_delivery.deliveries.len(), range)),
         }
-        parcel.deliveries.push(delivery);
+        pending_delivery.deliveries.push(delivery);
     }
 
     fn bytes_of(&mut self, found: Found) -> Result<Bytes, Range<usize>> {
@@ -125,24 +132,24 @@ impl Shard {
     /// Answers a take.
     pub(super) fn answer_take(&mut self, taker: (HolderId, Ticket), after: Lsn, ready: u64, taken: (Delivery, Found)) {
         let (holder, ticket) = taker;
-        let mut parcel = Parcel::new(holder, Some((ticket, ready)));
-        let has_slip = taken.1.has_slip;
+        let mut pending_delivery = PendingDelivery::new(holder, Some((ticket, ready)));
+        let has_record_meta = taken.1.has_record_meta;
         let bytes = self.bytes_of(taken.1);
-        Shard::put(&mut parcel, taken.0, bytes, has_slip);
-        self.send(after, parcel);
+        Shard::put(&mut pending_delivery, taken.0, bytes, has_record_meta);
+        self.send(after, pending_delivery);
     }
 
     /// Everything that was packed goes out, when it is durable.
-    pub(super) fn send_parcels(&mut self) {
-        let Parcels(mut parcels) = std::mem::take(&mut self.queues.parcels);
-        for (after, parcel) in parcels.drain(..) {
-            self.send(after, parcel);
+    pub(super) fn send_deliveries(&mut self) {
+        let PendingDeliveries(mut pending_deliveries) = std::mem::take(&mut self.queues.pending_deliveries);
+        for (after, pending_delivery) in pending_deliveries.drain(..) {
+            self.send(after, pending_delivery);
         }
-        self.queues.parcels = Parcels(parcels);
+        self.queues.pending_deliveries = PendingDeliveries(pending_deliveries);
     }
 
-    fn send(&mut self, after: Lsn, parcel: Parcel) {
+    fn send(&mut self, after: Lsn, pending_delivery: PendingDelivery) {
         self.queues.sent_lsn = self.queues.sent_lsn.max(after);
-        self.parcel_after(after, parcel);
+        self.delivery_after(after, pending_delivery);
     }
 }
