@@ -116,7 +116,8 @@ impl Part {
             Part::Ranges(ranges) if ranges.capacity() > 64 && ranges.len() < ranges.capacity() / 4 => {
                 ranges.shrink_to(ranges.len() * 2);
             }
-            Part::Ranges(_) => {}
+            // A shrunk vector doubles from an odd capacity and can outgrow the bitmap that `bytes_at_most` assumes.
+            Part::Ranges(ranges) => ranges.shrink_to(RANGES_MAX),
             Part::Bits(bits) => {
                 let mut carry = 0;
                 let mut count = 0;
@@ -362,6 +363,17 @@ mod tests {
             prop_assert_eq!(&anew, &set);
             prop_assert_eq!(set.remove(0, u64::MAX), plain.len() as u64);
             prop_assert!(set.parts.is_empty());
+        }
+    }
+
+    #[test]
+    fn ranges_that_shrink_and_grow_again_stay_within_the_bound() {
+        let mut set = KeySet::default();
+        (0..300).step_by(2).for_each(|key| _ = set.insert(key, key + 1));
+        set.remove(18, 300);
+        for key in (300..5_000).step_by(2) {
+            set.insert(key, key + 1);
+            assert!(set.bytes() <= set.bytes_at_most(), "{} bytes at key {key}", set.bytes());
         }
     }
 

@@ -252,10 +252,15 @@ fn large_requests_that_stop_half_way_lock_nobody_out_and_are_ended() {
     let mut half = (8 * MIB as u32).to_be_bytes().to_vec();
     // The beginning of a Produce request, so that nothing is wrong with it yet.
     half.extend_from_slice(&[0, 0, 0, 9, 0, 0, 0, 1, 0, 1, b't', 0]);
-    half.resize(700_000, 0);
-    let peers = that_send(&node, &half, 2);
-    // They hold more than there is for requests once all of it was read.
-    while node.figure("polylog_received_bytes_total") < 2 * half.len() as u64 {}
+    half.resize(1_100_000, 0);
+    let mut peers = that_send(&node, &[], 2);
+    // Only one connection may read beyond the budget, so peers that send at the same time would wait for each other.
+    // The last byte arrives while the budget is exceeded, which gives that privilege to the second peer.
+    for (peer, bytes) in [(0, &half[..300_000]), (1, &half[..]), (1, &[0][..])] {
+        let received = node.figure("polylog_received_bytes_total") + bytes.len() as u64;
+        peers[peer].write_all(bytes).unwrap();
+        while node.figure("polylog_received_bytes_total") < received {}
+    }
     assert_eq!(node.figure(CLOSED_FOR_FAULT), 0);
     client.produce("t", &[b"small"]);
     // What needs memory waits until they are ended; long before their requests are too slow (30 s and more).
