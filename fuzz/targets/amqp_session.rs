@@ -12,7 +12,7 @@ use head_amqp::wire::frame::PROTOCOL_HEADER;
 use head_amqp::wire::methods::{ConnectionOpen, ConnectionStartOk, ConnectionTuneOk};
 use kernel::auth::Principal;
 use kernel::command::Origin;
-use kernel::queue::{Declared, Delivery, Exchange, Lease, Queue, QueueError, Routed, TakenRecord};
+use kernel::queue::{Declared, Delivery, RoutedTopic, Lease, Queue, QueueError, Routed, TakenRecord};
 use kernel::subscription::{ConsumerId, Handle};
 use kernel::{Catalog, Command, Reply};
 use libfuzzer_sys::fuzz_target;
@@ -106,10 +106,10 @@ impl Kernel {
 
     fn answer(&mut self, command: Command, comes: &mut Option<Delivery>) -> Option<Reply> {
         Some(match command {
-            Command::DeclareExchange(declare) => Reply::Exchange(match declare.settings {
+            Command::DeclareRoutedTopic(declare) => Reply::RoutedTopic(match declare.settings {
                 None => Err(QueueError::NoTopic),
                 Some(settings) => {
-                    let object = Arc::new(Exchange { id: declare.id, name: declare.name, settings });
+                    let object = Arc::new(RoutedTopic { id: declare.id, name: declare.name, settings });
                     Ok(Declared { object, existed: true, ready: 0, consumers: 0 })
                 }
             }),

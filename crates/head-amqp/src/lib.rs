@@ -122,7 +122,7 @@ pub fn policies_of_stream<'a>(policies: &'a Policies, name: &str) -> Applied<'a>
 }
 
 /// The type and the arguments that an exchange was declared with.
-pub fn exchange_arguments(settings: &kernel::queue::ExchangeSettings) -> (wire::ShortString, Table) {
+pub fn exchange_arguments(settings: &kernel::queue::RoutedTopicSettings) -> (wire::ShortString, Table) {
     map::exchange_stored(settings)
 }
 

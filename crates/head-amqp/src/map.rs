@@ -19,7 +19,7 @@ use crate::wire::methods::ExchangeDeclare;
 use crate::wire::{RawField, ShortString, Table, TableWriter, Value};
 use bytes::{BufMut, Bytes, BytesMut};
 use kernel::Command;
-use kernel::queue::{DeclareExchange, ExchangeSettings, How, Life};
+use kernel::queue::{DeclareRoutedTopic, How, Life, RoutedTopicSettings};
 use kernel::routing::{self, Asked, HashOf, Kind, Matching};
 use model::TopicId;
 use policy::Policies;
@@ -74,14 +74,14 @@ fn hash_of(arguments: &Table) -> Result<HashOf, Refusal> {
 ///
 /// # Errors
 /// As [`exchange_kind`], or the name of its alternate is none.
-pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Result<ExchangeSettings, Refusal> {
+pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Result<RoutedTopicSettings, Refusal> {
     let (kind, delays) = exchange_kind(&declare.kind, &declare.arguments)?;
     let alternate = alternate(&policies.of_exchange(declare.exchange.as_bytes()).arguments(&declare.arguments))?;
     let stored = TableWriter::new()
         .field("type", &Value::String(Bytes::copy_from_slice(declare.kind.as_bytes())))
         .field("arguments", &Value::Table(declare.arguments.clone()))
         .table();
-    Ok(ExchangeSettings {
+    Ok(RoutedTopicSettings {
         kind,
         life: if declare.durable { Life::Durable } else { Life::Volatile },
         auto_delete: declare.auto_delete,
@@ -104,7 +104,7 @@ fn alternate(arguments: &Table) -> Result<Option<Arc<str>>, Refusal> {
 }
 
 /// The type and the arguments that an exchange was declared with. One that another head made has the plain type of its kind.
-pub fn exchange_stored(settings: &ExchangeSettings) -> (ShortString, Table) {
+pub fn exchange_stored(settings: &RoutedTopicSettings) -> (ShortString, Table) {
     let stored = Table::new(settings.stored.clone()).unwrap_or_default();
     let arguments = match stored.get("arguments") {
         Some(Value::Table(arguments)) => arguments,
@@ -146,7 +146,7 @@ pub fn predeclare(random: &mut Random, policies: &Policies) -> impl Iterator<Ite
         };
         let settings = exchange_settings(&declare, policies).ok().map(Arc::new);
         let (id, name) = (topic_id(random), Arc::from(*name));
-        Command::DeclareExchange(DeclareExchange { id, name, settings, by_policy: true, is_given: true })
+        Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: true, is_given: true })
     })
 }
 

@@ -6,7 +6,8 @@
 
 use crate::auth::Principal;
 use crate::queue::{
-    Alter, Atomic, Bind, Consume, Credit, DeclareExchange, DeclareQueue, ExchangeSettings, QueueSettings, Route, Settle,
+    Alter, Atomic, Bind, Consume, Credit, DeclareQueue, DeclareRoutedTopic, QueueSettings, Route, RoutedTopicSettings,
+    Settle,
 };
 use crate::subscription::ConsumerId;
 use crate::survey::Survey;
@@ -54,12 +55,12 @@ pub enum Command {
     Gone,
 
     // Of queues (`queue.rs`), to the namespace's cell.
-    /// Makes a topic that routes, or finds it. Replied with [`crate::Reply::Exchange`].
-    DeclareExchange(DeclareExchange),
+    /// Makes a topic that routes, or finds it. Replied with [`crate::Reply::RoutedTopic`].
+    DeclareRoutedTopic(DeclareRoutedTopic),
     /// Replied with [`crate::Reply::Done`].
-    AlterExchange(Alter<ExchangeSettings>),
+    AlterRoutedTopic(Alter<RoutedTopicSettings>),
     /// Removes a topic that routes, and the bindings from and to it. Replied with [`crate::Reply::Done`].
-    DeleteExchange { name: Arc<str>, if_unused: bool },
+    DeleteRoutedTopic { name: Arc<str>, if_unused: bool },
     /// Makes a queue, or finds it. Replied with [`crate::Reply::Queue`].
     DeclareQueue(DeclareQueue),
     /// Replied with [`crate::Reply::Done`].

@@ -34,14 +34,14 @@ pub enum Life {
 
 /// A topic that routes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exchange {
+pub struct RoutedTopic {
     pub id: TopicId,
     pub name: Arc<str>,
-    pub settings: Arc<ExchangeSettings>,
+    pub settings: Arc<RoutedTopicSettings>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExchangeSettings {
+pub struct RoutedTopicSettings {
     pub kind: Kind,
     pub life: Life,
     /// Goes with the last binding from it, once it had one.
@@ -56,10 +56,10 @@ pub struct ExchangeSettings {
     pub stored: Bytes,
 }
 
-impl ExchangeSettings {
+impl RoutedTopicSettings {
     /// A durable one of which nothing more is asked.
-    pub fn plain(kind: Kind) -> ExchangeSettings {
-        ExchangeSettings {
+    pub fn plain(kind: Kind) -> RoutedTopicSettings {
+        RoutedTopicSettings {
             kind,
             life: Life::Durable,
             auto_delete: false,
@@ -108,12 +108,12 @@ pub struct DeadLetter {
 
 /// Makes a topic that routes, if there is none of that name. Replied with the one that is there then: whether it is what was wanted, heads compare.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DeclareExchange {
+pub struct DeclareRoutedTopic {
     /// Random bytes from the head's driver, made into the topic's id.
     pub id: TopicId,
     pub name: Arc<str>,
     /// `None`: only looked for.
-    pub settings: Option<Arc<ExchangeSettings>>,
+    pub settings: Option<Arc<RoutedTopicSettings>>,
     /// Where it leads on was not said by whoever declares it, who need not be allowed to write there then.
     pub by_policy: bool,
     /// Every namespace has it, whoever comes first: no right is needed to make it.

@@ -5,7 +5,7 @@ use crate::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, LocateError, ProducerError, PublishError,
     ReadError, TrimError,
 };
-use crate::queue::{self, Exchange, Queue, QueueError, Routed, TakenRecord};
+use crate::queue::{self, Queue, QueueError, Routed, RoutedTopic, TakenRecord};
 use crate::survey::Surveyed;
 use bytes::Bytes;
 use model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
@@ -23,7 +23,7 @@ pub enum Reply {
     Described(Result<Described, DescribeError>),
     Producer(Result<ProducerReady, ProducerError>),
     Coordinated(Result<Bytes, CoordinatorError>),
-    Exchange(Result<queue::Declared<Exchange>, QueueError>),
+    RoutedTopic(Result<queue::Declared<RoutedTopic>, QueueError>),
     Queue(Result<queue::Declared<Queue>, QueueError>),
     /// How many records were settled or removed by it, where there is something to count.
     Done(Result<u64, QueueError>),

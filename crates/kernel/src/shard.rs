@@ -19,14 +19,14 @@
 //!   2. A reply leaves when every frame that it was read from is durable; reads of records never wait but end at `high`.
 //!   3. After the log has failed nothing is decided any more.
 
-mod ahead;
 mod cold;
 mod frame;
-mod looks;
 mod open;
 mod peers;
 mod queues;
+mod read_ahead;
 mod release;
+mod scans;
 mod upkeep;
 mod watches;
 
@@ -47,7 +47,7 @@ use crate::log::read::Checked;
 use crate::log::{append, locate, producers, read, trim};
 use crate::quota::{Admission, Admit, Incoming, Parked};
 use crate::reply::{Described, Located, ProducerReady, Published, Reply, Trimmed};
-use crate::shard::looks::Search;
+use crate::shard::scans::Search;
 use crate::spill::compaction::Compaction;
 use crate::spill::merge::Merge;
 use crate::spill::segments::Segments;
@@ -151,7 +151,7 @@ pub struct Shard {
     release: release::Release,
     watches: watches::Watches,
     pub(crate) cold: cold::Cold,
-    looks: looks::Looks,
+    looks: scans::Looks,
     peers: peers::Peers,
     admission: Admission,
     gaps: Gaps,

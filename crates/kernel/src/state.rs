@@ -260,8 +260,8 @@ impl State {
     /// Folds a change of what routes; one that does not survive has no record, and is folded by this alone.
     pub fn change_routes(&mut self, change: &RouteChange) {
         self.routes.apply(change, &mut self.changes.routes);
-        if let RouteChange::Put(namespace, exchange) = change {
-            self.join(*namespace, &exchange.name);
+        if let RouteChange::Put(namespace, routed_topic) = change {
+            self.join(*namespace, &routed_topic.name);
         }
     }
 
@@ -272,8 +272,8 @@ impl State {
         if let Some(queue) = self.queue_named(namespace, name) {
             self.join_queue(queue, log);
         }
-        if let Some(exchange) = self.routes.named(namespace, name).map(|exchange| exchange.id) {
-            self.routes.set_log(exchange, log);
+        if let Some(routed_topic) = self.routes.named(namespace, name).map(|routed_topic| routed_topic.id) {
+            self.routes.set_log(routed_topic, log);
         }
     }
 
@@ -438,7 +438,9 @@ impl State {
                     }
                 }
             }
-            Object::Exchange(namespace, exchange) => self.load_route(RouteChange::Put(namespace, Arc::new(exchange))),
+            Object::RoutedTopic(namespace, routed_topic) => {
+                self.load_route(RouteChange::Put(namespace, Arc::new(routed_topic)))
+            }
             // Whatever it leads to has been loaded: kinds stand in the order of their numbers.
             Object::Binding(binding) => self.load_route(RouteChange::Bind(Arc::new(binding))),
         }
@@ -457,8 +459,8 @@ impl State {
 
     fn load_route(&mut self, change: RouteChange) {
         self.routes.apply(&change, &mut RoutesChanged::default());
-        if let RouteChange::Put(namespace, exchange) = change {
-            self.join(namespace, &exchange.name);
+        if let RouteChange::Put(namespace, routed_topic) = change {
+            self.join(namespace, &routed_topic.name);
         }
     }
 

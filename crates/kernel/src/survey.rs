@@ -3,7 +3,7 @@
 //!
 //! Owns: the questions and the shapes of the answers. Must not know: how they are shown. Nothing is changed by a survey.
 
-use crate::queue::{BindTo, Exchange, Queue};
+use crate::queue::{BindTo, Queue, RoutedTopic};
 use crate::routing::Place;
 use crate::subscription::{ConsumerId, Depth};
 use bytes::Bytes;
@@ -33,7 +33,7 @@ pub struct Surveyed {
     pub queues: Vec<QueueFigures>,
     /// Where the next piece of queues begins. `None`: this was the last.
     pub next: Option<PartitionId>,
-    pub topics: Vec<Arc<Exchange>>,
+    pub topics: Vec<Arc<RoutedTopic>>,
     pub bindings: Vec<BindingFigures>,
     /// Behind which the next piece of bindings begins. `None`: this was the last.
     pub bindings_behind: Option<Place>,

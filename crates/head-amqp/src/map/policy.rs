@@ -16,7 +16,7 @@ use crate::verbs::queue_declare::REPLY_TO;
 use crate::wire::{ShortString, Table, TableWriter, Value};
 use kernel::auth::Pattern;
 use kernel::command::TopicSettings;
-use kernel::queue::{ExchangeSettings, QueueSettings};
+use kernel::queue::{QueueSettings, RoutedTopicSettings};
 use std::sync::Arc;
 
 /// Of these the least counts. They are what a policy of the operators' kind may set.
@@ -244,10 +244,10 @@ impl Policies {
     }
 
     /// The same of an exchange.
-    pub fn renewed_exchange(&self, name: &str, settings: &ExchangeSettings) -> Option<ExchangeSettings> {
+    pub fn renewed_exchange(&self, name: &str, settings: &RoutedTopicSettings) -> Option<RoutedTopicSettings> {
         let (_, declared) = super::exchange_stored(settings);
         let alternate = super::alternate(&self.of_exchange(name.as_bytes()).arguments(&declared)).ok()?;
-        (alternate != settings.alternate).then(|| ExchangeSettings { alternate, ..settings.clone() })
+        (alternate != settings.alternate).then(|| RoutedTopicSettings { alternate, ..settings.clone() })
     }
 }
 

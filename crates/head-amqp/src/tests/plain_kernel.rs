@@ -7,8 +7,8 @@ use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{DeclareTopic, LocateBy, TopicSettings};
 use kernel::queue::{
-    Atomic, AttributeValue, Bind, BindTo, Consume, Credit, Death, Deaths, DeclareExchange, DeclareQueue, Declared,
-    Delivery, Exchange, How, Lease, Life, Notice, Queue, QueueError, Route, Routed, Sent, Settle, TakenRecord,
+    Atomic, AttributeValue, Bind, BindTo, Consume, Credit, Death, Deaths, DeclareQueue, DeclareRoutedTopic, Declared,
+    Delivery, How, Lease, Life, Notice, Queue, QueueError, Route, Routed, RoutedTopic, Sent, Settle, TakenRecord,
 };
 use kernel::reply::{self as command_reply, Located, Published, ReadReply};
 use kernel::routing::{BindError, Binding, Destination, Message, Router, Value};
@@ -68,7 +68,7 @@ pub struct PlainKernel {
     watches: BTreeSet<(PartitionId, HolderId)>,
     now_ms: u64,
     router: Router,
-    exchanges: BTreeMap<Arc<str>, Arc<Exchange>>,
+    exchanges: BTreeMap<Arc<str>, Arc<RoutedTopic>>,
     lines: BTreeMap<Arc<str>, Line>,
     pools: BTreeMap<(HolderId, u64), u32>,
     last: u64,
@@ -79,8 +79,8 @@ impl PlainKernel {
         self.now_ms = now.wall_ms;
         let me = ctx.holder;
         let reply = match command {
-            Command::DeclareExchange(declare) => Reply::Exchange(self.declare_exchange(ctx, declare)),
-            Command::DeleteExchange { name, if_unused } => Reply::Done(self.delete_exchange(&name, if_unused)),
+            Command::DeclareRoutedTopic(declare) => Reply::RoutedTopic(self.declare_exchange(ctx, declare)),
+            Command::DeleteRoutedTopic { name, if_unused } => Reply::Done(self.delete_exchange(&name, if_unused)),
             Command::DeclareQueue(declare) => Reply::Queue(self.declare_queue(me, declare)),
             Command::DeleteQueue { name, if_unused, if_empty } => {
                 Reply::Done(self.delete_queue(me, &name, if_unused, if_empty))
@@ -267,14 +267,18 @@ impl PlainKernel {
         Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(0) }
     }
 
-    fn declare_exchange(&mut self, ctx: &Ctx, declare: DeclareExchange) -> Result<Declared<Exchange>, QueueError> {
+    fn declare_exchange(
+        &mut self,
+        ctx: &Ctx,
+        declare: DeclareRoutedTopic,
+    ) -> Result<Declared<RoutedTopic>, QueueError> {
         let existed = self.exchanges.contains_key(&declare.name);
         if !existed {
             let settings = declare.settings.ok_or(QueueError::NoTopic)?;
             assert_alone(&settings.stored);
             let (name, kind) = (declare.name.clone(), settings.kind.clone());
             self.router.put_topic(declare.id, ctx.namespace, &name, kind, settings.alternate.clone());
-            self.exchanges.insert(name.clone(), Arc::new(Exchange { id: declare.id, name, settings }));
+            self.exchanges.insert(name.clone(), Arc::new(RoutedTopic { id: declare.id, name, settings }));
         }
         let object = self.exchanges[&declare.name].clone();
         Ok(Declared { object, existed, ready: 0, consumers: 0 })

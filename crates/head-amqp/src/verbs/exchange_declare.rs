@@ -6,7 +6,7 @@ use crate::errors::{About, Compared, Kind, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{ExchangeDeclare, ExchangeDeclareOk};
 use crate::wire::{ShortString, Value};
-use kernel::queue::{DeclareExchange, ExchangeSettings, Life, QueueError};
+use kernel::queue::{DeclareRoutedTopic, Life, QueueError, RoutedTopicSettings};
 use kernel::{Command, Reply};
 use std::sync::Arc;
 
@@ -35,13 +35,13 @@ pub fn start(cx: &mut Cx<'_>, mut declare: ExchangeDeclare) -> Result<Started, R
     };
     let name = map::name(&declare.exchange)?;
     let (id, by_policy) = (map::topic_id(cx.random), declare.arguments.get("alternate-exchange").is_none());
-    let command = Command::DeclareExchange(DeclareExchange { id, name, settings, by_policy, is_given: false });
+    let command = Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy, is_given: false });
     Ok(Started::Asked(command, Box::new(Declaring { declare, about, missing })))
 }
 
 /// # Errors
 /// What is said if there is none.
-fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &About) -> Result<ExchangeSettings, Refusal> {
+fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &About) -> Result<RoutedTopicSettings, Refusal> {
     if declare.passive {
         return Err(Refusal::None { object: about.exchange() });
     }
@@ -58,7 +58,7 @@ fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &About) -> Result<Exc
 
 impl Running for Declaring {
     fn finish(self: Box<Self>, _: &mut Cx<'_>, reply: Reply) -> Result<Finished, Refusal> {
-        let Reply::Exchange(declared) = reply else { return Err(STRANGE_REPLY) };
+        let Reply::RoutedTopic(declared) = reply else { return Err(STRANGE_REPLY) };
         let declared = match declared {
             Ok(declared) => declared,
             Err(QueueError::NoTopic) => return Err(self.missing),
@@ -72,7 +72,7 @@ impl Running for Declaring {
 }
 
 /// Is it what is declared? Looked at in RabbitMQ's order.
-fn compare(settings: &ExchangeSettings, declare: &ExchangeDeclare, about: &About) -> Result<(), Refusal> {
+fn compare(settings: &RoutedTopicSettings, declare: &ExchangeDeclare, about: &About) -> Result<(), Refusal> {
     let (kind, arguments) = map::exchange_stored(settings);
     let differs = |argument, received, current| {
         Err(Refusal::Inequivalent { argument, object: about.exchange(), received, current })

@@ -10,10 +10,10 @@
 pub mod append;
 pub mod block_read;
 pub mod locate;
-pub mod look;
 pub mod partition;
 pub mod partition_producers;
 pub mod producers;
 pub mod read;
+pub mod scan;
 pub mod tail;
 pub mod trim;

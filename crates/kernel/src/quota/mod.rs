@@ -58,7 +58,7 @@ impl Incoming {
             Incoming::Route(_) => Reply::Routed(Err(of_queues())),
             Incoming::Atomic(_) => Reply::Committed(Err(of_queues())),
             Incoming::Ask(command) => match **command {
-                Command::DeclareExchange(_) => Reply::Exchange(Err(of_queues())),
+                Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(of_queues())),
                 Command::DeclareQueue(_) => Reply::Queue(Err(of_queues())),
                 Command::Take { .. } => Reply::Taken(Err(of_queues())),
                 Command::Survey(_) => Reply::Surveyed(Err(of_queues())),

@@ -250,7 +250,7 @@ pub(super) fn log_failed(reply: &Reply) -> Reply {
         Reply::Deleted(_) => Reply::Deleted(Err(DeleteError::LogFailed)),
         Reply::Producer(_) => Reply::Producer(Err(ProducerError::LogFailed)),
         Reply::Coordinated(_) => Reply::Coordinated(Err(CoordinatorError::LogFailed)),
-        Reply::Exchange(_) => Reply::Exchange(Err(QueueError::LogFailed)),
+        Reply::RoutedTopic(_) => Reply::RoutedTopic(Err(QueueError::LogFailed)),
         Reply::Queue(_) => Reply::Queue(Err(QueueError::LogFailed)),
         Reply::Done(_) => Reply::Done(Err(QueueError::LogFailed)),
         Reply::Routed(_) => Reply::Routed(Err(QueueError::LogFailed)),

@@ -7,8 +7,8 @@
 use crate::command::Origin;
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::segment::{Place, SHARED, SegmentIndex, SegmentWriter};
-use crate::log::look::{Look, Looked};
 use crate::log::read::{self, BlockRange};
+use crate::log::scan::{Look, Looked};
 use crate::spill::compaction::{Keys, Rule};
 use crate::spill::packing;
 use crate::spill::sharing::Sharing;

@@ -62,8 +62,8 @@ fn written(partition: &Partition) -> Captured {
 /// An object of what routes.
 pub(super) fn written_route(survivor: &Survivor<'_>) -> (ObjectKey, Vec<u8>) {
     match survivor {
-        Survivor::Exchange(namespace, exchange) => {
-            (object::key_exchange(exchange.id), object::encode_exchange(*namespace, exchange))
+        Survivor::RoutedTopic(namespace, routed_topic) => {
+            (object::key_routed_topic(routed_topic.id), object::encode_routed_topic(*namespace, routed_topic))
         }
         Survivor::Binding(binding) => (object::key_binding(binding.number), object::encode_binding(binding)),
     }
@@ -180,9 +180,9 @@ impl State {
                     None => capture.out.push((object::key_hosted(id), None)),
                 }
             }
-            for id in routes.exchanges {
+            for id in routes.routed_topics {
                 let written = self.routes.survivor(id).map(|survivor| written_route(&survivor).1);
-                capture.out.push((object::key_exchange(id), written));
+                capture.out.push((object::key_routed_topic(id), written));
             }
             capture.out.extend(gone.into_iter().map(|id| (object::key_partition(id), None)));
             for (which, key) in notes {

@@ -11,7 +11,7 @@
 //!
 //! Invariant: `router` knows the topics that stand here, and no others.
 
-use crate::queue::{Exchange, Life, VOLATILE_FROM};
+use crate::queue::{Life, RoutedTopic, VOLATILE_FROM};
 use crate::routing::{Binding, Destination, Place, Router};
 use model::{Lsn, NamespaceId, PartitionId, TopicId};
 use rpds::RedBlackTreeMapSync;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteChange {
     /// A topic that routes is there from now on, or has other settings.
-    Put(NamespaceId, Arc<Exchange>),
+    Put(NamespaceId, Arc<RoutedTopic>),
     /// It is gone, and with it every binding from it and to it.
     Delete(TopicId),
     Bind(Arc<Binding>),
@@ -33,7 +33,7 @@ pub enum RouteChange {
 /// What changed of what survives, since somebody took it.
 #[derive(Debug, Default)]
 pub struct RoutesChanged {
-    pub exchanges: BTreeSet<TopicId>,
+    pub routed_topics: BTreeSet<TopicId>,
     /// By number; `None`: it is gone.
     pub bindings: BTreeMap<u64, Option<Arc<Binding>>>,
 }
@@ -41,8 +41,8 @@ pub struct RoutesChanged {
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
-    by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<Exchange>>,
-    by_id: RedBlackTreeMapSync<TopicId, (NamespaceId, Arc<Exchange>)>,
+    by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<RoutedTopic>>,
+    by_id: RedBlackTreeMapSync<TopicId, (NamespaceId, Arc<RoutedTopic>)>,
     router: Router,
     /// The last frame that changed them.
     pub last_lsn: Lsn,
@@ -53,12 +53,12 @@ impl Routes {
         &self.router
     }
 
-    pub fn named(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<&Arc<Exchange>> {
+    pub fn named(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<&Arc<RoutedTopic>> {
         self.by_name.get(&(namespace, name.clone()))
     }
 
-    pub fn get(&self, id: TopicId) -> Option<&Arc<Exchange>> {
-        self.by_id.get(&id).map(|(_, exchange)| exchange)
+    pub fn get(&self, id: TopicId) -> Option<&Arc<RoutedTopic>> {
+        self.by_id.get(&id).map(|(_, routed_topic)| routed_topic)
     }
 
     /// How many topics that route there are, in all namespaces.
@@ -71,28 +71,28 @@ impl Routes {
     }
 
     /// Those of one namespace, by name.
-    pub fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<Exchange>> {
+    pub fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<RoutedTopic>> {
         let from = (namespace, Arc::from(""));
         let of = self.by_name.range(from..).take_while(move |((known, _), _)| *known == namespace);
-        of.map(|(_, exchange)| exchange)
+        of.map(|(_, routed_topic)| routed_topic)
     }
 
     /// Those of one namespace, by name, from behind this one on.
-    pub fn behind(&self, namespace: NamespaceId, name: &Option<Arc<str>>) -> impl Iterator<Item = &Arc<Exchange>> {
+    pub fn behind(&self, namespace: NamespaceId, name: &Option<Arc<str>>) -> impl Iterator<Item = &Arc<RoutedTopic>> {
         let from =
             name.clone().map_or(Bound::Included((namespace, Arc::from(""))), |name| Bound::Excluded((namespace, name)));
         let of = self.by_name.range((from, Bound::Unbounded)).take_while(move |((known, _), _)| *known == namespace);
-        of.map(|(_, exchange)| exchange)
+        of.map(|(_, routed_topic)| routed_topic)
     }
 
     fn survives(&self, id: TopicId) -> bool {
-        self.get(id).is_some_and(|exchange| exchange.settings.life == Life::Durable)
+        self.get(id).is_some_and(|routed_topic| routed_topic.settings.life == Life::Durable)
     }
 
     /// The topic, if it survives.
     pub fn survivor(&self, id: TopicId) -> Option<Survivor<'_>> {
-        let (namespace, exchange) = self.by_id.get(&id).filter(|_| self.survives(id))?;
-        Some(Survivor::Exchange(*namespace, exchange))
+        let (namespace, routed_topic) = self.by_id.get(&id).filter(|_| self.survives(id))?;
+        Some(Survivor::RoutedTopic(*namespace, routed_topic))
     }
 
     /// Does a binding from there to there survive a restart?
@@ -107,7 +107,7 @@ impl Routes {
     /// Is it such that it must be logged?
     pub fn is_logged(&self, change: &RouteChange) -> bool {
         match change {
-            RouteChange::Put(_, exchange) => exchange.settings.life == Life::Durable,
+            RouteChange::Put(_, routed_topic) => routed_topic.settings.life == Life::Durable,
             RouteChange::Delete(id) => self.survives(*id),
             RouteChange::Bind(binding) | RouteChange::Unbind(binding) => {
                 self.binding_survives(binding.source, binding.destination)
@@ -118,27 +118,27 @@ impl Routes {
     /// Folds a change. Total.
     pub fn apply(&mut self, change: &RouteChange, changed: &mut RoutesChanged) {
         match change {
-            RouteChange::Put(namespace, exchange) => {
-                let Exchange { id, name, settings } = &**exchange;
+            RouteChange::Put(namespace, routed_topic) => {
+                let RoutedTopic { id, name, settings } = &**routed_topic;
                 if settings.life == Life::Durable {
-                    changed.exchanges.insert(*id);
+                    changed.routed_topics.insert(*id);
                 }
-                self.by_name.insert_mut((*namespace, name.clone()), exchange.clone());
-                self.by_id.insert_mut(*id, (*namespace, exchange.clone()));
+                self.by_name.insert_mut((*namespace, name.clone()), routed_topic.clone());
+                self.by_id.insert_mut(*id, (*namespace, routed_topic.clone()));
                 self.router.put_topic(*id, *namespace, name, settings.kind.clone(), settings.alternate.clone());
             }
             RouteChange::Delete(id) => {
-                let Some((namespace, exchange)) = self.by_id.get(id).cloned() else { return };
+                let Some((namespace, routed_topic)) = self.by_id.get(id).cloned() else { return };
                 let survived = self.survives(*id);
                 // While both ends are known.
                 for binding in self.router.remove_topic(*id) {
                     self.gone(&binding, changed);
                 }
                 if survived {
-                    changed.exchanges.insert(*id);
+                    changed.routed_topics.insert(*id);
                 }
                 self.by_id.remove_mut(id);
-                self.by_name.remove_mut(&(namespace, exchange.name.clone()));
+                self.by_name.remove_mut(&(namespace, routed_topic.name.clone()));
             }
             RouteChange::Bind(binding) => {
                 if self.router.bind(binding.clone()) && self.binding_survives(binding.source, binding.destination) {
@@ -174,7 +174,7 @@ impl Routes {
 
     /// What else goes, if a queue or a topic does: topics that go with their last binding, and lose it so, one after the other.
     pub fn goes_along(&self, gone: Destination) -> Vec<TopicId> {
-        let goes_with_last = |id: &TopicId| self.get(*id).is_some_and(|exchange| exchange.settings.auto_delete);
+        let goes_with_last = |id: &TopicId| self.get(*id).is_some_and(|routed_topic| routed_topic.settings.auto_delete);
         let mut along: Vec<TopicId> = Vec::new();
         // A copy to try it on, once it is known to be needed.
         let mut after: Option<Router> = None;
@@ -214,7 +214,7 @@ pub struct RoutesWalk {
 /// Something that survives.
 #[derive(Debug)]
 pub enum Survivor<'a> {
-    Exchange(NamespaceId, &'a Exchange),
+    RoutedTopic(NamespaceId, &'a RoutedTopic),
     Binding(&'a Binding),
 }
 
@@ -259,12 +259,12 @@ impl RoutesWalk {
     fn enter(&mut self, before: Option<TopicId>, count: &mut usize, take: &mut dyn FnMut(Survivor<'_>)) {
         use std::ops::Bound::{Excluded, Unbounded};
         let mut behind = self.routes.by_id.range((before.map_or(Unbounded, Excluded), Unbounded));
-        let Some((id, (namespace, exchange))) = behind.next() else {
+        let Some((id, (namespace, routed_topic))) = behind.next() else {
             self.is_over = true;
             return;
         };
-        if exchange.settings.life == Life::Durable {
-            take(Survivor::Exchange(*namespace, exchange));
+        if routed_topic.settings.life == Life::Durable {
+            take(Survivor::RoutedTopic(*namespace, routed_topic));
         }
         *count += 1;
         self.at = Some((*id, None));

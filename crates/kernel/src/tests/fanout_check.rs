@@ -58,7 +58,7 @@ impl Check {
         system.members[0].wal.frames_a_slot = 3;
         let mut check = Check { system, ticket: 0, next: 0, queues: vec![VecDeque::new(); queues] };
         let command = |text: String| route_script::command(&Line::of(&text), 1).expect("a command");
-        check.ask(command("exchange fan kind=fanout".into()));
+        check.ask(command("routed_topic fan kind=fanout".into()));
         for queue in 0..queues {
             let (name, settings) = (name(queue), Some(Arc::default()));
             check.ask(Command::DeclareQueue(DeclareQueue { name, settings, by_policy: false }));

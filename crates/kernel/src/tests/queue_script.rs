@@ -170,7 +170,7 @@ impl Script {
                 let how = if *existed { "there" } else { "made" };
                 format!("{name} {id} {how}: {ready} ready, {consumers} consumers")
             }
-            Reply::Exchange(Ok(Declared { object, existed, .. })) => {
+            Reply::RoutedTopic(Ok(Declared { object, existed, .. })) => {
                 format!("{} {:?} {}", object.name, object.settings.kind, if *existed { "there" } else { "made" })
             }
             Reply::Done(Ok(count)) => format!("done {count}"),
@@ -192,7 +192,7 @@ impl Script {
                 let queues: Vec<String> = surveyed.queues.iter().map(figures).collect();
                 queues.join("\n")
             }
-            Reply::Exchange(Err(error))
+            Reply::RoutedTopic(Err(error))
             | Reply::Queue(Err(error))
             | Reply::Done(Err(error))
             | Reply::Routed(Err(error))

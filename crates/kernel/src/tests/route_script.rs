@@ -2,13 +2,13 @@
 //! The words of scripts about topics that route.
 //!
 //! ```text
-//! exchange NAME kind=direct|fanout|topic|headers|hash [volatile] [auto_delete] [internal] [delays] [alternate=NAME]    look NAME
-//! unexchange NAME [unused]    bind|unbind SOURCE queue=NAME|topic=NAME [key=KEY] [all=NAME:VALUE,..|any=NAME:VALUE,..]    exchanges
+//! routed_topic NAME kind=direct|fanout|topic|headers|hash [volatile] [auto_delete] [internal] [delays] [alternate=NAME]    look NAME
+//! delete_routed_topic NAME [unused]    bind|unbind SOURCE queue=NAME|topic=NAME [key=KEY] [all=NAME:VALUE,..|any=NAME:VALUE,..]    routed_topics
 //! ```
 
 use super::script::Line;
 use crate::command::Command;
-use crate::queue::{AttributeValue, Attributes, Bind, BindTo, DeclareExchange, ExchangeSettings, Life};
+use crate::queue::{AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Life, RoutedTopicSettings};
 use crate::routing::{Arguments, Asked, Destination, HashOf, Kind, Matching, Value};
 use crate::shard::Shard;
 use bytes::Bytes;
@@ -21,7 +21,7 @@ pub(super) fn command(line: &Line<'_>, ticket: u64) -> Option<Command> {
     let name = || Arc::<str>::from(line.words.get(1).copied().unwrap_or_default());
     let is = |word: &str| line.words.contains(&word);
     Some(match line.words[0] {
-        "exchange" => {
+        "routed_topic" => {
             let kind = match line.options.get("kind") {
                 Some(&"direct") => Kind::Direct,
                 Some(&"fanout") => Kind::Fanout,
@@ -30,7 +30,7 @@ pub(super) fn command(line: &Line<'_>, ticket: u64) -> Option<Command> {
                 Some(&"hash") => Kind::Hash(HashOf::Key),
                 other => panic!("kind {other:?}"),
             };
-            let settings = ExchangeSettings {
+            let settings = RoutedTopicSettings {
                 kind,
                 life: if is("volatile") { Life::Volatile } else { Life::Durable },
                 auto_delete: is("auto_delete"),
@@ -42,15 +42,15 @@ pub(super) fn command(line: &Line<'_>, ticket: u64) -> Option<Command> {
             declare(id(ticket), name(), Some(settings.into()))
         }
         "look" => declare(id(ticket), name(), None),
-        "unexchange" => Command::DeleteExchange { name: name(), if_unused: is("unused") },
+        "delete_routed_topic" => Command::DeleteRoutedTopic { name: name(), if_unused: is("unused") },
         "bind" => Command::Bind(bind(line)),
         "unbind" => Command::Unbind(bind(line)),
         _ => return None,
     })
 }
 
-fn declare(id: TopicId, name: Arc<str>, settings: Option<Arc<ExchangeSettings>>) -> Command {
-    Command::DeclareExchange(DeclareExchange { id, name, settings, by_policy: false, is_given: false })
+fn declare(id: TopicId, name: Arc<str>, settings: Option<Arc<RoutedTopicSettings>>) -> Command {
+    Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: false, is_given: false })
 }
 
 fn id(ticket: u64) -> TopicId {
@@ -87,9 +87,9 @@ pub(super) fn attributes(line: &Line<'_>) -> Option<Box<Attributes>> {
 pub(super) fn list(shard: &Shard) -> String {
     let mut out = String::new();
     let routes = &shard.state.routes;
-    for exchange in routes.of(NamespaceId::DEFAULT) {
-        writeln!(out, "{} {:?}", exchange.name, exchange.settings.kind).expect("text");
-        for binding in routes.router().from(exchange.id) {
+    for routed_topic in routes.of(NamespaceId::DEFAULT) {
+        writeln!(out, "{} {:?}", routed_topic.name, routed_topic.settings.kind).expect("text");
+        for binding in routes.router().from(routed_topic.id) {
             let to = match binding.destination {
                 Destination::Queue(queue) => format!("queue {queue}"),
                 Destination::Topic(topic) => routes.get(topic).map_or("nowhere".into(), |topic| topic.name.to_string()),

@@ -328,7 +328,7 @@ impl Script {
                     writeln!(extra, "{name} {value}").expect("text");
                 }
             }
-            "exchanges" => extra = super::route_script::list(&self.system.members[0].shard),
+            "routed_topics" => extra = super::route_script::list(&self.system.members[0].shard),
             _ => self.ask_queues(&line, holder),
         }
         self.system.pump();
@@ -497,14 +497,14 @@ scripts!(
     queue_cold,
     queue_volatile,
     queue_scratch,
-    exchange_logs,
-    exchanges,
+    routed_topic_logs,
+    routed_topics,
     fanout,
     fanout_large,
     fanout_spill,
     feeds,
     auto_delete,
-    deaths,
+    dead_letters,
     delays,
     limits,
     altered_queues,

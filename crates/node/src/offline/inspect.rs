@@ -11,7 +11,7 @@ use kernel::format::v1::checkpoint;
 use kernel::format::v1::head::{self, FileHead, HEAD_BYTES};
 use kernel::format::v1::object::{Compacted, Object};
 use kernel::format::v1::segment::{SHARED, SegmentIndex, Trailer, decode_footer};
-use kernel::queue::Exchange;
+use kernel::queue::RoutedTopic;
 use kernel::routing::Binding;
 use media::identity;
 use media::local::wal::frame::FrameKind;
@@ -465,8 +465,8 @@ fn object_text(object: &Object) -> String {
                 "partition {id} below {replaced} in segment {segment}, compacted below {clean}, tombstones due ms {due}"
             )
         }
-        Object::Exchange(namespace, exchange) => {
-            let Exchange { id, name, settings } = exchange;
+        Object::RoutedTopic(namespace, exchange) => {
+            let RoutedTopic { id, name, settings } = exchange;
             format!("{name:?} {id} namespace {namespace}, {:?}", settings.kind)
         }
         Object::Binding(binding) => {

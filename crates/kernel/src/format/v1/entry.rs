@@ -43,7 +43,7 @@ use crate::format::FormatError;
 use crate::format::v1::fields::Fields;
 use crate::format::v1::object::{OFFSET_MAX, put_hosted, put_topic, read_hosted, read_topic};
 use crate::format::v1::queue;
-use crate::format::v1::routes::{self, put_binding, put_exchange, read_binding, read_exchange};
+use crate::format::v1::routes::{self, put_binding, put_routed_topic, read_binding, read_routed_topic};
 use crate::log::partition::{Hosted, HostedRow};
 use crate::queue::{DeadLetter, Queue, QueueSettings};
 use crate::record_meta::Times;
@@ -81,8 +81,8 @@ const QUEUE_PUT: u8 = 40;
 const QUEUE_DELETE: u8 = 41;
 const BIND: u8 = 42;
 const UNBIND: u8 = 43;
-const EXCHANGE_PUT: u8 = 44;
-const EXCHANGE_DELETE: u8 = 45;
+const ROUTED_TOPIC_PUT: u8 = 44;
+const ROUTED_TOPIC_DELETE: u8 = 45;
 
 const NOTE_HAS_VALUE: u16 = 1;
 
@@ -339,12 +339,12 @@ pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
             flags = u16::from(lane);
         }
         Record::Route(change) => match change {
-            RouteChange::Put(namespace, exchange) => {
-                kind = EXCHANGE_PUT;
-                put_exchange(body, *namespace, exchange);
+            RouteChange::Put(namespace, routed_topic) => {
+                kind = ROUTED_TOPIC_PUT;
+                put_routed_topic(body, *namespace, routed_topic);
             }
             RouteChange::Delete(topic) => {
-                kind = EXCHANGE_DELETE;
+                kind = ROUTED_TOPIC_DELETE;
                 body.extend_from_slice(&topic.0);
             }
             RouteChange::Bind(binding) | RouteChange::Unbind(binding) => {
@@ -386,7 +386,7 @@ pub(crate) fn put_bytes(record: &Record) -> usize {
         | Record::ProducerIds { .. }
         | Record::ProducerForget { .. }
         | Record::QueueDelete(_) => 16,
-        Record::Route(RouteChange::Put(_, exchange)) => routes::exchange_bytes(exchange),
+        Record::Route(RouteChange::Put(_, routed_topic)) => routes::routed_topic_bytes(routed_topic),
         Record::Route(RouteChange::Bind(binding) | RouteChange::Unbind(binding)) => routes::binding_bytes(binding),
         Record::Route(RouteChange::Delete(_)) => 16,
     };
@@ -523,13 +523,13 @@ impl<'a> Entries<'a> {
                 fields.end().map_err(|at| damaged(pos + at, "a binding is not well formed"))?;
                 Record::Route(if kind == BIND { RouteChange::Bind(binding) } else { RouteChange::Unbind(binding) })
             }
-            EXCHANGE_PUT => {
+            ROUTED_TOPIC_PUT => {
                 let mut fields = Fields::of(payload);
-                let (namespace, exchange) = read_exchange(&mut fields);
+                let (namespace, routed_topic) = read_routed_topic(&mut fields);
                 fields.end().map_err(|at| damaged(pos + at, "a topic that routes is not well formed"))?;
-                Record::Route(RouteChange::Put(namespace, Arc::new(exchange)))
+                Record::Route(RouteChange::Put(namespace, Arc::new(routed_topic)))
             }
-            EXCHANGE_DELETE => {
+            ROUTED_TOPIC_DELETE => {
                 let mut fields = Fields::of(payload);
                 let topic = TopicId(fields.id());
                 fields.end().map_err(|at| damaged(pos + at, "a topic id has 16 bytes"))?;
@@ -658,8 +658,8 @@ mod tests {
             Record::TopicDelete(topic.id),
         ];
         let records = [records, of_queues()].concat();
-        let exchanges = routes::tests::exchanges().into_iter().map(Arc::new);
-        let puts = exchanges.map(|exchange| RouteChange::Put(NamespaceId(3), exchange));
+        let routed_topics = routes::tests::routed_topics().into_iter().map(Arc::new);
+        let puts = routed_topics.map(|routed_topic| RouteChange::Put(NamespaceId(3), routed_topic));
         let [one, other] = routes::tests::bindings().try_into().expect("two");
         let bindings = [RouteChange::Bind(Arc::new(one)), RouteChange::Unbind(Arc::new(other))];
         let changes = puts.chain(bindings).chain([RouteChange::Delete(TopicId([3; 16]))]);

@@ -40,12 +40,12 @@ use crate::format::v1::checkpoint::ObjectKey;
 use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
 use crate::format::v1::queue::{put_queue, read_queue};
 use crate::format::v1::routes::{
-    binding_bytes, exchange_bytes, put_binding, put_exchange, read_binding, read_exchange,
+    binding_bytes, put_binding, put_routed_topic, read_binding, read_routed_topic, routed_topic_bytes,
 };
 use crate::log::partition::{Hosted, HostedRow, Partition};
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::producers::{Producer, SEQUENCED_MAX, Sequenced};
-use crate::queue::{Exchange, Queue};
+use crate::queue::{Queue, RoutedTopic};
 use crate::routing::Binding;
 use model::{LeaderEpoch, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId, varint};
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ pub const PARTITION: u8 = 4;
 pub const NOTE: u8 = 5;
 pub const SPILL: u8 = 6;
 pub const COMPACTED: u8 = 7;
-pub const EXCHANGE: u8 = 9;
+pub const ROUTED_TOPIC: u8 = 9;
 pub const BINDING: u8 = 10;
 
 /// No offset beyond this is ever given out, so that sums of offsets and batch lengths cannot overflow.
@@ -87,7 +87,7 @@ pub enum Object {
     },
     /// Nor is this: where a partition's batches are.
     Compacted(PartitionId, Compacted),
-    Exchange(NamespaceId, Exchange),
+    RoutedTopic(NamespaceId, RoutedTopic),
     Binding(Binding),
 }
 
@@ -173,17 +173,17 @@ pub(crate) fn key_compacted(id: PartitionId) -> ObjectKey {
     ObjectKey { kind: COMPACTED, key: id.0.to_be_bytes().to_vec() }
 }
 
-pub(crate) fn key_exchange(id: TopicId) -> ObjectKey {
-    ObjectKey { kind: EXCHANGE, key: id.0.to_vec() }
+pub(crate) fn key_routed_topic(id: TopicId) -> ObjectKey {
+    ObjectKey { kind: ROUTED_TOPIC, key: id.0.to_vec() }
 }
 
 pub(crate) fn key_binding(number: u64) -> ObjectKey {
     ObjectKey { kind: BINDING, key: number.to_be_bytes().to_vec() }
 }
 
-pub(crate) fn encode_exchange(namespace: NamespaceId, exchange: &Exchange) -> Vec<u8> {
-    let mut out = Vec::with_capacity(exchange_bytes(exchange));
-    put_exchange(&mut out, namespace, exchange);
+pub(crate) fn encode_routed_topic(namespace: NamespaceId, routed_topic: &RoutedTopic) -> Vec<u8> {
+    let mut out = Vec::with_capacity(routed_topic_bytes(routed_topic));
+    put_routed_topic(&mut out, namespace, routed_topic);
     out
 }
 
@@ -450,11 +450,11 @@ impl Object {
                 require_at_end(&mut fields, partition.is_some());
                 Object::Compacted(PartitionId(u64::from_be_bytes(partition.unwrap_or_default())), compacted)
             }
-            EXCHANGE => {
-                let (namespace, exchange) = read_exchange(&mut fields);
-                let named = exchange.id == id(&mut fields);
+            ROUTED_TOPIC => {
+                let (namespace, routed_topic) = read_routed_topic(&mut fields);
+                let named = routed_topic.id == id(&mut fields);
                 require_at_end(&mut fields, named);
-                Object::Exchange(namespace, exchange)
+                Object::RoutedTopic(namespace, routed_topic)
             }
             BINDING => {
                 let binding = read_binding(&mut fields);
@@ -535,10 +535,10 @@ mod tests {
 
     #[test]
     fn what_routes_is_read_back() {
-        for exchange in routes::tests::exchanges() {
-            let value = encode_exchange(NamespaceId(3), &exchange);
-            let read = Object::decode(&key_exchange(exchange.id), &value);
-            assert_eq!(read, Ok(Object::Exchange(NamespaceId(3), exchange)));
+        for routed_topic in routes::tests::routed_topics() {
+            let value = encode_routed_topic(NamespaceId(3), &routed_topic);
+            let read = Object::decode(&key_routed_topic(routed_topic.id), &value);
+            assert_eq!(read, Ok(Object::RoutedTopic(NamespaceId(3), routed_topic)));
         }
         for binding in routes::tests::bindings() {
             let value = encode_binding(&binding);

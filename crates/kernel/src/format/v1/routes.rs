@@ -13,7 +13,7 @@
 //! ```
 
 use crate::format::v1::fields::{Fields, put_text};
-use crate::queue::{Exchange, ExchangeSettings, Life};
+use crate::queue::{Life, RoutedTopic, RoutedTopicSettings};
 use crate::routing::{Arguments, Asked, Binding, Destination, HashOf, Kind};
 use bytes::Bytes;
 use model::varint::write_u64;
@@ -36,11 +36,11 @@ fn read_bytes(fields: &mut Fields<'_>) -> Bytes {
     Bytes::copy_from_slice(fields.bytes(length))
 }
 
-pub(crate) fn put_exchange(out: &mut Vec<u8>, namespace: NamespaceId, exchange: &Exchange) {
-    let ExchangeSettings { kind, auto_delete, internal, delays, alternate, stored, .. } = &*exchange.settings;
-    out.extend_from_slice(&exchange.id.0);
+pub(crate) fn put_routed_topic(out: &mut Vec<u8>, namespace: NamespaceId, routed_topic: &RoutedTopic) {
+    let RoutedTopicSettings { kind, auto_delete, internal, delays, alternate, stored, .. } = &*routed_topic.settings;
+    out.extend_from_slice(&routed_topic.id.0);
     out.extend_from_slice(&namespace.0.to_le_bytes());
-    put_text(out, &exchange.name);
+    put_text(out, &routed_topic.name);
     let flags = [(*auto_delete, AUTO_DELETE), (*internal, INTERNAL), (*delays, DELAYS)];
     let flags = flags.iter().filter(|(is_set, _)| *is_set).fold(0, |all, (_, flag)| all | flag);
     out.push(flags | if alternate.is_some() { HAS_ALTERNATE } else { 0 });
@@ -69,7 +69,7 @@ pub(crate) fn put_exchange(out: &mut Vec<u8>, namespace: NamespaceId, exchange: 
     put_bytes(out, stored);
 }
 
-pub(crate) fn read_exchange(fields: &mut Fields<'_>) -> (NamespaceId, Exchange) {
+pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, RoutedTopic) {
     let id = TopicId(fields.id());
     let (namespace, name, flags) = (NamespaceId(fields.u64()), fields.text(), fields.u8());
     fields.require(flags & !(AUTO_DELETE | INTERNAL | DELAYS | HAS_ALTERNATE) == 0);
@@ -93,7 +93,7 @@ pub(crate) fn read_exchange(fields: &mut Fields<'_>) -> (NamespaceId, Exchange) 
             })
         }
     };
-    let settings = ExchangeSettings {
+    let settings = RoutedTopicSettings {
         kind,
         life: Life::Durable,
         auto_delete: flags & AUTO_DELETE != 0,
@@ -102,7 +102,7 @@ pub(crate) fn read_exchange(fields: &mut Fields<'_>) -> (NamespaceId, Exchange) 
         alternate,
         stored: read_bytes(fields),
     };
-    (namespace, Exchange { id, name, settings: Arc::new(settings) })
+    (namespace, RoutedTopic { id, name, settings: Arc::new(settings) })
 }
 
 pub(crate) fn put_binding(out: &mut Vec<u8>, binding: &Binding) {
@@ -157,11 +157,11 @@ pub(crate) fn binding_bytes(binding: &Binding) -> usize {
 }
 
 /// At least as many bytes as an exchange takes.
-pub(crate) fn exchange_bytes(exchange: &Exchange) -> usize {
-    let settings = &exchange.settings;
+pub(crate) fn routed_topic_bytes(routed_topic: &RoutedTopic) -> usize {
+    let settings = &routed_topic.settings;
     let header = if let Kind::Hash(HashOf::Header(name)) = &settings.kind { name.len() } else { 0 };
     let alternate = settings.alternate.as_ref().map_or(0, |name| name.len());
-    100 + exchange.name.len() + alternate + header + settings.stored.len()
+    100 + routed_topic.name.len() + alternate + header + settings.stored.len()
 }
 
 #[cfg(test)]
@@ -170,7 +170,7 @@ pub(crate) mod tests {
     use crate::routing::{Matching, Value};
     use proptest::prelude::*;
 
-    pub(crate) fn exchanges() -> Vec<Exchange> {
+    pub(crate) fn routed_topics() -> Vec<RoutedTopic> {
         let of = [
             HashOf::Key,
             HashOf::Header(Arc::from(&b"h"[..])),
@@ -182,7 +182,7 @@ pub(crate) mod tests {
         let kinds = kinds.into_iter().chain(of.map(Kind::Hash)).enumerate();
         let made = kinds.map(|(number, kind)| {
             let is = |flag: usize| number & flag != 0;
-            let settings = ExchangeSettings {
+            let settings = RoutedTopicSettings {
                 kind,
                 life: Life::Durable,
                 auto_delete: is(1),
@@ -191,7 +191,7 @@ pub(crate) mod tests {
                 alternate: is(1).then(|| "other".into()),
                 stored: "as written".into(),
             };
-            Exchange { id: TopicId([number as u8 + 1; 16]), name: "e".into(), settings: Arc::new(settings) }
+            RoutedTopic { id: TopicId([number as u8 + 1; 16]), name: "e".into(), settings: Arc::new(settings) }
         });
         made.collect()
     }
@@ -214,12 +214,12 @@ pub(crate) mod tests {
 
     #[test]
     fn what_is_written_is_read_back() {
-        for exchange in exchanges() {
+        for routed_topic in routed_topics() {
             let mut out = Vec::new();
-            put_exchange(&mut out, NamespaceId(3), &exchange);
-            assert!(out.len() <= exchange_bytes(&exchange));
+            put_routed_topic(&mut out, NamespaceId(3), &routed_topic);
+            assert!(out.len() <= routed_topic_bytes(&routed_topic));
             let mut fields = Fields::of(&out);
-            assert_eq!(read_exchange(&mut fields), (NamespaceId(3), exchange));
+            assert_eq!(read_routed_topic(&mut fields), (NamespaceId(3), routed_topic));
             assert_eq!(fields.end(), Ok(()));
         }
         for binding in bindings() {
@@ -235,7 +235,7 @@ pub(crate) mod tests {
     proptest! {
         #[test]
         fn any_bytes_are_read_or_refused(bytes in any::<Vec<u8>>()) {
-            let _ = read_exchange(&mut Fields::of(&bytes));
+            let _ = read_routed_topic(&mut Fields::of(&bytes));
             let _ = read_binding(&mut Fields::of(&bytes));
         }
     }

@@ -20,7 +20,7 @@ use crate::queue::{Attributes, Route};
 use crate::record_meta::{self, RecordMeta, Times};
 use crate::routing::Set;
 use crate::shard::Shard;
-use crate::shard::queues::deaths::attributes;
+use crate::shard::queues::dead_letters::attributes;
 use crate::shard::queues::intake::Load;
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
@@ -96,13 +96,13 @@ impl Shard {
             return Vec::new();
         }
         let partition = self.state.partitions.get(publish.partition);
-        let exchange = partition.and_then(|partition| {
-            let exchange = self.state.routes.named(partition.hosted.namespace, &partition.hosted.name)?;
+        let routed_topic = partition.and_then(|partition| {
+            let routed_topic = self.state.routes.named(partition.hosted.namespace, &partition.hosted.name)?;
             let own = self.state.topics.get(partition.hosted.topic)?.routed_log()?;
-            let leads_on = router.bindings_from(exchange.id) > 0 || exchange.settings.alternate.is_some();
-            leads_on.then_some((exchange.id, own))
+            let leads_on = router.bindings_from(routed_topic.id) > 0 || routed_topic.settings.alternate.is_some();
+            leads_on.then_some((routed_topic.id, own))
         });
-        let Some((exchange, own)) = exchange else { return Vec::new() };
+        let Some((routed_topic, own)) = routed_topic else { return Vec::new() };
         let Ok(inner) = batch::inflate(publish.batch.bytes(), publish.batch.header()) else {
             self.figures.malformed_batches += 1;
             return Vec::new();
@@ -114,7 +114,7 @@ impl Shard {
             let key = record.key.unwrap_or_default();
             let subject = said.unwrap_or(key);
             let asked = if record.header_count > 0 { attributes(&record) } else { Attributes::default() };
-            let Ok(set) = self.set_by(exchange, &[subject], &asked) else { continue };
+            let Ok(set) = self.set_by(routed_topic, &[subject], &asked) else { continue };
             if set.queues.iter().all(|queue| *queue == own) {
                 continue;
             }

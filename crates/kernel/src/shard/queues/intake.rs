@@ -15,7 +15,7 @@ use crate::quota::{Admit, Incoming};
 use crate::record_meta;
 use crate::reply::Reply;
 use crate::shard::Shard;
-use crate::shard::queues::holds::Held;
+use crate::shard::queues::delays::Held;
 use crate::shard::queues::records::Held as HeldRecords;
 use crate::shard::queues::routes::By;
 use crate::subscription::{ConsumerId, Overflow};
@@ -125,14 +125,14 @@ impl Shard {
             _ => {}
         }
         match command {
-            Command::DeclareExchange(declare) => {
+            Command::DeclareRoutedTopic(declare) => {
                 declare.settings.is_some() && self.state.routes.named(ctx.namespace, &declare.name).is_none()
             }
             Command::DeclareQueue(declare) => {
                 let is_logged = declare.settings.as_ref().is_some_and(|settings| settings.life == Life::Durable);
                 is_logged && self.queue_id(ctx.namespace, &declare.name).is_none()
             }
-            Command::AlterExchange(_) | Command::AlterQueue(_) | Command::Bind(_) => true,
+            Command::AlterRoutedTopic(_) | Command::AlterQueue(_) | Command::Bind(_) => true,
             _ => false,
         }
     }

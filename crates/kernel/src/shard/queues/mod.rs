@@ -15,19 +15,19 @@
 //! half of it goes to `scratch/` before (`scratch`).
 
 mod clock;
+mod consume;
 mod consumer_table;
-mod deaths;
+mod dead_letters;
+mod delays;
+mod dispatch;
 mod feeds;
 mod figures;
-mod holds;
 mod intake;
 mod logs;
 mod pending_delivery;
 mod records;
 mod routes;
 mod scratch;
-mod turns;
-mod uses;
 
 pub(super) use pending_delivery::PendingDelivery;
 pub(crate) use records::Away;
@@ -46,11 +46,12 @@ use crate::shard::Shard;
 use crate::state::queues::{Counted, LiveQueue};
 use crate::subscription::Grant;
 use clock::Clock;
+use consume::Taker;
 use consumer_table::ConsumerTable;
-use deaths::Leaving;
+use dead_letters::Leaving;
+use delays::Buckets;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use holds::Buckets;
 use model::batch::Batch;
 use model::planted::{Bug, planted};
 use model::{Lsn, NamespaceId, Now, PartitionId, Ticket};
@@ -59,7 +60,6 @@ use records::{Found, Held, Pieces, QueueRecords};
 use scratch::Scratch;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use uses::Taker;
 
 /// Most queues of a cell. Beyond, declaring one is refused until some are gone.
 const QUEUES_MAX: usize = 4_000_000;
@@ -176,16 +176,16 @@ impl Shard {
             Command::Take { queue, no_ack } => self.take(now, ctx, ticket, &queue, no_ack),
             Command::Settle(settle) => self.settle_leases(ctx, &settle),
             Command::Survey(survey) => self.survey(now, ctx, ticket, &survey),
-            Command::DeclareExchange(declare) => {
-                let declared = self.declare_exchange(ctx, declare);
-                self.answer(ctx, ticket, declared, Reply::Exchange);
+            Command::DeclareRoutedTopic(declare) => {
+                let declared = self.declare_routed_topic(ctx, declare);
+                self.answer(ctx, ticket, declared, Reply::RoutedTopic);
             }
-            Command::AlterExchange(alter) => {
-                let altered = self.alter_exchange(ctx, alter);
+            Command::AlterRoutedTopic(alter) => {
+                let altered = self.alter_routed_topic(ctx, alter);
                 self.answer(ctx, ticket, altered, Reply::Done);
             }
-            Command::DeleteExchange { name, if_unused } => {
-                let deleted = self.delete_exchange(ctx, &name, if_unused);
+            Command::DeleteRoutedTopic { name, if_unused } => {
+                let deleted = self.delete_routed_topic(ctx, &name, if_unused);
                 self.answer(ctx, ticket, deleted, Reply::Done);
             }
             Command::Bind(bind) => {

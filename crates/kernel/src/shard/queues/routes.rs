@@ -10,8 +10,8 @@ use crate::auth::{self, Action, Principal, Resource, Verdict};
 use crate::command::Ctx;
 use crate::format::v1::entry::{Record, put_bytes};
 use crate::queue::{
-    Alter, AttributeValue, Attributes, Bind, BindTo, DeclareExchange, Declared, Denied, Exchange, ExchangeSettings,
-    QueueError,
+    Alter, AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Declared, Denied, QueueError, RoutedTopic,
+    RoutedTopicSettings,
 };
 use crate::routing::{BindError, Binding, Destination, Kind, Message, RouteError, Set, Value};
 use crate::shard::Shard;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// Most bytes that a head may keep with a topic or a binding. Beyond, it is refused.
 const STORED_BYTES_MAX: usize = 128 * 1024;
 /// Most topics that route, in all namespaces of the cell. Beyond, declaring is refused until some are removed.
-const EXCHANGES_MAX: usize = 1_000_000;
+const ROUTED_TOPICS_MAX: usize = 1_000_000;
 
 /// Who sends records.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +61,7 @@ impl Shard {
         action: Action,
     ) -> Result<(), QueueError> {
         let has_rules = matches!(&ctx.principal, Principal::User(user) if !user.rights.keys.is_empty());
-        let is_pattern = |exchange: &Arc<Exchange>| exchange.settings.kind == Kind::Pattern;
+        let is_pattern = |routed_topic: &Arc<RoutedTopic>| routed_topic.settings.kind == Kind::Pattern;
         if !has_rules || !self.state.routes.named(ctx.namespace, topic).is_some_and(is_pattern) {
             return Ok(());
         }
@@ -75,17 +75,17 @@ impl Shard {
         Ok(())
     }
 
-    fn exchange_named(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<Exchange>, QueueError> {
+    fn routed_topic_named(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<RoutedTopic>, QueueError> {
         self.state.routes.named(ctx.namespace, name).cloned().ok_or(QueueError::NoTopic)
     }
 
     /// The same. A topic with partitions alone is one as well to who asks: one that routes by patterns, and has no binding yet.
-    fn exchange_or_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<Exchange>, QueueError> {
-        self.exchange_named(ctx, name).or_else(|missing| {
+    fn routed_topic_or_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<RoutedTopic>, QueueError> {
+        self.routed_topic_named(ctx, name).or_else(|missing| {
             let topic = self.state.topics.catalog.named(ctx.namespace, name);
             let topic = topic.filter(|topic| topic.routed_log().is_some()).ok_or(missing)?;
-            let settings = Arc::new(ExchangeSettings::plain(Kind::Pattern));
-            Ok(Arc::new(Exchange { id: topic.id, name: topic.name.clone(), settings }))
+            let settings = Arc::new(RoutedTopicSettings::plain(Kind::Pattern));
+            Ok(Arc::new(RoutedTopic { id: topic.id, name: topic.name.clone(), settings }))
         })
     }
 
@@ -100,9 +100,13 @@ impl Shard {
         self.state.routes.last_lsn
     }
 
-    pub(super) fn declare_exchange(&mut self, ctx: &Ctx, declare: DeclareExchange) -> Outcome<Declared<Exchange>> {
+    pub(super) fn declare_routed_topic(
+        &mut self,
+        ctx: &Ctx,
+        declare: DeclareRoutedTopic,
+    ) -> Outcome<Declared<RoutedTopic>> {
         self.decides()?;
-        let DeclareExchange { id, name, settings, by_policy, is_given } = declare;
+        let DeclareRoutedTopic { id, name, settings, by_policy, is_given } = declare;
         if name.is_empty() {
             return Err(QueueError::NotForThis);
         }
@@ -112,11 +116,11 @@ impl Shard {
             self.may_use_topic(ctx, &name, action)?;
         }
         let declared = |object, existed| Declared { object, existed, ready: 0, consumers: 0 };
-        let settings = match (self.exchange_named(ctx, &name), settings) {
-            (Ok(exchange), _) => return Ok((declared(exchange, true), self.state.routes.last_lsn)),
+        let settings = match (self.routed_topic_named(ctx, &name), settings) {
+            (Ok(routed_topic), _) => return Ok((declared(routed_topic, true), self.state.routes.last_lsn)),
             (Err(_), None) => {
                 let after = self.state.routes.last_lsn.max(self.state.topics.last_lsn);
-                return Ok((declared(self.exchange_or_log(ctx, &name)?, true), after));
+                return Ok((declared(self.routed_topic_or_log(ctx, &name)?, true), after));
             }
             (Err(_), Some(settings)) => settings,
         };
@@ -133,40 +137,41 @@ impl Shard {
         if id == TopicId::NONE || self.state.routes.get(id).is_some() {
             return Err(QueueError::NotForThis);
         }
-        if self.state.routes.len() >= EXCHANGES_MAX {
+        if self.state.routes.len() >= ROUTED_TOPICS_MAX {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
         self.has_room_for_queues()?;
-        let exchange = Arc::new(Exchange { id, name, settings });
-        let lsn = self.change_routes(vec![RouteChange::Put(ctx.namespace, exchange.clone())]);
-        Ok((declared(exchange, false), lsn))
+        let routed_topic = Arc::new(RoutedTopic { id, name, settings });
+        let lsn = self.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic.clone())]);
+        Ok((declared(routed_topic, false), lsn))
     }
 
-    pub(super) fn alter_exchange(&mut self, ctx: &Ctx, alter: Alter<ExchangeSettings>) -> Outcome<u64> {
+    pub(super) fn alter_routed_topic(&mut self, ctx: &Ctx, alter: Alter<RoutedTopicSettings>) -> Outcome<u64> {
         self.decides()?;
         let Alter { name, seen, settings } = alter;
         self.may_use_topic(ctx, &name, Action::Alter)?;
         if settings.life != seen.life {
             return Err(QueueError::NotForThis);
         }
-        let exchange = self.state.routes.named(ctx.namespace, &name).filter(|exchange| exchange.settings == seen);
-        let Some(exchange) = exchange.cloned() else { return Ok((0, self.state.routes.last_lsn)) };
+        let routed_topic =
+            self.state.routes.named(ctx.namespace, &name).filter(|routed_topic| routed_topic.settings == seen);
+        let Some(routed_topic) = routed_topic.cloned() else { return Ok((0, self.state.routes.last_lsn)) };
         self.has_room_for_queues()?;
-        let exchange = Arc::new(Exchange { id: exchange.id, name: exchange.name.clone(), settings });
-        Ok((1, self.change_routes(vec![RouteChange::Put(ctx.namespace, exchange)])))
+        let routed_topic = Arc::new(RoutedTopic { id: routed_topic.id, name: routed_topic.name.clone(), settings });
+        Ok((1, self.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)])))
     }
 
-    pub(super) fn delete_exchange(&mut self, ctx: &Ctx, name: &Arc<str>, if_unused: bool) -> Outcome<u64> {
+    pub(super) fn delete_routed_topic(&mut self, ctx: &Ctx, name: &Arc<str>, if_unused: bool) -> Outcome<u64> {
         self.decides()?;
         if name.is_empty() {
             return Err(QueueError::NotForThis);
         }
         self.may_use_topic(ctx, name, Action::Delete)?;
-        let exchange = self.exchange_named(ctx, name)?;
-        if if_unused && self.state.routes.router().bindings_from(exchange.id) > 0 {
+        let routed_topic = self.routed_topic_named(ctx, name)?;
+        if if_unused && self.state.routes.router().bindings_from(routed_topic.id) > 0 {
             return Err(QueueError::InUse);
         }
-        Ok((0, self.change_routes(self.deletes(exchange.id))))
+        Ok((0, self.change_routes(self.deletes(routed_topic.id))))
     }
 
     /// A topic goes, and what goes along.
@@ -185,10 +190,10 @@ impl Shard {
             BindTo::Queue(_) => None,
         };
         for name in [&bind.source].into_iter().chain(named) {
-            if self.exchange_named(ctx, name).is_err() {
+            if self.routed_topic_named(ctx, name).is_err() {
                 self.has_room_for_queues()?;
-                let exchange = self.exchange_or_log(ctx, name)?;
-                self.change_routes(vec![RouteChange::Put(ctx.namespace, exchange)]);
+                let routed_topic = self.routed_topic_or_log(ctx, name)?;
+                self.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)]);
             }
         }
         let router = self.state.routes.router();
@@ -220,7 +225,7 @@ impl Shard {
     }
 
     /// From where to where a binding leads, if both are there and the asker may.
-    fn ends_of(&self, ctx: &Ctx, bind: &Bind) -> Result<(Arc<Exchange>, Destination), QueueError> {
+    fn ends_of(&self, ctx: &Ctx, bind: &Bind) -> Result<(Arc<RoutedTopic>, Destination), QueueError> {
         self.decides()?;
         if bind.source.is_empty() || matches!(&bind.destination, BindTo::Topic(name) if name.is_empty()) {
             return Err(QueueError::NotForThis);
@@ -232,13 +237,14 @@ impl Shard {
             }),
             BindTo::Topic(name) => {
                 self.may_use_topic(ctx, name, Action::Write)?;
-                let topic = self.exchange_or_log(ctx, name).map_err(|_| QueueError::Bind(BindError::NoDestination))?;
+                let topic =
+                    self.routed_topic_or_log(ctx, name).map_err(|_| QueueError::Bind(BindError::NoDestination))?;
                 Destination::Topic(topic.id)
             }
         };
         self.may_use_topic(ctx, &bind.source, Action::Read)?;
         self.may_use_keys(ctx, &bind.source, [&bind.key[..]], Action::Read)?;
-        Ok((self.exchange_or_log(ctx, &bind.source)?, destination))
+        Ok((self.routed_topic_or_log(ctx, &bind.source)?, destination))
     }
 
     /// A queue goes, of which nothing is logged, or these records; or a topic with partitions, whose first is `id`: its bindings, and the topics that
@@ -281,11 +287,11 @@ impl Shard {
                 queues.dedup();
             }
             queues
-        } else if let Some(exchange) = self.state.routes.named(namespace, topic) {
-            if exchange.settings.internal && matches!(by, By::Client(_)) {
+        } else if let Some(routed_topic) = self.state.routes.named(namespace, topic) {
+            if routed_topic.settings.internal && matches!(by, By::Client(_)) {
                 return Err(QueueError::NotForThis);
             }
-            let topic = exchange.id;
+            let topic = routed_topic.id;
             let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
             self.set_by(topic, &keys, attributes.unwrap_or(&Attributes::default()))?.queues.to_vec()
         } else {

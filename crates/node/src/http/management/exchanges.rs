@@ -11,7 +11,7 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use head_amqp::wire::Table;
 use head_amqp::wire::methods::{ExchangeBind, ExchangeDeclare, ExchangeDelete, ExchangeUnbind, QueueBind, QueueUnbind};
-use kernel::queue::{BindTo, Exchange, Life};
+use kernel::queue::{BindTo, Life, RoutedTopic};
 use kernel::survey::{BindingFigures, Survey, Surveyed};
 use serde_json::{Map, Value, json as object};
 use sha2::{Digest, Sha256};
@@ -26,8 +26,8 @@ impl Asked<'_> {
     }
 
     /// All exchanges of a vhost that have a name, by it.
-    pub async fn surveyed_exchanges(&self, vhost: &Vhost) -> Result<Vec<Arc<Exchange>>, Refusal> {
-        let mut found: Vec<Arc<Exchange>> = Vec::new();
+    pub async fn surveyed_exchanges(&self, vhost: &Vhost) -> Result<Vec<Arc<RoutedTopic>>, Refusal> {
+        let mut found: Vec<Arc<RoutedTopic>> = Vec::new();
         loop {
             let behind = found.last().map(|exchange| exchange.name.clone());
             let piece = self.survey_routes(vhost, Survey::Topics { behind }).await?.topics;
@@ -49,7 +49,7 @@ impl Asked<'_> {
         Ok(rows)
     }
 
-    async fn named_exchange(&self, vhost: &Vhost, name: &str) -> Result<Arc<Exchange>, Refusal> {
+    async fn named_exchange(&self, vhost: &Vhost, name: &str) -> Result<Arc<RoutedTopic>, Refusal> {
         let surveyed = self.survey_routes(vhost, Survey::Topic { name: name.into() }).await?;
         surveyed.topics.into_iter().next().ok_or_else(Refusal::missing)
     }
@@ -62,7 +62,7 @@ impl Asked<'_> {
         Ok(json(&self.exchange_row(vhost, &exchange)))
     }
 
-    fn exchange_row(&self, vhost: &Vhost, exchange: &Exchange) -> Value {
+    fn exchange_row(&self, vhost: &Vhost, exchange: &RoutedTopic) -> Value {
         let mut row = row(vhost, exchange);
         row["policy"] = self.policy_of_exchange(vhost, &exchange.name);
         row
@@ -229,7 +229,7 @@ fn nameless(vhost: &Vhost) -> Value {
 }
 
 /// An exchange, as lists and definitions have it.
-pub fn row(vhost: &Vhost, exchange: &Exchange) -> Value {
+pub fn row(vhost: &Vhost, exchange: &RoutedTopic) -> Value {
     let settings = &exchange.settings;
     let (kind, arguments) = head_amqp::exchange_arguments(settings);
     object!({

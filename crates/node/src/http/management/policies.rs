@@ -213,7 +213,7 @@ async fn renew(node: &Arc<Node>, vhost: &str) -> Result<u64, Refusal> {
         let commands = exchanges.iter().filter_map(|exchange| {
             let settings = Arc::new(policies.renewed_exchange(&exchange.name, &exchange.settings)?);
             let (name, seen) = (exchange.name.clone(), exchange.settings.clone());
-            Some(Command::AlterExchange(Alter { name, seen, settings }))
+            Some(Command::AlterRoutedTopic(Alter { name, seen, settings }))
         });
         changed += alter(&mut asker, cell, commands.collect()).await?;
     }

@@ -24,8 +24,8 @@ use kernel::auth::Principal;
 use kernel::command::{Command, DeclareTopic, Origin, Publish, TopicSettings};
 use kernel::error::PublishError;
 use kernel::queue::{
-    Atomic, Bind, BindTo, Consume, Credit, DeclareExchange, DeclareQueue, Delivery, ExchangeSettings, How, Lease, Life,
-    Notice, Pool, QueueError, QueueSettings, Route, Settle,
+    Atomic, Bind, BindTo, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Delivery, How, Lease, Life, Notice, Pool,
+    QueueError, QueueSettings, Route, RoutedTopicSettings, Settle,
 };
 use kernel::reply::Reply;
 use kernel::routing::{Arguments, Kind};
@@ -297,9 +297,9 @@ impl<'a> Run<'a> {
     fn bind(&mut self, who: Who, queue: u32) {
         if self.world.process().catalog().by_name(&ctx(ADMIN), TOPIC).is_none() {
             let (id, name) = (TopicId([7; 16]), Arc::<str>::from(TOPIC));
-            let settings = Some(Arc::new(ExchangeSettings::plain(Kind::Direct)));
-            let exchange = DeclareExchange { id, name: name.clone(), settings, by_policy: false, is_given: false };
-            self.ask(ADMIN, What::Topic, Command::DeclareExchange(exchange));
+            let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Direct)));
+            let exchange = DeclareRoutedTopic { id, name: name.clone(), settings, by_policy: false, is_given: false };
+            self.ask(ADMIN, What::Topic, Command::DeclareRoutedTopic(exchange));
             let settings = TopicSettings::default();
             let topic = DeclareTopic { topic: id, name, partition_count: 1, settings, validate_only: false };
             self.ask(ADMIN, What::Topic, Command::DeclareTopic(topic));
@@ -403,7 +403,8 @@ impl<'a> Run<'a> {
                 Err(error) if is_busy(&error) || error == QueueError::Locked => {}
                 Err(error) => return Err(format!("queue {queue} cannot be declared: {error:?}")),
             },
-            (What::Delete | What::Purge, Reply::Done(_)) | (What::Topic, Reply::Exchange(_) | Reply::Declared(_)) => {}
+            (What::Delete | What::Purge, Reply::Done(_))
+            | (What::Topic, Reply::RoutedTopic(_) | Reply::Declared(_)) => {}
             (What::Bind { queue }, Reply::Done(outcome)) => {
                 if outcome.is_ok() {
                     self.bound[queue as usize] = Some(ticket.0);

@@ -12,7 +12,7 @@ use crate::effect::Effect;
 use crate::error::{LocateError, PublishError};
 use crate::log::append;
 use crate::log::locate::{Found, Time};
-use crate::log::look::{Findings, Look, LookFor, Looked};
+use crate::log::scan::{Findings, Look, LookFor, Looked};
 use crate::reply::{Located, Reply};
 use crate::shard::Shard;
 use crate::spill::Work;

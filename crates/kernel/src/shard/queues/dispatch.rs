@@ -17,9 +17,9 @@ use crate::log::read::{BlockRange, Checked};
 use crate::queue::{Delivery, Lease, Notice, QueueError, VOLATILE_FROM};
 use crate::reply::Reply;
 use crate::shard::queues::clock::Clock;
-use crate::shard::queues::holds;
+use crate::shard::queues::consume::Taker;
+use crate::shard::queues::delays;
 use crate::shard::queues::records::{Found, Piece};
-use crate::shard::queues::uses::Taker;
 use crate::shard::queues::{Opened, VolatileQueue};
 use crate::shard::{Shard, Timer};
 use crate::state::queues::LiveQueue;
@@ -348,7 +348,7 @@ impl Shard {
     /// A queue that nobody has used for too long goes. Otherwise it is looked at again when something in it comes due.
     fn look_at_clock(&mut self, now: Now, id: PartitionId) {
         let Some(live) = self.live(id) else { return };
-        if holds::is_spent(live) {
+        if delays::is_spent(live) {
             self.remove_queue(id);
             return;
         }

@@ -18,7 +18,7 @@ use crate::queue::{AttributeValue, Attributes, DeadLetter, Death, Queue, Route, 
 use crate::record_meta::{Later, RecordMeta};
 use crate::shard::Shard;
 use crate::shard::queues::Opened;
-use crate::shard::queues::holds::{self, Held};
+use crate::shard::queues::delays::{self, Held};
 use crate::shard::queues::intake::{Load, OUTCOME_BYTES, alone};
 use crate::shard::queues::records::{Found, Where};
 use crate::shard::queues::routes::By;
@@ -166,12 +166,12 @@ impl Shard {
         let record = Record::of(&fields, found.timestamp_ms)?;
         let record_meta = RecordMeta::read(&record);
         match record_meta.later {
-            Some(Later { due_ms, .. }) if holds::is_bucket(&queue) => {
+            Some(Later { due_ms, .. }) if delays::is_bucket(&queue) => {
                 self.not_yet(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
             }
             Some(later) => {
                 let asked = (later, record_meta.keys, record_meta.priority);
-                self.letter_due(now, holds::behind(namespace), &record, found.origin, asked).map(Fate::Goes)
+                self.letter_due(now, delays::behind(namespace), &record, found.origin, asked).map(Fate::Goes)
             }
             None => self.letter_of(now, namespace, &queue, why, (&record, found.origin)).map(Fate::Goes),
         }
