@@ -160,7 +160,7 @@ impl Kernel {
             timestamp_ms,
             room_bytes: record.len() as u32,
             record,
-            origin: if self.count % 3 == 0 { Origin::Kafka } else { Origin::Amqp },
+            origin: if self.count % 3 == 0 { Origin::VERBATIM } else { head_amqp::ORIGIN },
             deaths: None,
         })
     }

@@ -41,7 +41,7 @@ use bytes::{Bytes, BytesMut};
 use consumers::Consumers;
 use kernel::auth::Principal;
 use kernel::catalog::Topic;
-use kernel::command::{self, Origin};
+use kernel::command::{self};
 use kernel::error::PublishError;
 use kernel::queue::{self, Atomic, Credit, How, Lease, Notice, QueueError, Routed, Settle};
 use kernel::subscription::ConsumerId;
@@ -573,8 +573,8 @@ impl Connection {
             return self.session.handle_published(ticket, Outcome::Accepted);
         };
         // The key is the topic's name, or another.
-        let (partition, has_keys, origin) = (placement.partition, true, Origin::Amqp);
-        let publish = command::Publish { partition, leader_epoch: None, batch, has_keys, origin };
+        let (partition, has_keys, origin) = (placement.partition, true, crate::ORIGIN);
+        let publish = command::Publish { partition, leader_epoch: None, batch, has_keys, origin, feeds_queues: false };
         self.ask_of(placement.shard, Command::Publish(publish), Asked::Log(ticket, topic.name.clone()));
     }
 

@@ -23,6 +23,12 @@ pub use map::policy::{Applied, Policies, Policy, WrittenPolicy};
 use std::sync::Arc;
 use wire::{Table, TableWriter, Value};
 
+/// Marks the records that this head writes. The number is stored and never changes.
+pub const ORIGIN: kernel::origin::Origin = kernel::origin::Origin::of_head(2);
+
+/// RabbitMQ's permission patterns match the default exchange under this name.
+pub const DEFAULT_EXCHANGE: &str = "amq.default";
+
 /// What a listener tells its clients, and the bounds of its connections.
 #[derive(Clone, Debug)]
 pub struct Settings {

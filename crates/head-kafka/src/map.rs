@@ -169,7 +169,14 @@ pub fn publish(
             None => condition = Some(Condition::Keyed),
         }
     }
-    let publish = Publish { partition: place.partition, leader_epoch: None, batch, has_keys, origin: Origin::Kafka };
+    let publish = Publish {
+        partition: place.partition,
+        leader_epoch: None,
+        batch,
+        has_keys,
+        origin: Origin::VERBATIM,
+        feeds_queues: true,
+    };
     let command = match condition {
         None => Command::Publish(publish),
         Some(condition) => Command::PublishIf { condition, publish: Box::new(publish) },

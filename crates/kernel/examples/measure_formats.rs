@@ -23,8 +23,8 @@ const OBJECTS: u64 = 1_000_000;
 const ROUNDS: usize = 7;
 
 fn main() {
-    let clients = [1, 100, 10_000, 500_000].map(|partitions| (partitions, Origin::Kafka));
-    for (partitions, origin) in clients.into_iter().chain([(1, Origin::Amqp), (100, Origin::Amqp)]) {
+    let clients = [1, 100, 10_000, 500_000].map(|partitions| (partitions, Origin::VERBATIM));
+    for (partitions, origin) in clients.into_iter().chain([(1, Origin::of_head(2)), (100, Origin::of_head(2))]) {
         let plan = segment_plan(partitions, origin);
         let name = BlobName { shard: plan.shard, kind: BlobKind::Segment, number: plan.number };
         let mut file = OneFile { name, bytes: Bytes::new(), done: VecDeque::new() };

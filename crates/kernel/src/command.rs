@@ -16,6 +16,8 @@ use model::batch::Batch;
 use model::{HolderId, LeaderEpoch, NamespaceId, Offset, PartitionId, TopicId};
 use std::sync::Arc;
 
+pub use crate::origin::Origin;
+
 /// Who asks: carried by every command, and stored with every intent that outlives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ctx {
@@ -108,6 +110,8 @@ pub struct Publish {
     /// topic to be; that it has become so since is for them to hear ([`crate::error::PublishError::KeysUnknown`]).
     pub has_keys: bool,
     pub origin: Origin,
+    /// The kernel also routes the records to the queues that are bound to the topic.
+    pub feeds_queues: bool,
 }
 
 /// What must hold for a publish of which its head is not sure.
@@ -119,37 +123,6 @@ pub enum Condition {
     /// Every record has a key. The head does not know yet: the records inflate to so much that looking takes long, so the shard has it done
     /// elsewhere. Until it is replied to, later batches of the same sender must wait, or they come first.
     Keyed,
-}
-
-/// Which head a batch came through; stored beside the batch, outside it, so that no client can forge reserved headers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub enum Origin {
-    /// Copied from a log into queues.
-    Kernel = 0,
-    Kafka = 1,
-    Amqp = 2,
-    RocketMq = 3,
-    Mqtt = 4,
-}
-
-impl Origin {
-    /// Its clients write to logs, and do not route: what they write to a topic goes on from there (`shard/queues/feeds.rs`).
-    pub fn writes_logs(self) -> bool {
-        matches!(self, Origin::Kafka)
-    }
-
-    /// The origin of that number.
-    pub fn from_number(number: u8) -> Option<Origin> {
-        match number {
-            0 => Some(Origin::Kernel),
-            1 => Some(Origin::Kafka),
-            2 => Some(Origin::Amqp),
-            3 => Some(Origin::RocketMq),
-            4 => Some(Origin::Mqtt),
-            _ => None,
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,6 +13,7 @@ pub mod error;
 pub mod format;
 pub mod invariants;
 pub mod log;
+pub mod origin;
 pub mod queue;
 pub mod quota;
 pub mod record_meta;

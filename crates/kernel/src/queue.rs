@@ -9,7 +9,7 @@
 //! Names are those of one namespace, of up to 255 bytes; topics and queues have a table each. The topic without a name is always there: it leads to the
 //! queue that the key names, and cannot be bound, changed or removed.
 
-use crate::command::Origin;
+use crate::origin::Origin;
 use crate::routing::{self, BindError, Kind};
 use crate::subscription::{self, ConsumerId, Handle, Why};
 use bytes::Bytes;

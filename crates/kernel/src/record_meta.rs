@@ -14,8 +14,8 @@
 //! sent: topic text | keys varint, each { bytes }
 //! ```
 
-use crate::command::Origin;
 use crate::format::v1::fields::{Fields, put_text};
+use crate::origin::Origin;
 use crate::queue::{Death, Deaths, Sent};
 use crate::subscription::Why;
 use bytes::Bytes;
@@ -33,12 +33,12 @@ const COPIED: Numbering = Numbering { producer_epoch: ProducerEpoch(0), ..Number
 
 /// How a batch for queues is numbered.
 pub fn numbering(origin: Origin) -> Numbering {
-    if origin == Origin::Kernel { COPIED } else { Numbering::NONE }
+    if origin == Origin::COPIED { COPIED } else { Numbering::NONE }
 }
 
 /// Through which head a batch of a queue came, by its numbering.
 pub fn origin(header: &Header) -> Origin {
-    if header.producer_epoch == COPIED.producer_epoch { Origin::Kernel } else { Origin::Amqp }
+    if header.producer_epoch == COPIED.producer_epoch { Origin::COPIED } else { Origin::of_head(2) }
 }
 
 /// Most queues and reasons that a record remembers to have died of. Beyond, the one longest ago is forgotten.

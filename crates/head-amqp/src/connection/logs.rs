@@ -18,7 +18,7 @@ use crate::wire::Value;
 use crate::wire::methods::{BasicConsume, BasicConsumeOk};
 use bytes::{Buf, Bytes};
 use kernel::catalog::Topic;
-use kernel::command::{Isolation, Locate, LocateBy, Origin, Read};
+use kernel::command::{Isolation, Locate, LocateBy, Read};
 use kernel::error::ReadError;
 use kernel::queue::{self, Lease};
 use kernel::reply::ReadReply;
@@ -256,7 +256,7 @@ impl Connection {
                 timestamp_ms,
                 record: fields,
                 room_bytes: 0,
-                origin: Origin::Amqp,
+                origin: crate::ORIGIN,
                 deaths: None,
             };
             let Some(message) = map::record::of_log(&delivery, offset, &mut self.properties) else { continue };

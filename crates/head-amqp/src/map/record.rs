@@ -25,7 +25,6 @@ use crate::session::publish_checks::expiration_ms;
 use crate::session::{Content, Publish};
 use crate::wire::{Properties, RawField, ShortString, Table, TableWriter, Value, frame};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kernel::command::Origin;
 use kernel::queue::{Attributes, Death, Deaths, Delivery, Route};
 use kernel::subscription::Why;
 use model::batch::{self, Builder, Numbering, Record};
@@ -162,7 +161,7 @@ impl Writer {
         let Way { topic, keys, attributes, priority, ttl_ms, delay_ms } = way;
         let batch = records.finish(Numbering::NONE);
         self.batch_bytes = batch.bytes().len();
-        Some(Route { topic, keys, attributes, batch, origin: Origin::Amqp, priority, ttl_ms, delay_ms })
+        Some(Route { topic, keys, attributes, batch, origin: crate::ORIGIN, priority, ttl_ms, delay_ms })
     }
 
     fn exchange(&mut self, exchange: &ShortString) -> Result<Arc<str>, Refusal> {
@@ -306,7 +305,7 @@ pub struct Message {
 pub fn message(delivery: &Delivery, out: &mut BytesMut) -> Option<Message> {
     let record = Record::of(&delivery.record, delivery.timestamp_ms)?;
     let additions = Additions { delivery, offset: None, expiration: None };
-    let own = (delivery.origin == Origin::Amqp).then(|| own(&record, additions, out)).flatten();
+    let own = (delivery.origin == crate::ORIGIN).then(|| own(&record, additions, out)).flatten();
     Some(finish(&record, additions, own, out))
 }
 

@@ -255,7 +255,7 @@ impl PlainKernel {
             self.append_to_log(shortest.expect("a partition").partition, &batch);
             return;
         }
-        let origin = kernel::command::Origin::Kafka;
+        let origin = kernel::command::Origin::VERBATIM;
         let keys = vec![name];
         let topic = Arc::from("");
         self.route(&Route::plain(topic, keys, batch, origin));

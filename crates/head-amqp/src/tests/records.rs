@@ -53,7 +53,7 @@ proptest! {
         let header = *route.batch.header();
         let records = batch::inflate(route.batch.bytes(), &header).unwrap();
         let record = Records::of(&records, &header).next().unwrap().unwrap();
-        let delivery = delivery(records.slice_ref(record.fields), record.timestamp_ms, Origin::Amqp);
+        let delivery = delivery(records.slice_ref(record.fields), record.timestamp_ms, crate::ORIGIN);
         let came = message(&delivery, &mut BytesMut::new()).unwrap();
         prop_assert_eq!(came.exchange, publish.method.exchange.clone());
         prop_assert_eq!(came.routing_key, publish.method.routing_key.clone());
@@ -74,7 +74,7 @@ proptest! {
         let batch = builder.finish(batch::Numbering::NONE);
         let records = batch::inflate(batch.bytes(), batch.header()).unwrap();
         let record = Records::of(&records, batch.header()).next().unwrap().unwrap();
-        let origin = if is_own { Origin::Amqp } else { Origin::Kafka };
+        let origin = if is_own { crate::ORIGIN } else { Origin::VERBATIM };
         let sent = Sent { topic: "dlx".into(), keys: vec![Bytes::from_static(b"late")] };
         let row = Death { queue: "q".into(), why: Why::Expired, count: 1, first_ms: 5000, sent: None };
         let deaths = is_dead.then(|| Arc::new(Deaths { sent, rows: vec![row] }));

@@ -224,7 +224,8 @@ fn append(client: &mut Client, index: usize, value: &str) {
         leader_epoch: None,
         batch,
         has_keys: false,
-        origin: kernel::command::Origin::Kafka,
+        origin: kernel::command::Origin::VERBATIM,
+        feeds_queues: true,
     };
     client.kernel.take(model::Ticket(u64::MAX), Command::Publish(publish));
     client.run();

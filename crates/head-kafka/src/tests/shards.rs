@@ -384,7 +384,8 @@ fn a_waiting_session_is_woken_by_what_another_connection_writes() {
                 leader_epoch: None,
                 batch: batch::Batch::check(batch_of(&["a"]), 1 << 20).unwrap(),
                 has_keys: false,
-                origin: kernel::command::Origin::Kafka,
+                origin: kernel::command::Origin::VERBATIM,
+                feeds_queues: true,
             };
             client.kernel.submit(client.now, place.shard, Ticket(u64::MAX), Command::Publish(publish));
             client.run();

@@ -136,6 +136,7 @@ pub(super) fn rights(user: &str, grant: &Grant) -> Result<Rights, PatternError> 
     const CHANGE: Actions = Actions::of(&[Action::Create, Action::Alter, Action::Delete]);
     let mut rights = Rights::default();
     if let Some(names) = &grant.names {
+        rights.nameless_topic = names.nameless_topic.clone();
         for (text, actions) in [
             (&names.change, CHANGE),
             (&names.write, Actions::of(&[Action::Write])),

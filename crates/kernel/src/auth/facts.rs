@@ -10,7 +10,7 @@
 //! 0                                            first namespace id that was never given out, u64
 //! 1 | name text                                namespace: id u64, settings list { name text, value text }
 //! 2 | name text                                user: credentials list { text }, tags list { text }, settings as above
-//! 3 | namespace id u64 BE | user text          grant: 0, or 1 and { change text, write text, read text },
+//! 3 | namespace id u64 BE | user text          grant: 0, or 1 and 4 texts { change, write, read, nameless topic },
 //!                                              keys list { topic text, write text, read text }
 //! ```
 
@@ -59,6 +59,8 @@ pub struct NameGrant {
     pub change: Arc<str>,
     pub write: Arc<str>,
     pub read: Arc<str>,
+    /// The three expressions match the topic without a name as if the topic had this name.
+    pub nameless_topic: Arc<str>,
 }
 
 /// Which keys of a topic. `{username}` in an expression is the user's name.
@@ -140,7 +142,9 @@ impl Fact {
             Fact::Grant(Grant { names, keys }) => {
                 out.push(u8::from(names.is_some()));
                 if let Some(names) = names {
-                    [&names.change, &names.write, &names.read].into_iter().for_each(|text| put_text(&mut out, text));
+                    [&names.change, &names.write, &names.read, &names.nameless_topic]
+                        .into_iter()
+                        .for_each(|text| put_text(&mut out, text));
                 }
                 varint::write_u64(&mut out, keys.len() as u64);
                 for key in keys {
@@ -167,7 +171,12 @@ impl Fact {
             FactKey::Grant(..) => {
                 let names = match fields.u8() {
                     0 => None,
-                    _ => Some(NameGrant { change: fields.text(), write: fields.text(), read: fields.text() }),
+                    _ => Some(NameGrant {
+                        change: fields.text(),
+                        write: fields.text(),
+                        read: fields.text(),
+                        nameless_topic: fields.text(),
+                    }),
                 };
                 let keys = (0..fields.count(3))
                     .map(|_| KeyGrant { topic: fields.text(), write: fields.text(), read: fields.text() })
@@ -208,7 +217,8 @@ mod tests {
     #[test]
     fn facts_are_read_as_they_were_written() {
         let settings: Settings = [("tracing".into(), "false".into()), ("a".into(), "ä".into())].into();
-        let names = NameGrant { change: "".into(), write: ".*".into(), read: "^a".into() };
+        let names =
+            NameGrant { change: "".into(), write: ".*".into(), read: "^a".into(), nameless_topic: "default".into() };
         let keys = vec![KeyGrant { topic: "t".into(), write: "^{username}".into(), read: ".*".into() }];
         let account =
             Account { credentials: vec!["$x$1".into(), "y".into()], tags: vec!["administrator".into()], settings };

@@ -154,9 +154,9 @@ mod tests {
             ("^(guest-.*)$", "guest-1", true),
             ("^(guest-.*)$", "a guest-1", false),
             ("^(a|b)$", "ab", false),
-            ("^amq\\.gen", "amqXgen", false),
-            (r"^(?!amq\.).*", "orders", true),
-            (r"^(?!amq\.).*", "amq.gen-1", false),
+            ("^sys\\.gen", "sysXgen", false),
+            (r"^(?!sys\.).*", "orders", true),
+            (r"^(?!sys\.).*", "sys.gen-1", false),
             (r"^(?!(a[)]|b)x)(a|b)", "a)x", false),
             (r"^(?!(a[)]|b)x)(a|b)", "ax", true),
         ] {

@@ -308,7 +308,7 @@ mod tests {
     }
 
     fn grant(namespace: u64, user: &str, write: &str) -> Change {
-        let names = NameGrant { change: "".into(), write: write.into(), read: "".into() };
+        let names = NameGrant { change: "".into(), write: write.into(), read: "".into(), nameless_topic: "".into() };
         let grant = Grant { names: Some(names), keys: Vec::new() };
         (FactKey::Grant(NamespaceId(namespace), user.into()), Some(Fact::Grant(grant)))
     }

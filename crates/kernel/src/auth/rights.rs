@@ -12,9 +12,6 @@
 use super::{Action, Pattern, Resource, Verdict};
 use std::sync::Arc;
 
-/// Patterns know the topic without a name by this one, because RabbitMQ's users have written it into theirs.
-const NAMELESS: &str = "amq.default";
-
 /// A set of actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Actions(u8);
@@ -57,7 +54,6 @@ impl Rule {
     /// Does it say something about this?
     fn speaks_of(&self, resource: Resource<'_>, action: Action) -> bool {
         let name = match (self.kinds, resource) {
-            (Kinds::Topics | Kinds::TopicsAndQueues, Resource::Topic { name: "", .. }) => NAMELESS,
             (Kinds::Topics | Kinds::TopicsAndQueues, Resource::Topic { name, .. })
             | (Kinds::Queues | Kinds::TopicsAndQueues, Resource::Queue { name, .. }) => name,
             (Kinds::Node, Resource::Node) => "",
@@ -82,13 +78,15 @@ pub struct KeyRule {
 pub struct Rights {
     pub rules: Vec<Rule>,
     pub keys: Vec<KeyRule>,
+    /// The rules match the topic without a name as if the topic had this name.
+    pub nameless_topic: Arc<str>,
 }
 
 impl Rights {
     /// Everything is allowed.
     pub fn all() -> Rights {
         let rule = |kinds| Rule { kinds, which: Pattern::Any, actions: Actions::ALL, verdict: Verdict::Allow };
-        Rights { rules: vec![rule(Kinds::TopicsAndQueues), rule(Kinds::Node)], keys: Vec::new() }
+        Rights { rules: vec![rule(Kinds::TopicsAndQueues), rule(Kinds::Node)], ..Rights::default() }
     }
 
     /// The namespace has been looked at already.
@@ -96,6 +94,10 @@ impl Rights {
         if let Resource::Key { topic, key, .. } = resource {
             return self.decide_key(topic, key, action);
         }
+        let resource = match resource {
+            Resource::Topic { namespace, name: "" } => Resource::Topic { namespace, name: &self.nameless_topic },
+            named => named,
+        };
         let mut verdict = Verdict::Deny;
         for rule in self.rules.iter().filter(|rule| rule.speaks_of(resource, action)) {
             verdict = rule.verdict;
@@ -138,7 +140,7 @@ mod tests {
     #[test]
     fn what_no_rule_allows_is_denied_and_one_that_denies_weighs_more() {
         let queue = |name| Resource::Queue { namespace: HERE, name };
-        let mut rights = Rights { rules: vec![allow("^mail", &[Action::Read, Action::Write])], keys: Vec::new() };
+        let mut rights = Rights { rules: vec![allow("^mail", &[Action::Read, Action::Write])], ..Rights::default() };
         assert!(may(&rights, queue("mail.in"), Action::Read));
         assert!(may(&rights, queue("mail.in"), Action::Describe), "who may read may look");
         assert!(!may(&rights, queue("mail.in"), Action::Delete));
@@ -154,8 +156,12 @@ mod tests {
     #[test]
     fn the_topic_without_a_name_has_one_for_patterns() {
         let nameless = Resource::Topic { namespace: HERE, name: "" };
-        let rights = |which| Rights { rules: vec![allow(which, &[Action::Write])], keys: Vec::new() };
-        assert!(may(&rights("^amq\\.default$"), nameless, Action::Write));
+        let rights = |which| Rights {
+            rules: vec![allow(which, &[Action::Write])],
+            nameless_topic: "the.default".into(),
+            ..Rights::default()
+        };
+        assert!(may(&rights("^the\\.default$"), nameless, Action::Write));
         assert!(!may(&rights("^(mail)?$"), nameless, Action::Write));
     }
 
@@ -164,7 +170,7 @@ mod tests {
         let key = |topic, key: &'static str| Resource::Key { namespace: HERE, topic, key: key.as_bytes() };
         let rule =
             KeyRule { topic: "events".into(), write: Pattern::expression("^my\\.").unwrap(), read: Pattern::Any };
-        let rights = Rights { rules: Vec::new(), keys: vec![rule] };
+        let rights = Rights { keys: vec![rule], ..Rights::default() };
         assert!(may(&rights, key("events", "my.a"), Action::Write) && !may(&rights, key("events", "a"), Action::Write));
         assert!(may(&rights, key("events", "a"), Action::Read) && may(&rights, key("others", "a"), Action::Write));
     }

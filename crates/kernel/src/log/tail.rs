@@ -6,8 +6,8 @@
 //! Bytes are counted as the log counts them: a frame takes its 64-byte header and its body, rounded up to a page. So a full tail is
 //! full in memory and on the medium at once.
 
-use crate::command::Origin;
 use crate::format::v1::entry::{ENTRY_HEADER_BYTES, KIND_AT, ORIGIN_AT, SHARE, batch_of};
+use crate::origin::Origin;
 use bytes::Bytes;
 use model::limits::PAGE_BYTES;
 use model::{Lsn, Offset};
@@ -54,7 +54,7 @@ impl TailEntry {
 pub fn of_entry(body: &[u8], pos: usize) -> Option<(u64, Origin)> {
     let header = body.get(pos.checked_sub(ENTRY_HEADER_BYTES)?..pos)?;
     let appended_ms = u64::from_le_bytes(*header.last_chunk()?);
-    Some((appended_ms, Origin::from_number(header[ORIGIN_AT]).unwrap_or(Origin::Kafka)))
+    Some((appended_ms, Origin(header[ORIGIN_AT])))
 }
 
 /// See the module.
@@ -172,7 +172,7 @@ impl Tail {
     pub fn origin(&self, entry: &TailEntry) -> Origin {
         let at = (entry.pos as usize).checked_sub(ENTRY_HEADER_BYTES - ORIGIN_AT);
         let number = at.and_then(|at| self.body(entry)?.get(at).copied());
-        number.and_then(Origin::from_number).unwrap_or(Origin::Kafka)
+        number.map_or(Origin::VERBATIM, Origin)
     }
 
     /// Lets go of frames up to and including `through`, of about so many bytes at once. True when none of them is left.

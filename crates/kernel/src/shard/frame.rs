@@ -5,10 +5,10 @@
 //!
 //! A batch is copied once, from the connection's buffer into the body; the closed body is the memory tail and what the log writes.
 
-use crate::command::Origin;
 use crate::effect::Effect;
 use crate::format::v1::entry::{self, Record, SharePlace};
 use crate::log::tail::frame_bytes;
+use crate::origin::Origin;
 use crate::shard::Shard;
 use crate::shard::release::{Closed, Touched};
 use bytes::Bytes;

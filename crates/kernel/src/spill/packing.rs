@@ -9,7 +9,7 @@
 //! which every client of Kafka reads, or is left uncompressed where that makes it no smaller.
 //! Bounds: `RECORDS_MAX` records and `BYTES_MAX` bytes of records a packed batch, so a read of one record inflates no more.
 
-use crate::command::Origin;
+use crate::origin::Origin;
 use crate::spill::work::PlannedBatch;
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END, patch};
 use model::compression::{self, Compression};
@@ -44,7 +44,7 @@ pub(super) fn neighbours(batches: &[PlannedBatch]) -> usize {
 
 /// The header of a batch that may be packed.
 fn packable(batch: &PlannedBatch) -> Option<Header> {
-    if batch.origin == Origin::Kafka {
+    if batch.origin == Origin::VERBATIM {
         return None;
     }
     let header = Header::read(&batch.bytes).map(|header| Header { base_offset: batch.base_offset, ..header });
@@ -198,7 +198,7 @@ mod tests {
     #[derive(Clone, Debug)]
     struct Given {
         records: Vec<NewRecord>,
-        is_kafkas: bool,
+        is_verbatim: bool,
         is_numbered: bool,
         skipped: u64,
         next_epoch: bool,
@@ -209,8 +209,8 @@ mod tests {
             records in prop::collection::vec(record(), 1..6),
             odd in 0..20u8,
         ) -> Given {
-            let (is_kafkas, is_numbered) = (odd < 3, odd == 3);
-            Given { records, is_kafkas, is_numbered, skipped: u64::from(odd == 4) * 7, next_epoch: odd == 5 }
+            let (is_verbatim, is_numbered) = (odd < 3, odd == 3);
+            Given { records, is_verbatim, is_numbered, skipped: u64::from(odd == 4) * 7, next_epoch: odd == 5 }
         }
     }
 
@@ -228,7 +228,7 @@ mod tests {
                 next += given.skipped;
                 epoch += i32::from(given.next_epoch);
                 let batch = build(&given.records, if given.is_numbered { numbering } else { Numbering::NONE });
-                let origin = if given.is_kafkas { Origin::Kafka } else { Origin::Amqp };
+                let origin = if given.is_verbatim { Origin::VERBATIM } else { Origin::of_head(2) };
                 batches.push(planned(&batch, next, epoch, origin));
                 next += given.records.len() as u64;
             }
@@ -242,9 +242,9 @@ mod tests {
                 prop_assert_eq!(times.max(), Some(checked.header().max_timestamp_ms));
                 prop_assert!(i64::from(checked.header().record_count) <= RECORDS_MAX);
                 let is_packed = !batches.iter().any(|before| before.bytes == batch.bytes);
-                prop_assert!(!is_packed || batch.origin != Origin::Kafka);
+                prop_assert!(!is_packed || batch.origin != Origin::VERBATIM);
             }
-            let unpacked = |out: &[PlannedBatch]| out.iter().filter(|batch| batch.origin == Origin::Kafka).cloned().collect::<Vec<_>>();
+            let unpacked = |out: &[PlannedBatch]| out.iter().filter(|batch| batch.origin == Origin::VERBATIM).cloned().collect::<Vec<_>>();
             let bytes_of = |batches: Vec<PlannedBatch>| batches.into_iter().map(|batch| batch.bytes).collect::<Vec<_>>();
             prop_assert_eq!(bytes_of(unpacked(&out)), bytes_of(unpacked(&batches)));
         }
@@ -255,7 +255,7 @@ mod tests {
         let count = |bytes: usize| {
             let record = NewRecord { timestamp_ms: 5, value: Some(vec![b'x'; bytes].into()), ..NewRecord::default() };
             let batch = build(&[record], Numbering::NONE);
-            neighbours(&[0, 1, 2, 3].map(|offset| planned(&batch, offset, 1, Origin::Amqp)))
+            neighbours(&[0, 1, 2, 3].map(|offset| planned(&batch, offset, 1, Origin::of_head(2))))
         };
         assert_eq!([10_000, 30_000, 40_000].map(count), [4, 2, 1]);
     }
@@ -266,7 +266,7 @@ mod tests {
         let batches: Vec<PlannedBatch> = (0..1_000)
             .map(|number| {
                 let record = NewRecord { timestamp_ms: 5, value: value(number), ..NewRecord::default() };
-                planned(&build(&[record], Numbering::NONE), number, 1, Origin::Mqtt)
+                planned(&build(&[record], Numbering::NONE), number, 1, Origin::of_head(4))
             })
             .collect();
         let out = all_packed(&batches);

@@ -4,11 +4,11 @@
 //!
 //! Owns: the plans, their outcome, the order of bytes. Must not know: when a spill is due, or whether it went well.
 
-use crate::command::Origin;
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::segment::{Place, SHARED, SegmentIndex, SegmentWriter};
 use crate::log::read::{self, BlockRange};
 use crate::log::scan::{Look, Looked};
+use crate::origin::Origin;
 use crate::spill::compaction::{Keys, Rule};
 use crate::spill::packing;
 use crate::spill::sharing::Sharing;

@@ -92,7 +92,7 @@ impl Check {
         self.next += records as u64;
         let batch = numbered(first..self.next, bytes, self.system.now);
         let keys = vec![Bytes::copy_from_slice(key.as_bytes())];
-        let route = Route::plain(topic.into(), keys, batch, Origin::Amqp);
+        let route = Route::plain(topic.into(), keys, batch, Origin::of_head(2));
         match self.ask(Command::Route(Box::new(route))) {
             Reply::Routed(Ok(routed)) => {
                 assert_eq!((routed.queues as usize, routed.refused), (to.len(), 0));

@@ -51,13 +51,19 @@ fn headers_that_the_kernel_or_a_head_writes_are_a_clients_own_and_not_believed_w
     let of = |names: &[&'static str]| -> Headers {
         names.iter().map(|name| (Bytes::from_static(name.as_bytes()), Some(Bytes::from_static(&[1, 2, 3])))).collect()
     };
-    let written = [of(&["polylog", "polylog"]), of(&["amqp"]), of(&[]), of(&["polylog"])];
+    let written = [of(&["polylog", "polylog"]), of(&["other"]), of(&[]), of(&["polylog"])];
     for _ in 0..2 {
         let record = |headers: &Headers| NewRecord { headers: headers.clone(), ..NewRecord::default() };
         let records: Vec<NewRecord> = written.iter().map(record).collect();
         let batch = build(&records, Numbering::NONE);
-        let publish =
-            Publish { partition: PartitionId(0), leader_epoch: None, batch, has_keys: false, origin: Origin::Kafka };
+        let publish = Publish {
+            partition: PartitionId(0),
+            leader_epoch: None,
+            batch,
+            has_keys: false,
+            origin: Origin::VERBATIM,
+            feeds_queues: true,
+        };
         system.submit(ShardId(0), 1, 5, Command::Publish(publish));
         system.pump();
     }
@@ -69,7 +75,7 @@ fn headers_that_the_kernel_or_a_head_writes_are_a_clients_own_and_not_believed_w
         }
         for headers in &written {
             let delivery = take(&mut system);
-            assert_eq!((delivery.origin, headers_of(&delivery)), (Origin::Kernel, headers.clone()));
+            assert_eq!((delivery.origin, headers_of(&delivery)), (Origin::COPIED, headers.clone()));
         }
     }
 }

@@ -129,7 +129,14 @@ fn appends(name: &str, partitions: u64, a_drain: u64, value_bytes: usize, number
     for number in 0..count {
         let batch = if numbered { batches[(number / partitions) as usize].clone() } else { plain.clone() };
         let partition = PartitionId(number % partitions);
-        let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::Kafka };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: false,
+            origin: Origin::VERBATIM,
+            feeds_queues: true,
+        };
         bench.shard.submit(bench.now, &holder, Ticket(number), Command::Publish(publish));
         if number % a_drain == a_drain - 1 {
             bench.drain();
@@ -207,7 +214,8 @@ fn figures_of_a_producer_on_each_partition() {
                 leader_epoch: None,
                 batch: batch_of(10, numbering),
                 has_keys: false,
-                origin: Origin::Kafka,
+                origin: Origin::VERBATIM,
+                feeds_queues: true,
             };
             bench.shard.submit(bench.now, &ctx(1), Ticket(0), Command::Publish(publish));
             if partition.0 % 100 == 99 {
@@ -239,7 +247,14 @@ fn figures_of_decoding_state() {
                 Numbering { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(0), base_sequence: 0 };
             let batch = batch_of(10, if numbered { numbering } else { Numbering::NONE });
             let partition = PartitionId(u64::from(partition));
-            let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::Kafka };
+            let publish = Publish {
+                partition,
+                leader_epoch: None,
+                batch,
+                has_keys: false,
+                origin: Origin::VERBATIM,
+                feeds_queues: true,
+            };
             bench.shard.submit(bench.now, &ctx(1), Ticket(0), Command::Publish(publish));
         }
         bench.drain();
@@ -269,7 +284,14 @@ fn figures_of_reading_the_tail() {
     let batch = batch_of(1000, Numbering::NONE);
     for number in 0..COUNT {
         let (partition, batch) = (PartitionId(0), batch.clone());
-        let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::Kafka };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: false,
+            origin: Origin::VERBATIM,
+            feeds_queues: true,
+        };
         bench.shard.submit(bench.now, &ctx(1), Ticket(number), Command::Publish(publish));
         if number % 10 == 9 {
             bench.drain();

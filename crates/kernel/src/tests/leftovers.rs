@@ -31,7 +31,8 @@ fn publish(partition: u64, producer: i64, base_sequence: i32) -> Command {
         leader_epoch: None,
         batch,
         has_keys: false,
-        origin: Origin::Kafka,
+        origin: Origin::VERBATIM,
+        feeds_queues: true,
     })
 }
 
@@ -128,7 +129,7 @@ fn leader_epochs_are_remembered_where_something_was_appended_and_only_so_many() 
         let header = Header { base_offset, leader_epoch, ..*batch.header() };
         let append = Append {
             partition: PartitionId(0),
-            origin: Origin::Kafka,
+            origin: Origin::VERBATIM,
             lane: 0,
             appended_ms: 0,
             header,

@@ -25,7 +25,8 @@ fn publish(system: &mut System, partition: u64, bytes: usize) {
     let value = Some(vec![b'x'; bytes].into());
     let batch = build(&[NewRecord { value, ..NewRecord::default() }], Numbering::NONE);
     let partition = PartitionId(partition);
-    let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::Kafka };
+    let publish =
+        Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::VERBATIM, feeds_queues: true };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));
     system.sync(usize::MAX);
 }

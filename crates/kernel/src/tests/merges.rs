@@ -37,7 +37,8 @@ fn publish(system: &mut System, partition: u64, bytes: usize) {
     let value = Some(vec![b'x'; bytes].into());
     let batch = build(&[NewRecord { value, ..NewRecord::default() }], Numbering::NONE);
     let partition = PartitionId(partition);
-    let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::Kafka };
+    let publish =
+        Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::VERBATIM, feeds_queues: true };
     system.submit(ShardId(0), 1, 2, Command::Publish(publish));
     system.sync(usize::MAX);
 }
@@ -215,8 +216,14 @@ fn load(partition_count: u32, spills: u64) -> Load {
         let quarter = &mut most[(figures.spills * 4 / spills) as usize];
         *quarter = figures.segment_count.max(*quarter);
         for partition in (0..u64::from(partition_count)).map(PartitionId) {
-            let publish =
-                Publish { partition, leader_epoch: None, batch: batch.clone(), has_keys: false, origin: Origin::Kafka };
+            let publish = Publish {
+                partition,
+                leader_epoch: None,
+                batch: batch.clone(),
+                has_keys: false,
+                origin: Origin::VERBATIM,
+                feeds_queues: true,
+            };
             let now = system.now;
             system.members[0].shard.submit(now, &ctx(1), Ticket(2), Command::Publish(publish));
         }
@@ -261,7 +268,8 @@ fn a_topic_deleted_in_a_frame_that_is_still_open_is_no_run_missed() {
                 leader_epoch: None,
                 batch,
                 has_keys: false,
-                origin: Origin::Kafka,
+                origin: Origin::VERBATIM,
+                feeds_queues: true,
             };
             system.submit(ShardId(0), 1, ticket, Command::Publish(publish));
         }

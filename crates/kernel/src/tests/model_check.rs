@@ -172,8 +172,15 @@ impl Check {
         });
         let batch = build(&records, numbering);
         // What heads make is packed at the spill, beside what is a client's.
-        let origin = if self.ticket.is_multiple_of(8) { Origin::Kafka } else { Origin::Amqp };
-        let publish = Publish { partition: PartitionId(partition), leader_epoch: None, batch, has_keys: false, origin };
+        let origin = if self.ticket.is_multiple_of(8) { Origin::VERBATIM } else { Origin::of_head(2) };
+        let publish = Publish {
+            partition: PartitionId(partition),
+            leader_epoch: None,
+            batch,
+            has_keys: false,
+            origin,
+            feeds_queues: true,
+        };
         self.submit(self.shard_of(partition), asked, Command::Publish(publish));
     }
 

@@ -136,7 +136,7 @@ impl Check {
                 self.next += records;
                 let batch = numbered(first..self.next, *bytes, self.system.now);
                 self.asked.insert(self.ticket + 1, (first, *records));
-                let route = Route::plain("".into(), vec!["q".into()], batch, Origin::Amqp);
+                let route = Route::plain("".into(), vec!["q".into()], batch, Origin::of_head(2));
                 self.ask(Command::Route(Box::new(route)));
             }
             Step::Take => self.ask(Command::Take { queue: "q".into(), no_ack: false }),

@@ -90,7 +90,7 @@ impl Script {
             keys: line.words[1].split(',').map(|key| Bytes::copy_from_slice(key.as_bytes())).collect(),
             attributes: route_script::attributes(line),
             batch: self.batch(line),
-            origin: Origin::Amqp,
+            origin: Origin::of_head(2),
             priority: line.number("priority").unwrap_or(0),
             ttl_ms: line.number("ttl"),
             delay_ms: line.number("delay"),

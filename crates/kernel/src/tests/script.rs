@@ -206,7 +206,8 @@ impl Script {
                 let batch = self.batch(&line);
                 // As a head that knows of the compaction: a key that is there was seen.
                 let has_keys = line.options.contains_key("key") && !line.options.contains_key("if");
-                let publish = Publish { partition, leader_epoch, batch, has_keys, origin: Origin::Kafka };
+                let publish =
+                    Publish { partition, leader_epoch, batch, has_keys, origin: Origin::VERBATIM, feeds_queues: true };
                 let command = match line.options.get("if") {
                     Some(&"stored") => Command::PublishIf { condition: Condition::Stored, publish: Box::new(publish) },
                     Some(&"keyed") => Command::PublishIf { condition: Condition::Keyed, publish: Box::new(publish) },

@@ -136,7 +136,12 @@ pub async fn set_up(node: &Arc<Node>) {
         ..Account::default()
     };
     let everything: Arc<str> = ".*".into();
-    let names = NameGrant { change: everything.clone(), write: everything.clone(), read: everything };
+    let names = NameGrant {
+        change: everything.clone(),
+        write: everything.clone(),
+        read: everything,
+        nameless_topic: head_amqp::DEFAULT_EXCHANGE.into(),
+    };
     let changes = [
         (FactKey::Namespace(DEFAULT_NAMESPACE.into()), Some(Fact::Namespace(Namespace::default()))),
         (FactKey::User(GUEST.into()), Some(Fact::User(account))),

@@ -663,7 +663,7 @@ impl OneShard {
                 last_delta: (kept.end.0 - kept.base.0 - 1) as u32,
                 max_timestamp_ms: kept.max_timestamp_ms,
                 // Which stay as they are.
-                origin: Origin::Kafka,
+                origin: Origin::VERBATIM,
             };
             pieces.last_mut().expect("one was begun").batches.push(batch);
         }

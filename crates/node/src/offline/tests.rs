@@ -229,7 +229,14 @@ impl Broker {
             .collect();
         let (partition, shard) = self.placement(name, index);
         let batch = build(&records, Numbering::NONE);
-        let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin: Origin::Kafka };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: false,
+            origin: Origin::VERBATIM,
+            feeds_queues: true,
+        };
         match self.ask(shard, Command::Publish(publish)) {
             Reply::Published(Ok(published)) => assert_eq!(published.base_offset, Offset(first)),
             other => panic!("{other:?}"),
@@ -241,7 +248,7 @@ impl Broker {
         for number in numbers {
             let record = NewRecord { value: Some(sent(number)), ..NewRecord::default() };
             let keys = queues.iter().map(|queue| Bytes::copy_from_slice(queue.as_bytes())).collect();
-            let route = Route::plain("".into(), keys, build(&[record], Numbering::NONE), Origin::Amqp);
+            let route = Route::plain("".into(), keys, build(&[record], Numbering::NONE), Origin::of_head(2));
             let reply = self.ask(ShardId::META, Command::Route(Box::new(route)));
             assert!(matches!(&reply, Reply::Routed(Ok(routed)) if routed.queues as usize == queues.len()), "{reply:?}");
         }

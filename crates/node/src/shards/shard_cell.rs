@@ -381,7 +381,7 @@ pub mod tests {
     #[test]
     fn records_on_their_way_to_queues_are_counted_as_others_are() {
         let record = NewRecord { value: Some(vec![7; 1000].into()), ..NewRecord::default() };
-        let route = Route::plain("".into(), vec!["q".into()], build(&[record], Numbering::NONE), Origin::Amqp);
+        let route = Route::plain("".into(), vec!["q".into()], build(&[record], Numbering::NONE), Origin::of_head(2));
         let bytes = |command| {
             let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
             Mail::Command { ctx: Arc::new(ctx), ticket: Ticket(1), command }.bytes()

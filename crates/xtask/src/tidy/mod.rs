@@ -8,6 +8,7 @@ mod edges;
 mod fence;
 mod licences;
 mod names;
+mod neutral;
 mod places;
 mod reasons;
 mod source;
@@ -35,6 +36,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("what kernel and heads can reach", |workspace, _| edges::reach(&workspace.metadata)),
     ("fence around kernel and heads", |_, texts| Ok(fence::check(texts))),
     ("clippy fences stand", |_, texts| Ok(fence::clippy_files(texts))),
+    ("no protocol in the kernel", |_, texts| Ok(neutral::check(texts))),
     ("words in names", |_, texts| Ok(names::check(texts))),
     ("licence line first", |_, texts| Ok(spdx::check(texts))),
     ("unused dependencies", |workspace, texts| unused::check(&workspace.metadata, texts)),

@@ -5,6 +5,15 @@
 
 /// The code of a file. Line breaks stay, so that line numbers stay true.
 pub fn code_only(text: &str) -> String {
+    strip(text, false)
+}
+
+/// Returns the code of a file with its literals. Line numbers stay true.
+pub fn without_comments(text: &str) -> String {
+    strip(text, true)
+}
+
+fn strip(text: &str, keeps_literals: bool) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());
     let mut at = 0;
@@ -20,6 +29,9 @@ pub fn code_only(text: &str) -> String {
         if skipped == 0 {
             out.push(bytes[at]);
             at += 1;
+        } else if keeps_literals && bytes[at] != b'/' {
+            out.extend_from_slice(&bytes[at..at + skipped]);
+            at += skipped;
         } else {
             let piece = &bytes[at..at + skipped];
             out.push(b' ');

@@ -37,7 +37,6 @@
 //! elsewhere. A kind, origin or flag that is not in this table was written by a newer version: the start is refused by name.
 
 use crate::catalog::Topic;
-use crate::command::Origin;
 use crate::coordinator::Note;
 use crate::format::FormatError;
 use crate::format::v1::fields::Fields;
@@ -45,6 +44,7 @@ use crate::format::v1::object::{OFFSET_MAX, put_hosted, put_topic, read_hosted, 
 use crate::format::v1::queue;
 use crate::format::v1::routes::{self, put_binding, put_routed_topic, read_binding, read_routed_topic};
 use crate::log::partition::{Hosted, HostedRow};
+use crate::origin::Origin;
 use crate::queue::{DeadLetter, Queue, QueueSettings};
 use crate::record_meta::Times;
 use crate::state::routes::RouteChange;
@@ -197,7 +197,7 @@ pub fn batch_of(body: &Bytes, pos: usize, bytes: usize, base_offset: Offset) -> 
 
 /// See [`Append::value_bytes`] and [`Append::expires`].
 pub(crate) fn weigh(origin: Origin, batch: &[u8], header: &Header) -> (u32, bool) {
-    if origin == Origin::Kafka || header.compression() != Some(Compression::None) {
+    if origin == Origin::VERBATIM || header.compression() != Some(Compression::None) {
         return (0, false);
     }
     Records::of(&batch[HEADER_BYTES..], header).map_while(Result::ok).fold((0, false), |(bytes, expires), record| {
@@ -232,7 +232,7 @@ pub(crate) fn put_append(
     (base_offset, leader_epoch): (Offset, LeaderEpoch),
 ) -> Record {
     let bytes = batch.bytes();
-    put_header(body, bytes.len(), APPEND, origin as u8, u16::from(lane), partition.0, appended_ms);
+    put_header(body, bytes.len(), APPEND, origin.0, u16::from(lane), partition.0, appended_ms);
     let pos = body.len();
     body.extend_from_slice(bytes);
     batch::patch(&mut body[pos..], base_offset, leader_epoch);
@@ -267,7 +267,7 @@ pub(crate) fn put_share(
         before = partition.0;
     }
     let mut header = Vec::with_capacity(ENTRY_HEADER_BYTES);
-    put_header(&mut header, body.len() - start - ENTRY_HEADER_BYTES, SHARE, origin as u8, 0, 0, appended_ms);
+    put_header(&mut header, body.len() - start - ENTRY_HEADER_BYTES, SHARE, origin.0, 0, 0, appended_ms);
     body[start..start + ENTRY_HEADER_BYTES].copy_from_slice(&header);
     pad(body);
     Record::Share(Share { first, places })
@@ -554,8 +554,7 @@ fn read_append(
     payload: &[u8],
     pos: usize,
 ) -> Result<Append, FormatError> {
-    let origin = Origin::from_number(origin)
-        .ok_or_else(|| FormatError::Newer { feature: format!("origin {origin} of a batch") })?;
+    let origin = Origin(origin);
     let header = Header::read(payload)
         .filter(|header| header.bytes == payload.len() && header.bytes >= HEADER_BYTES && header.last_offset_delta >= 0)
         .filter(|header| header.base_offset.0 < OFFSET_MAX - header.last_offset_delta as u64)
@@ -666,14 +665,15 @@ mod tests {
         let records: Vec<Record> = records.into_iter().chain(changes.map(Record::Route)).collect();
         let mut body = Vec::new();
         let batch = build(&[NewRecord::default()], Numbering::NONE);
-        let append = put_append(&mut body, PartitionId(4), (Origin::Kafka, 3), 77, &batch, (Offset(9), LeaderEpoch(5)));
+        let append =
+            put_append(&mut body, PartitionId(4), (Origin::VERBATIM, 3), 77, &batch, (Offset(9), LeaderEpoch(5)));
         for record in &records {
             let before = body.len();
             put(&mut body, record);
             assert!(body.len() - before <= put_bytes(record), "{record:?}");
         }
         let places = vec![(PartitionId(4), 0, Offset(10)), (PartitionId(9), 3, Offset(0))];
-        let share = put_share(&mut body, places, Origin::Amqp, 78, &batch, LeaderEpoch(5));
+        let share = put_share(&mut body, places, Origin::of_head(2), 78, &batch, LeaderEpoch(5));
         (body.into(), [vec![append], records, vec![share]].concat())
     }
 

@@ -12,8 +12,8 @@
 //! it is ready again, and given up again.
 //! One that is too large for the frames of all its queues together is appended in several: a crash in between can leave it twice.
 
-use crate::command::Origin;
 use crate::format::v1::entry::entry_bytes;
+use crate::origin::Origin;
 use crate::queue::{AttributeValue, Attributes, DeadLetter, Death, Queue, Route, Sent};
 use crate::record_meta::{Later, RecordMeta};
 use crate::shard::Shard;

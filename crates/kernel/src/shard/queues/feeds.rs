@@ -41,7 +41,7 @@ struct Copy {
 
 impl Copy {
     fn load(&self) -> Load<'_> {
-        Load { batch: &self.batch, origin: Origin::Kernel, priority: 0 }
+        Load { batch: &self.batch, origin: Origin::COPIED, priority: 0 }
     }
 }
 
@@ -92,7 +92,7 @@ impl Shard {
     /// What of a batch goes on to queues, in its order.
     fn fed(&mut self, now: Now, publish: &Publish) -> Vec<Copy> {
         let router = self.state.routes.router();
-        if !publish.origin.writes_logs() || router.binding_count() == 0 {
+        if !publish.feeds_queues || router.binding_count() == 0 {
             return Vec::new();
         }
         let partition = self.state.partitions.get(publish.partition);
@@ -139,8 +139,8 @@ impl Shard {
         let Open { set, records, subject, has_likeness } = gathered;
         let mut queues = self.state.with_logs(set.queues.to_vec());
         queues.retain(|queue| *queue != own);
-        let batch = records.finish(record_meta::numbering(Origin::Kernel));
-        let route = Route::plain(Arc::from(""), vec![subject], batch, Origin::Kernel);
+        let batch = records.finish(record_meta::numbering(Origin::COPIED));
+        let route = Route::plain(Arc::from(""), vec![subject], batch, Origin::COPIED);
         let batch = match self.with_record_meta(now, &queues, &route) {
             // A client's header that looks like a slip is none: one is put before it.
             Cow::Borrowed(batch) if has_likeness => RecordMeta::default().put_on(batch),

@@ -11,11 +11,11 @@
 //! ```
 //! A ledger asks for its head again and again, so what was found last is kept until it asks for another.
 
-use crate::command::Origin;
 use crate::format::v1::entry::weigh;
 use crate::log::partition::RunRef;
 use crate::log::read::Walk;
 use crate::log::tail::{Tail, TailEntry};
+use crate::origin::Origin;
 use crate::record_meta::{self, Times};
 use crate::subscription::{Look, Meta, Outcome, Records};
 use bytes::Bytes;

@@ -83,7 +83,7 @@ impl Asked<'_> {
 
     pub async fn put_permission(&self, vhost: &str, user: &str, body: &Map<String, Value>) -> Answer {
         let [change, write, read] = expressions(body, ["configure", "write", "read"])?;
-        let names = NameGrant { change, write, read };
+        let names = NameGrant { change, write, read, nameless_topic: head_amqp::DEFAULT_EXCHANGE.into() };
         let made = self.put_grant(vhost, user, |grant| grant.names.replace(names).is_none()).await?;
         Ok(put(made))
     }

@@ -92,7 +92,12 @@ impl Asked<'_> {
         let made = changed.first() == Some(&Changed::Made);
         if made && let Some(namespace) = self.node.catalog.load().access.namespace(name).map(|made| made.id) {
             let everything: Arc<str> = ".*".into();
-            let names = NameGrant { change: everything.clone(), write: everything.clone(), read: everything };
+            let names = NameGrant {
+                change: everything.clone(),
+                write: everything.clone(),
+                read: everything,
+                nameless_topic: head_amqp::DEFAULT_EXCHANGE.into(),
+            };
             let grant = Fact::Grant(Grant { names: Some(names), keys: Vec::new() });
             self.change(&[(FactKey::Grant(namespace, self.user.clone()), Some(grant))]).await?;
         }

@@ -152,7 +152,14 @@ impl<'a> Run<'a> {
         let Some((placement, _)) = self.partitions.get(&partition).copied() else { return };
         let batch = parcel.batch.clone();
         // Also where it has none: stored before anybody looked, they must be found and removed.
-        let publish = Publish { partition, leader_epoch: None, batch, has_keys: true, origin: Origin::Kafka };
+        let publish = Publish {
+            partition,
+            leader_epoch: None,
+            batch,
+            has_keys: true,
+            origin: Origin::VERBATIM,
+            feeds_queues: true,
+        };
         self.ask(HolderId(10 + producer as u64), placement.shard, asked, Command::Publish(publish));
     }
 

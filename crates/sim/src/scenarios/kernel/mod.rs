@@ -442,7 +442,8 @@ impl<'a> Run<'a> {
             batch: parcel.batch.clone(),
             has_keys: false,
             // What heads make is packed at the spill.
-            origin: if producer.is_multiple_of(2) { Origin::Kafka } else { Origin::Amqp },
+            origin: if producer.is_multiple_of(2) { Origin::VERBATIM } else { Origin::of_head(2) },
+            feeds_queues: true,
         };
         self.ask(producer_holder(producer), placement.shard, asked, Command::Publish(publish));
     }

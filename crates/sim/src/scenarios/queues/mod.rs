@@ -233,7 +233,14 @@ impl<'a> Run<'a> {
                 let topic = catalog.by_name(&ctx(ADMIN), TOPIC).and_then(|topic| topic.partitions.first());
                 let Some(partition) = topic.map(|placement| placement.partition) else { return Ok(()) };
                 let (batch, first) = self.batch(producer, &[queue], records, bytes);
-                let publish = Publish { partition, leader_epoch: None, batch, has_keys: true, origin: Origin::Kafka };
+                let publish = Publish {
+                    partition,
+                    leader_epoch: None,
+                    batch,
+                    has_keys: true,
+                    origin: Origin::VERBATIM,
+                    feeds_queues: true,
+                };
                 self.ask(ADMIN, What::Write { queue, first, count: records }, Command::Publish(publish));
             }
             Step::Consume { holder, queue, no_ack, records_max, room_bytes, pool } => {
@@ -364,7 +371,7 @@ impl<'a> Run<'a> {
     fn route(&mut self, producer: u32, queues: &[u32], count: u32, bytes: u32) -> (Route, u64) {
         let (batch, first) = self.batch(producer, queues, count, bytes);
         let keys = queues.iter().map(|queue| Bytes::copy_from_slice(name(*queue).as_bytes())).collect();
-        (Route::plain(Arc::from(""), keys, batch, Origin::Amqp), first)
+        (Route::plain(Arc::from(""), keys, batch, Origin::of_head(2)), first)
     }
 
     fn settle_part(&mut self, who: Who, percent: u32, newest: bool, how: How) -> Settle {
