@@ -19,15 +19,12 @@
 
 mod consumers;
 mod logs;
-mod tickets;
 
 use crate::Settings;
 use crate::errors::{About, Refusal, of_kernel, of_publish};
-use crate::figures::{ConnectionFigures, ConsumerFigures};
 use crate::map;
 use crate::map::policy::Policies;
 use crate::map::record::Writer;
-use crate::random::Random;
 use crate::session::confirms::Outcome;
 use crate::session::login::Credentials;
 use crate::session::{ChannelKey, Close, Content, Delivery, Opened, Publish, PublishTicket, Request, Session};
@@ -39,6 +36,8 @@ use crate::wire::methods::{
 use crate::wire::{Method, MethodId, ShortString};
 use bytes::{Bytes, BytesMut};
 use consumers::Consumers;
+use contract::Tickets;
+use contract::view::{ClientView, ConsumerView};
 use kernel::auth::Principal;
 use kernel::catalog::Topic;
 use kernel::command::{self};
@@ -48,11 +47,11 @@ use kernel::subscription::ConsumerId;
 use kernel::{Catalog, Command, Ctx, Reply};
 use logs::Logs;
 use model::batch::Batch;
+use model::random::Random;
 use model::{HolderId, NamespaceId, Now, PartitionId, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
-use tickets::Tickets;
 
 /// What whoever drives the connection is asked. The connection is not read until it is answered.
 #[derive(Debug)]
@@ -190,12 +189,12 @@ impl Connection {
     }
 
     /// For operators.
-    pub fn figures(&self) -> ConnectionFigures {
+    pub fn view(&self) -> ClientView {
         let consumers = self.consumers.iter().filter_map(|(id, channel, number)| {
-            let tag = self.session.consumer_tag(channel, number)?.clone();
-            Some(ConsumerFigures { id, channel: channel.number, tag })
+            let tag = self.session.consumer_tag(channel, number)?.to_string();
+            Some(ConsumerView { id, channel: channel.number, tag })
         });
-        ConnectionFigures { consumers: consumers.collect(), ..self.session.figures() }
+        ClientView { consumers: consumers.collect(), ..self.session.view() }
     }
 
     /// Bytes on their way to the client.

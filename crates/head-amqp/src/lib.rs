@@ -8,10 +8,11 @@
 
 pub mod connection;
 pub mod errors;
-pub mod figures;
+pub mod json;
 mod map;
 mod random;
 pub mod session;
+pub mod stored_policies;
 mod verbs;
 pub mod wire;
 

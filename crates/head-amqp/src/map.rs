@@ -13,7 +13,6 @@ pub mod queue;
 pub mod record;
 
 use crate::errors::Refusal;
-use crate::random::Random;
 use crate::session::Settlement;
 use crate::wire::methods::ExchangeDeclare;
 use crate::wire::{RawField, ShortString, Table, TableWriter, Value};
@@ -22,6 +21,7 @@ use kernel::Command;
 use kernel::queue::{DeclareRoutedTopic, How, Life, RoutedTopicSettings};
 use kernel::routing::{self, Asked, HashOf, Kind, Matching};
 use model::TopicId;
+use model::random::Random;
 use policy::Policies;
 use std::sync::Arc;
 

@@ -32,8 +32,6 @@ pub mod unacked;
 
 use crate::Settings;
 use crate::errors::{Refusal, Snippet};
-use crate::figures::ConnectionFigures;
-use crate::random::Random;
 use crate::wire::methods::{
     BasicConsume, BasicPublish, ChannelClose, ChannelOpenOk, ConnectionBlocked, ConnectionClose, ConnectionCloseOk,
     ConnectionOpenOk, ConnectionStart, ConnectionStartOk, ConnectionTune, ConnectionTuneOk, ConnectionUnblocked,
@@ -44,10 +42,12 @@ use bytes::{Bytes, BytesMut};
 use channel::{Channel, Cx, Failure, Work};
 use confirms::Outcome;
 use content::Assembled;
+use contract::view::ClientView;
 use heartbeat::Heartbeat;
 use kernel::queue::Lease;
 use login::Credentials;
 use model::Now;
+use model::random::Random;
 use output::Output;
 use prefetch::Shared;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -342,18 +342,20 @@ impl Session {
         &self.client_properties
     }
 
-    /// For operators: all but the consumers, which the kernel numbers.
-    pub fn figures(&self) -> ConnectionFigures {
-        ConnectionFigures {
-            user: self.user.clone(),
-            virtual_host: self.virtual_host.clone(),
-            mechanism: self.mechanism.clone(),
-            client_properties: self.client_properties.clone(),
-            channel_max: self.channel_max,
-            frame_max: self.frame_max,
-            heartbeat_s: self.heartbeat_s,
+    /// The operator's view, without the consumers: only the connection knows their kernel ids.
+    pub fn view(&self) -> ClientView {
+        let properties = crate::json::fields(&self.client_properties);
+        ClientView {
+            name: properties.get("connection_name").and_then(|name| name.as_str()).unwrap_or_default().to_owned(),
+            mechanism: self.mechanism.to_string(),
             is_blocked: self.is_blocked,
-            channels: self.channels.values().map(Channel::figures).collect(),
+            properties,
+            tuning: vec![
+                ("channel_max", self.channel_max.into()),
+                ("frame_max", self.frame_max.into()),
+                ("heartbeat_s", self.heartbeat_s.into()),
+            ],
+            channels: self.channels.values().map(Channel::view).collect(),
             consumers: Vec::new(),
         }
     }

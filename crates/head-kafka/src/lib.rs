@@ -24,9 +24,9 @@ pub mod wire;
 #[cfg(test)]
 mod tests;
 
+use contract::Volume;
 pub use metadata_cache::MetadataCache;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 
 /// What a listener tells its clients, and the bounds of its connections.
 #[derive(Clone, Debug)]
@@ -66,19 +66,6 @@ pub struct Settings {
     pub volume: Arc<Volume>,
     /// The broker's settings that the driver knows better than this head, by the protocol's names.
     pub broker_config: Arc<[(Arc<str>, Arc<str>)]>,
-}
-
-/// The size of the volume that records are kept on, told by the driver as often as it likes. Below 0: not known.
-#[derive(Debug)]
-pub struct Volume {
-    pub total_bytes: AtomicI64,
-    pub usable_bytes: AtomicI64,
-}
-
-impl Default for Volume {
-    fn default() -> Volume {
-        Volume { total_bytes: AtomicI64::new(-1), usable_bytes: AtomicI64::new(-1) }
-    }
 }
 
 impl Default for Settings {

@@ -10,7 +10,6 @@ use crate::config::TopicConfig;
 use crate::coordinator::configs;
 use crate::coordinator::{self, messages::Ask};
 use crate::errors;
-use crate::random::Random;
 use crate::wire::messages::describe_producers::ProducerState;
 use crate::wire::messages::fetch::{AbortedTransaction, PartitionData};
 use crate::wire::messages::list_offsets::ListOffsetsPartitionResponse;
@@ -30,6 +29,7 @@ use kernel::{Catalog, Command, Ctx};
 use model::batch::{self, Batch, BatchError, HEADER_BYTES, Header, Keys};
 use model::compression::Compression;
 use model::limits::TOPIC_NAME_BYTES_MAX;
+use model::random::Random;
 use model::{LeaderEpoch, Now, Offset, PartitionId, ShardId, TopicId, crc};
 use std::sync::Arc;
 

@@ -18,13 +18,13 @@
 //! When the connection ends, tell every shard `Command::Gone`.
 
 use crate::Settings;
-use crate::random::Random;
 use crate::verbs::fetch::FetchMemory;
 use crate::verbs::{self, Cx, Outcome, Request, Running};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
 use bytes::{Bytes, BytesMut};
 use kernel::{Catalog, Command, Ctx, Reply};
+use model::random::Random;
 use model::{Now, PartitionId, ShardId, Ticket};
 use std::collections::VecDeque;
 use std::sync::Arc;

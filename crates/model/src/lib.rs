@@ -10,6 +10,7 @@ compile_error!(
      and an acknowledgement would be a lie."
 );
 
+pub mod base64;
 pub mod batch;
 pub mod compression;
 pub mod crc;
@@ -19,6 +20,7 @@ pub mod limits;
 pub mod media;
 pub mod partitioner;
 pub mod planted;
+pub mod random;
 pub mod time;
 pub mod varint;
 

@@ -6,14 +6,12 @@
 //! Each part of a run draws from a generator of its own (`fork`), so that dropping an operation while shrinking does not
 //! change what every other part does.
 
+use model::random::Random;
 use std::ops::Range;
 
 /// One step of splitmix64: a bijection that scatters; also used to derive payloads from ids.
-pub fn scatter(mut word: u64) -> u64 {
-    word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^ (word >> 31)
+pub fn scatter(word: u64) -> u64 {
+    Random::new(word).u64()
 }
 
 /// See the module.

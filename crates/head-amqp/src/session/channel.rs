@@ -24,14 +24,14 @@ use super::unacked::{Unacked, UnknownTag};
 use super::{ChannelKey, Content, Delivery, Publish, PublishTicket, Request, Settlement};
 use crate::Settings;
 use crate::errors::Refusal;
-use crate::figures::ChannelFigures;
-use crate::random::Random;
 use crate::wire::methods::{
     AccessRequestOk, BasicCancel, BasicCancelOk, BasicConsume, BasicDeliver, BasicGetEmpty, BasicGetOk, BasicPublish,
     BasicQosOk, BasicReturn, ChannelClose, ChannelCloseOk, ChannelFlowOk, ConfirmSelectOk, TxRollbackOk, TxSelectOk,
 };
 use crate::wire::{Method, MethodId, ShortString};
+use contract::view::ChannelView;
 use kernel::queue::Lease;
+use model::random::Random;
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 
@@ -178,10 +178,10 @@ impl Channel {
     }
 
     /// For operators.
-    pub fn figures(&self) -> ChannelFigures {
+    pub fn view(&self) -> ChannelView {
         let (prefetch, shared) = self.prefetch.of_new();
         let number = |limit: Option<NonZeroU16>| limit.map_or(0, NonZeroU16::get);
-        ChannelFigures {
+        ChannelView {
             number: self.key.number,
             is_confirming: matches!(self.mode, Mode::Confirm(_)),
             is_transactional: matches!(self.mode, Mode::Transaction(_)),
@@ -361,7 +361,7 @@ impl Channel {
 
     fn consume(&mut self, cx: &mut Cx<'_>, mut consume: BasicConsume) -> Result<(), Refusal> {
         if consume.consumer_tag.is_empty() {
-            consume.consumer_tag = ShortString::from(cx.random.name("amq.ctag-").as_str());
+            consume.consumer_tag = ShortString::from(crate::random::name(cx.random, "amq.ctag-").as_str());
         }
         let tag = consume.consumer_tag.alone();
         if self.consumer_tags.contains_key(&tag) {

@@ -8,7 +8,7 @@
 use crate::errors::Refusal;
 use crate::wire::{ShortString, Table, Value};
 use bytes::Bytes;
-use std::fmt;
+use contract::login::Secret;
 
 /// What is announced, in this order.
 pub const MECHANISMS: &str = "PLAIN AMQPLAIN";
@@ -21,16 +21,6 @@ pub struct Credentials {
     pub user: ShortString,
     /// `None`: its certificate says that it is this user.
     pub password: Option<Secret>,
-}
-
-/// Something that is in no log.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(pub Bytes);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
-    }
 }
 
 /// Reads a response. `vouched`: who a certificate says it is.

@@ -45,7 +45,7 @@ pub fn start(
         if names.reply_to.is_some() {
             return Err(Refusal::ReplyConsumerTwice);
         }
-        let queue = ShortString::from(cx.random.name("amq.rabbitmq.reply-to.").as_str());
+        let queue = ShortString::from(crate::random::name(cx.random, "amq.rabbitmq.reply-to.").as_str());
         names.reply_to = Some((queue.clone(), consumer.1));
         declare = Some(own_queue(cx, &queue)?);
         consume.queue = queue;

@@ -15,11 +15,11 @@ pub mod queue_purge;
 
 use crate::errors::{About, Refusal};
 use crate::map::policy::Policies;
-use crate::random::Random;
 use crate::wire::{Method, ShortString};
 use kernel::catalog::Topic;
 use kernel::queue::QueueError;
 use kernel::{Catalog, Command, Ctx, Reply};
+use model::random::Random;
 use std::fmt::Debug;
 use std::sync::Arc;
 

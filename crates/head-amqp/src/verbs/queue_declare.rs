@@ -52,7 +52,7 @@ pub fn start(cx: &mut Cx<'_>, names: &mut Names, mut declare: QueueDeclare) -> R
             Ok(queue_type @ (QueueType::Quorum | QueueType::Stream)) => {
                 return Err(Refusal::ServerNamed { queue_type });
             }
-            _ => declare.queue = cx.random.name("amq.gen-").as_str().into(),
+            _ => declare.queue = crate::random::name(cx.random, "amq.gen-").as_str().into(),
         }
     } else {
         declare.queue = names.queue(&declare.queue)?;

@@ -15,6 +15,7 @@ use crate::config::change::{self, Change, Given, Operation, Rules, Wrong};
 use crate::config::{Definition, broker, group};
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
+use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::coordinator::{Coordinator, Decision, Note};
 use model::{NamespaceId, Now, Ticket};
@@ -23,7 +24,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// The number of this coordinator among its shard's. Written on media.
-pub const CONFIGS: u8 = 2;
+pub const CONFIGS: u8 = CoordinatorNumber::KafkaConfigs as u8;
 
 /// Most resources with values.
 const RESOURCES_MAX: usize = 100_000;

@@ -41,6 +41,7 @@ pub use settings::GroupSettings;
 
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
+use contract::numbers::CoordinatorNumber;
 use group::{Asker, Live, State};
 use kernel::Ctx;
 use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
@@ -55,7 +56,7 @@ use stored::Stored;
 use timers::{Alarm, Timer, Timers};
 
 /// The number of the group coordinator among its shard's coordinators. Written on media.
-pub const GROUPS: u8 = 1;
+pub const GROUPS: u8 = CoordinatorNumber::KafkaGroups as u8;
 
 /// One call of the timer looks at so many deadlines, and at so many groups for offsets that expired; what is left comes at once.
 const DEADLINES_A_SLICE: usize = 1_000;

@@ -3,7 +3,8 @@
 
 use super::client::{Client, batch_of, produce_request, text};
 use super::shards::{Shards, clients};
-use crate::{Settings, Volume};
+use crate::Settings;
+use contract::Volume;
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use kafka_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};

@@ -439,7 +439,7 @@ impl Running {
                 return NO_SESSION;
             }
             Kind::Full => {
-                session.id = cx.random.positive_i32();
+                session.id = crate::random::positive_i32(cx.random);
                 session.epoch = next_epoch(INITIAL_EPOCH);
             }
             Kind::Incremental => {}

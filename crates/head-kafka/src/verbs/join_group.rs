@@ -27,7 +27,7 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: JoinGroupRequest) -> Re
     }
     let prefix = request.group_instance_id.as_ref().unwrap_or(client_id).as_str();
     let prefix = &prefix[..prefix.floor_char_boundary(ID_PREFIX_BYTES_MAX)];
-    let fresh_member_id = Text::from(format!("{prefix}-{}", cx.random.uuid()));
+    let fresh_member_id = Text::from(format!("{prefix}-{}", crate::random::uuid(cx.random)));
     let protocol = |protocol: JoinGroupRequestProtocol| Protocol { name: protocol.name, metadata: protocol.metadata };
     let ask = Ask::Join(Join {
         group: request.group_id,

@@ -49,7 +49,6 @@ mod topic_defaults;
 use crate::Settings;
 use crate::coordinator::messages::{Answer, Ask};
 use crate::map;
-use crate::random::Random;
 use crate::wire::messages as wire;
 use crate::wire::{ApiKey, ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
 use asks::Coordinated;
@@ -57,6 +56,7 @@ use bytes::Bytes;
 use fetch::FetchMemory;
 use kernel::error::CoordinatorError;
 use kernel::{Catalog, Command, Ctx, Reply};
+use model::random::Random;
 use model::{Now, ShardId, Ticket};
 use std::collections::VecDeque;
 

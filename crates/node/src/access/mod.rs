@@ -6,3 +6,4 @@
 pub mod connection_limits;
 pub mod logins;
 pub mod passwords;
+pub mod policies;

@@ -12,10 +12,10 @@
 //! Checking the first costs tens of milliseconds and 19 MiB on purpose: it is done on a thread for that.
 
 use crate::process::random;
-use crate::text::base64;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use argon2::{Algorithm, Argon2, Params, Version};
 use hmac::{Hmac, KeyInit, Mac};
+use model::base64;
 use sha2::{Digest, Sha256, Sha512};
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 
 use super::outcome::CommandError;
 use crate::client::Client;
-use crate::settings::value::read_host;
 use clap::Args;
+use contract::settings::read_host;
 use std::time::Duration;
 
 const DEFAULT_PORT: u16 = 9092;

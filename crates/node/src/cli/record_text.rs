@@ -4,9 +4,9 @@
 //! Owns: the fields' names, the placeholders, escapes. What `consume --json` writes, `produce --input json` reads.
 //! Keys, values and header values are strings where they are UTF-8, and `…_base64` where they are not.
 
-use crate::text::base64;
 use crate::text::moment::write_rfc3339;
 use bytes::Bytes;
+use model::base64;
 use model::batch::{NewRecord, Record};
 use serde::{Deserialize, Serialize};
 

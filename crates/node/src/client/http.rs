@@ -4,7 +4,7 @@
 //! Owns: a connection a request, the reading of an answer of known length or in pieces. Must not know: what is asked.
 //! Bounds: `ANSWER_BYTES_MAX`, and the caller's patience for each read and write.
 
-use crate::text::base64;
+use model::base64;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;

@@ -7,9 +7,6 @@
 //! What a user may do is looked up when its vhost is opened, and again whenever anything about users or vhosts has changed: the next command goes by it, and by the
 //! vhost's policies (`amqp/policies.rs`).
 
-pub mod policies;
-pub mod tables;
-
 use super::{Door, Guest, Over, Session};
 use crate::access::connection_limits::{self, Full, Place};
 use crate::access::logins::{self, GUEST};
@@ -20,12 +17,11 @@ use crate::node::Node;
 use crate::process::random;
 use crate::settings::{Listener, Settings};
 use bytes::{Bytes, BytesMut};
+use contract::view::ConnectionView;
 use head_amqp::connection::{Connection, OpenError, Question};
-use head_amqp::figures::ConnectionFigures;
-use kernel::auth::facts::Namespace;
 use kernel::auth::{Access, Principal};
 use kernel::{Catalog, Command, Ctx};
-use model::{HolderId, Now, ShardId, Ticket};
+use model::{Now, ShardId, Ticket};
 use ops::Metrics;
 use ops::api::shapes::ListenerShape;
 use ops::metrics::Protocol;
@@ -90,13 +86,22 @@ impl AmqpListener {
     /// The socket, and what to do with who comes.
     pub fn into_door(self, node: &Arc<Node>) -> (TcpListener, AmqpDoor) {
         let (settings, guest_from_anywhere) = (Arc::new(self.settings), self.guest_from_anywhere);
-        (self.socket, AmqpDoor { node: node.clone(), settings, guest_from_anywhere })
+        (
+            self.socket,
+            AmqpDoor {
+                listener: (self.name.into(), self.tls.is_some()),
+                node: node.clone(),
+                settings,
+                guest_from_anywhere,
+            },
+        )
     }
 }
 
 /// What is the same for all who come in at one listener.
 pub struct AmqpDoor {
     node: Arc<Node>,
+    listener: (Arc<str>, bool),
     settings: Arc<head_amqp::Settings>,
     guest_from_anywhere: bool,
 }
@@ -108,6 +113,7 @@ impl Door for AmqpDoor {
         AmqpSession {
             connection: Connection::new(self.settings.clone(), guest.holder, random::seed(), guest.now),
             node: self.node.clone(),
+            listener: self.listener.clone(),
             outbox: guest.outbox.clone(),
             may_be_guest: self.guest_from_anywhere || guest.peer.to_canonical().is_loopback(),
             asked: None,
@@ -125,35 +131,11 @@ impl Door for AmqpDoor {
 /// Stands for the end of a socket that is closed already.
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// A connection as operators see it.
-#[derive(Clone, Debug)]
-pub struct Look {
-    pub holder: HolderId,
-    pub figures: ConnectionFigures,
-    pub peer: SocketAddr,
-    /// The end that is ours.
-    pub address: SocketAddr,
-    /// Wall clock, milliseconds.
-    pub since_ms: u64,
-}
-
-impl Look {
-    /// As RabbitMQ names connections.
-    pub fn name(&self) -> String {
-        let [peer, address] = [self.peer, self.address].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
-        format!("{peer} -> {address}")
-    }
-}
-
-/// What queues are in this vhost unless their clients say something else.
-fn queue_type(namespace: &Namespace) -> &str {
-    namespace.settings.get("default_queue_type").map_or("", |name| &**name)
-}
-
 /// See [`head_amqp::connection`].
 pub struct AmqpSession {
     connection: Connection,
     node: Arc<Node>,
+    listener: (Arc<str>, bool),
     outbox: Arc<Outbox>,
     may_be_guest: bool,
     /// Whose password is being checked.
@@ -178,9 +160,20 @@ impl Drop for AmqpSession {
 }
 
 impl AmqpSession {
-    fn look(&self) -> Look {
-        let (peer, address, since_ms) = (self.peer, self.address, self.since_ms);
-        Look { holder: self.connection.ctx().holder, figures: self.connection.figures(), peer, address, since_ms }
+    fn look(&self) -> ConnectionView {
+        let ctx = self.connection.ctx();
+        ConnectionView {
+            holder: ctx.holder,
+            protocol: "amqp",
+            listener: self.listener.0.clone(),
+            peer: self.peer,
+            local: self.address,
+            is_tls: self.listener.1,
+            since_ms: self.since_ms,
+            user: Some(self.connection.session().user().to_string().into()),
+            namespace: ctx.namespace,
+            client: self.connection.view(),
+        }
     }
 
     fn answer_questions(&mut self, now: Now, catalog: &Catalog) {

@@ -12,3 +12,4 @@ pub mod loops;
 pub mod outbox;
 pub mod request_memory;
 pub mod tls;
+pub mod views;

@@ -7,8 +7,8 @@
 //! session, and consumers are sent no more than the room that they said they have. So the queue cannot outgrow what the session
 //! itself allows; nothing is ever dropped.
 
-use crate::heads::amqp::Look;
 use crate::net::loops::{Place, Sleeper};
+use contract::view::ConnectionView;
 use kernel::Reply;
 use kernel::queue::{self, Notice};
 use model::Ticket;
@@ -31,7 +31,7 @@ pub enum Delivery {
     /// Something about users has changed: who is idle would not notice.
     Access,
     /// An operator wants to see the connection.
-    Look(UnboundedSender<Look>),
+    Look(UnboundedSender<ConnectionView>),
     /// An operator wants it closed, for this reason.
     Close(Arc<str>),
 }

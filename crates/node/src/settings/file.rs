@@ -6,8 +6,8 @@
 
 use super::SettingsError;
 use super::list::LIST;
-use super::value::Kind;
 use crate::text::nearest::nearest;
+use contract::settings::Kind;
 use std::ops::Range;
 use std::path::Path;
 use toml::Spanned;

@@ -8,86 +8,15 @@
 //! A name says its unit (`_bytes`, `_ms`), a bound ends in `_max`. The environment variable of `kafka.default_partitions` is
 //! `POLYLOG_KAFKA_DEFAULT_PARTITIONS`.
 
-use super::value::{Kind, Value};
+use contract::settings::{DAY, Declaration, GIB, KIB, Kind, MIB, SECOND, TIB};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-const KIB: u64 = 1 << 10;
-const MIB: u64 = 1 << 20;
-const GIB: u64 = 1 << 30;
-const TIB: u64 = 1 << 40;
-const SECOND: u64 = 1_000;
-const DAY: u64 = 24 * 3_600 * SECOND;
+pub static LIST: &[Declaration] = Settings::LIST;
 
-/// One setting.
-#[derive(Clone, Copy, Debug)]
-pub struct Declaration {
-    pub name: &'static str,
-    pub kind: Kind,
-    /// In the words of the file.
-    pub default: &'static str,
-    /// The flag and what stands for its value in the help, for the settings that have one.
-    pub flag: Option<(&'static str, &'static str)>,
-    pub meaning: &'static str,
-}
+contract::declare_settings! {
+    pub struct Settings;
 
-impl Declaration {
-    /// The environment variable.
-    pub fn env(&self) -> String {
-        format!("POLYLOG_{}", self.name.replace('.', "_").to_ascii_uppercase())
-    }
-}
-
-/// A type that a setting's value becomes.
-pub trait FromValue {
-    /// `value` was read by the declaration's kind, which goes with the type.
-    fn from_value(value: Value) -> Self;
-}
-
-macro_rules! from_value {
-    ($type:ty, $($pattern:pat => $result:expr),+) => {
-        impl FromValue for $type {
-            fn from_value(value: Value) -> $type {
-                match value {
-                    $($pattern => $result,)+
-                    other => unreachable!("the kind of a setting goes with its type: {other:?}"),
-                }
-            }
-        }
-    };
-}
-
-from_value!(u64, Value::Number(number) => number);
-from_value!(Option<u64>, Value::Number(number) => Some(number), Value::Auto => None);
-from_value!(bool, Value::Switch(on) => on);
-from_value!(String, Value::Text(text) => text);
-from_value!(PathBuf, Value::Text(text) => PathBuf::from(text));
-from_value!(SocketAddr, Value::Address(address) => address);
-from_value!(Option<SocketAddr>, Value::Address(address) => Some(address), Value::Off => None);
-
-macro_rules! settings {
-    ($($field:ident: $type:ty = $name:literal, $kind:expr, $default:literal, $flag:expr, $meaning:literal;)+) => {
-        /// Every setting, in the order in which they are shown.
-        pub static LIST: &[Declaration] = &[
-            $(Declaration { name: $name, kind: $kind, default: $default, flag: $flag, meaning: $meaning },)+
-        ];
-
-        /// All values, typed. What each means stands in the list.
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        pub struct Settings {
-            $(pub $field: $type,)+
-        }
-
-        impl Settings {
-            /// Types the values; `value_of` knows one for each name of the list.
-            pub fn from_values(mut value_of: impl FnMut(&'static str) -> Value) -> Settings {
-                Settings { $($field: FromValue::from_value(value_of($name)),)+ }
-            }
-        }
-    };
-}
-
-settings! {
     data_dir: PathBuf = "data_dir", Kind::Path, "./polylog-data", Some(("data-dir", "DIR")),
         "Directory that holds everything kept.";
     storage: String = "storage", Kind::Choice(&["local", "memory"]), "local", Some(("storage", "MODE")),
@@ -202,10 +131,6 @@ mod tests {
             let value = setting.kind.read(setting.default).unwrap_or_else(|why| panic!("{} {why}", setting.name));
             assert_eq!(setting.kind.write(&value), setting.default, "{}", setting.name);
         }
-        Settings::from_values(|name| {
-            let setting = LIST.iter().find(|setting| setting.name == name).unwrap();
-            setting.kind.read(setting.default).unwrap()
-        });
     }
 
     #[test]

@@ -9,18 +9,17 @@
 pub mod file;
 pub mod list;
 pub mod show;
-pub mod value;
 
 pub use list::Settings;
 
 use crate::text::nearest::nearest;
+use contract::settings::{Declaration, Kind, Value, Values, read_host};
 use file::ListenerKind;
-use list::{Declaration, LIST};
+use list::LIST;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use value::{Kind, Value};
 
 /// Variables under the same prefix that are no settings.
 const OTHER_VARIABLES: [&str; 5] =
@@ -167,11 +166,12 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
         values.insert(setting.name, (value, Source::Flag));
     }
 
-    let settings = Settings::from_values(|name| values[name].0.clone());
+    let settings =
+        Settings::from_values(&Values(values.iter().map(|(name, (value, _))| (*name, value.clone())).collect()));
     let path = sources.file.map(|(path, _)| path);
     let given = |name: &str| values.get(name).is_some_and(|(_, source)| *source != Source::Default);
     let mut kafka_listeners = listeners(&file, &file::KAFKA, path)?;
-    let advertise = value::read_host(&settings.kafka_advertise).ok();
+    let advertise = read_host(&settings.kafka_advertise).ok();
     match kafka_listeners.first_mut() {
         None => kafka_listeners.push(Listener {
             name: "default".to_owned(),
@@ -202,12 +202,20 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
     Ok(Loaded { settings, kafka_listeners, amqp_listeners, values })
 }
 
+fn resolve(host_and_port: &str) -> Result<SocketAddr, String> {
+    let mut addresses = host_and_port.to_socket_addrs().map_err(|error| error.to_string())?;
+    addresses.next().ok_or_else(|| "the host has no address".to_owned())
+}
+
 fn declaration(name: &str) -> &'static Declaration {
     LIST.iter().find(|setting| setting.name == name).expect("only names out of the list get here")
 }
 
 fn read(setting: &Declaration, text: &str, place: impl Fn() -> String) -> Result<Value, SettingsError> {
-    setting.kind.read(text).map_err(|why| SettingsError { place: place(), why: format!("{} {why}", setting.name) })
+    setting
+        .kind
+        .read_resolving(text, resolve)
+        .map_err(|why| SettingsError { place: place(), why: format!("{} {why}", setting.name) })
 }
 
 /// The listeners of one kind that stand in the file.
@@ -229,7 +237,7 @@ fn listeners(
                 "name" if text.trim().is_empty() => return Err(wrong("must not be empty".to_owned())),
                 "name" => name = Some(text.clone()),
                 "bind" => {
-                    if let Value::Address(address) = Kind::Address.read(text).map_err(wrong)? {
+                    if let Value::Address(address) = Kind::Address.read_resolving(text, resolve).map_err(wrong)? {
                         bind = Some(address);
                     }
                 }
@@ -238,7 +246,7 @@ fn listeners(
                 "tls_client_ca" => client_ca = Some(PathBuf::from(text)),
                 _ => {
                     Kind::Host.read(text).map_err(wrong)?;
-                    advertise = value::read_host(text).ok();
+                    advertise = read_host(text).ok();
                 }
             }
         }

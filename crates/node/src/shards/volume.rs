@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tells the Kafka head how large the volume below the data directory is, and how much of it is left: every ten seconds, because
-//! clients ask for it in the middle of a request, which waits for nothing.
+//! Measures the volume under the data directory every ten seconds, so that heads can report its size without blocking.
 
-use head_kafka::Volume;
+use contract::Volume;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

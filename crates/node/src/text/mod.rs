@@ -3,6 +3,5 @@
 //!
 //! Must not know: a running node.
 
-pub mod base64;
 pub mod moment;
 pub mod nearest;

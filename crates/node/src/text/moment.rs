@@ -5,7 +5,7 @@
 //! by counting days from 1 March of year 0 (years that begin in March have their leap day at the end).
 //! Must not know: the clock; `now_ms` is an argument.
 
-use crate::settings::value::{Kind, Value};
+use contract::settings::{Kind, Value};
 
 /// A place in each partition's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,16 +10,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("media", &["model"]),
     ("kernel", &["model"]),
-    ("head", &["model", "kernel"]),
-    ("ops", &["model", "kernel"]),
-    ("node", &["model", "media", "kernel", "head", "ops"]),
-    ("sim", &["model", "media", "kernel", "head", "ops"]),
+    ("contract", &["model", "kernel"]),
+    ("head", &["model", "kernel", "contract"]),
+    ("ops", &["model", "kernel", "contract"]),
+    ("node", &["model", "media", "kernel", "contract", "head", "ops"]),
+    ("sim", &["model", "media", "kernel", "contract", "head", "ops"]),
     ("bench", &["model", "sim"]),
     ("xtask", &[]),
 ];
 
 /// Crates that must be the same in every run given the same arguments.
-const PURE: &[&str] = &["model", "kernel", "head"];
+const PURE: &[&str] = &["model", "kernel", "contract", "head"];
 
 /// Packages that bring a clock, a socket, threads or randomness.
 const UNREACHABLE: &[&str] = &[

@@ -6,7 +6,7 @@
 
 use super::refusal::Refusal;
 use super::{Answer, Asked, Vhost, exchanges, gone, json};
-use crate::heads::amqp::policies::OPERATORS;
+use head_amqp::stored_policies::OPERATORS;
 use kernel::queue::{BindTo, Life};
 use kernel::survey::BindingFigures;
 use serde_json::{Map, Value, json as object};

@@ -6,13 +6,13 @@
 
 use super::refusal::Refusal;
 use super::{Answer, Asked, Vhost, gone, json, put, queues, survey, tables};
-use crate::text::base64;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use head_amqp::wire::Table;
 use head_amqp::wire::methods::{ExchangeBind, ExchangeDeclare, ExchangeDelete, ExchangeUnbind, QueueBind, QueueUnbind};
 use kernel::queue::{BindTo, Life, RoutedTopic};
 use kernel::survey::{BindingFigures, Survey, Surveyed};
+use model::base64;
 use serde_json::{Map, Value, json as object};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;

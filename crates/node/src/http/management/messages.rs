@@ -4,11 +4,11 @@
 use super::errand::{Errand, Said};
 use super::refusal::Refusal;
 use super::{Answer, Asked, Vhost, json, tables};
-use crate::text::base64;
 use bytes::Bytes;
 use head_amqp::wire::frame::properties_bytes;
 use head_amqp::wire::methods::{BasicGet, BasicNack, BasicPublish, ConfirmSelect, QueueDeclare};
 use head_amqp::wire::{Method, Properties, ShortString};
+use model::base64;
 use serde_json::{Map, Value, json as object};
 
 /// Messages taken by one request.

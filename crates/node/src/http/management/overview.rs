@@ -26,7 +26,7 @@ impl Asked<'_> {
             }
         }
         let looks = self.looks().await;
-        let channels: usize = looks.values().map(|look| look.figures.channels.len()).sum();
+        let channels: usize = looks.values().map(|look| look.client.channels.len()).sum();
         let version = head_amqp::Settings::default().version;
         let listeners = self.pages.listeners.get().into_iter().flatten().map(|listener| {
             let (host, port) = listener.address.rsplit_once(':').unwrap_or((&listener.address, "0"));

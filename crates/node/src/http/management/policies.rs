@@ -13,10 +13,10 @@
 use super::refusal::Refusal;
 use super::vhosts::change_vhost;
 use super::{Answer, Asked, Vhost, gone, json, put, survey};
-use crate::heads::amqp::policies::{self, OPERATORS};
 use crate::http::PATIENCE;
 use crate::node::Node;
 use crate::shards::asker::Asker;
+use head_amqp::stored_policies::{self as policies, OPERATORS};
 use head_amqp::{Applied, Policies};
 use kernel::auth::Principal;
 use kernel::auth::access::ADMINISTRATOR;

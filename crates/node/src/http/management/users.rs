@@ -8,9 +8,9 @@ use super::refusal::Refusal;
 use super::{Answer, Asked, gone, json, put};
 use crate::access::logins;
 use crate::access::passwords;
-use crate::text::base64;
 use kernel::auth::facts::{Account, Fact, FactKey};
 use kernel::auth::registry::{Change, Changed};
+use model::base64;
 use serde_json::{Map, Value, json as object};
 use std::sync::Arc;
 

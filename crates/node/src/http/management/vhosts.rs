@@ -113,7 +113,7 @@ impl Asked<'_> {
         let cell = self.catalog.cell(there.id);
         let vhost = Vhost { name: name.into(), namespace: there.id, principal, cell };
         let reason: Arc<str> = format!("vhost '{name}' is deleted").into();
-        for look in self.looks().await.values().filter(|look| look.figures.virtual_host == *name) {
+        for look in self.looks().await.values().filter(|look| look.namespace == vhost.namespace) {
             if let Some(outbox) = self.node.holders.outbox(look.holder) {
                 outbox.tell(Delivery::Close(reason.clone()));
             }

@@ -3,14 +3,18 @@
 //!
 //! What JSON has no word for becomes what is nearest: a time its seconds, bytes that are no text their base64. A number is the smallest type of those that RabbitMQ's API makes: signed, 64 bits.
 
-use crate::text::base64;
+use crate::wire::{Array, Table, TableWriter, Value};
 use bytes::Bytes;
-use head_amqp::wire::{Array, Table, TableWriter, Value};
+use model::base64;
 use serde_json::{Map, json};
 
 /// Deeper JSON is refused by its parser already.
 pub fn to_json(table: &Table) -> serde_json::Value {
-    table.iter().map(|(name, value)| (name.to_string(), value_to_json(value))).collect::<Map<_, _>>().into()
+    fields(table).into()
+}
+
+pub(crate) fn fields(table: &Table) -> Map<String, serde_json::Value> {
+    table.iter().map(|(name, value)| (name.to_string(), value_to_json(value))).collect()
 }
 
 fn value_to_json(value: Value) -> serde_json::Value {

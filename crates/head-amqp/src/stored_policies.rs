@@ -6,15 +6,14 @@
 //! A setting each: `policies/NAME`, or `operator-policies/NAME` for those that keep limits, as the management API calls the two. The value is JSON: `pattern`,
 //! `apply-to`, `priority`, `definition`.
 
-use super::{queue_type, tables};
-use head_amqp::wire::Table;
-use head_amqp::{Policies, Policy, WrittenPolicy};
+use crate::json;
+use crate::wire::Table;
+use crate::{Policies, Policy, WrittenPolicy};
 use kernel::auth::facts::Namespace;
 use model::NamespaceId;
-use parking_lot::Mutex;
 use serde_json::{Map, Value};
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
 pub const OPERATORS: &str = "operator-policies";
 pub const KINDS: [&str; 2] = ["policies", OPERATORS];
@@ -41,7 +40,7 @@ pub fn kept<'a>(namespace: &'a Namespace, of: &str) -> impl Iterator<Item = (&'a
 pub fn read(of: &str, name: &str, written: &Map<String, Value>) -> Result<Policy, String> {
     let text = |field: &str| written.get(field).and_then(Value::as_str);
     let definition = match written.get("definition") {
-        Some(Value::Object(fields)) => tables::from_json(fields),
+        Some(Value::Object(fields)) => json::from_json(fields),
         _ => Table::EMPTY,
     };
     Policy::read(&WrittenPolicy {
@@ -61,17 +60,16 @@ struct Read {
     policies: Arc<Policies>,
 }
 
-/// See the module.
+/// Parses the policies of a vhost once per change instead of once per connection.
 #[derive(Debug, Default)]
-pub struct Known {
-    read: Mutex<HashMap<NamespaceId, Read>>,
-    /// Held by who changes a vhost's settings, policies or others: a change is made of what is there.
-    pub turn: tokio::sync::Mutex<()>,
+pub struct PolicyCache {
+    read: Mutex<BTreeMap<NamespaceId, Read>>,
 }
 
-impl Known {
-    pub fn of(&self, namespace: &Arc<Namespace>) -> Arc<Policies> {
-        let mut read = self.read.lock();
+impl PolicyCache {
+    /// Returns the policies of a vhost. `skipped` learns of each stored policy that this version cannot parse.
+    pub fn of(&self, namespace: &Arc<Namespace>, skipped: fn(&str)) -> Arc<Policies> {
+        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Read { from, policies }) = read.get(&namespace.id)
             && Arc::ptr_eq(from, namespace)
         {
@@ -81,10 +79,9 @@ impl Known {
             read.clear();
         }
         let all = KINDS.iter().flat_map(|of| kept(namespace, of).map(|(name, written)| self::read(of, name, &written)));
-        let good = all.filter_map(|policy| {
-            policy.inspect_err(|why| tracing::warn!(why, "a policy is passed over: another version wrote it")).ok()
-        });
-        let policies = Arc::new(Policies::new(queue_type(namespace), good.collect()));
+        let good = all.filter_map(|policy| policy.inspect_err(|why| skipped(why)).ok());
+        let queue_type = namespace.settings.get("default_queue_type").map_or("", |name| &**name);
+        let policies = Arc::new(Policies::new(queue_type, good.collect()));
         read.insert(namespace.id, Read { from: namespace.clone(), policies: policies.clone() });
         policies
     }

@@ -7,8 +7,8 @@
 //! Sizes and times carry a unit ("64MiB", "5s"): a bare number is refused, because nobody remembers whether it was seconds. Zero
 //! needs none.
 
+use core::net::SocketAddr;
 use std::fmt;
-use std::net::{SocketAddr, ToSocketAddrs};
 
 /// What a setting may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +85,14 @@ impl Kind {
     /// # Errors
     /// Why the text does not fit, as the rest of a sentence that begins with the setting's name.
     pub fn read(self, text: &str) -> Result<Value, String> {
+        self.read_resolving(text, |_| Err("the host must be an IP address".to_owned()))
+    }
+
+    /// Reads a value, and looks up the host name of an address with `resolve`.
+    ///
+    /// # Errors
+    /// As for [`Kind::read`].
+    pub fn read_resolving(self, text: &str, resolve: Resolve) -> Result<Value, String> {
         let text = text.trim();
         match self {
             Kind::SizeOrAuto { .. } | Kind::CountOrAuto { .. } if text == "auto" => Ok(Value::Auto),
@@ -109,7 +117,7 @@ impl Kind {
             Kind::Choice(words) if words.contains(&text) => Ok(Value::Text(text.to_owned())),
             Kind::Choice(_) => Err(format!("must be {}, not {text:?}", self.range())),
             Kind::AddressOrOff if text == "off" => Ok(Value::Off),
-            Kind::Address | Kind::AddressOrOff => read_address(text).map(Value::Address),
+            Kind::Address | Kind::AddressOrOff => read_address(text, resolve).map(Value::Address),
             Kind::Host if text.is_empty() => Ok(Value::Text(String::new())),
             Kind::Host => read_host(text).map(|_| Value::Text(text.to_owned())),
             Kind::Path if text.is_empty() => Err("must not be empty".to_owned()),
@@ -139,6 +147,9 @@ impl Kind {
         }
     }
 }
+
+/// Turns `host:port` into an address, or says why the lookup failed.
+type Resolve = fn(&str) -> Result<SocketAddr, String>;
 
 type Units = [(&'static str, u64)];
 
@@ -173,7 +184,7 @@ fn read_with_unit(text: &str, units: &Units, what: &str, example: &str) -> Resul
     number.checked_mul(*factor).ok_or_else(|| "is too large".to_owned())
 }
 
-fn read_address(text: &str) -> Result<SocketAddr, String> {
+fn read_address(text: &str, resolve: Resolve) -> Result<SocketAddr, String> {
     if let Ok(address) = text.parse() {
         return Ok(address);
     }
@@ -182,8 +193,7 @@ fn read_address(text: &str) -> Result<SocketAddr, String> {
     if host.is_empty() || port.parse::<u16>().is_err() {
         return Err(format!("{example}, not {text:?}"));
     }
-    let mut addresses = text.to_socket_addrs().map_err(|error| format!("cannot be resolved: {text:?}: {error}"))?;
-    addresses.next().ok_or_else(|| format!("cannot be resolved: {text:?} has no address"))
+    resolve(text).map_err(|why| format!("cannot be resolved: {text:?}: {why}"))
 }
 
 /// Splits `host` or `host:port`; an IPv6 address with a port stands in brackets.

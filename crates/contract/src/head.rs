@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A protocol as the node sees it before any client connects: name, settings, listeners and coordinators.
+//!
+//! Must not know: how the node binds sockets, loads certificates or prints its start lines.
+
+use crate::session::{Machine, Stream};
+use crate::settings::{Declaration, Values};
+use core::net::{IpAddr, Ipv4Addr};
+use kernel::Ctx;
+use kernel::auth::Principal;
+use kernel::coordinator::Coordinator;
+use model::{HolderId, NamespaceId, Now};
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+/// The static description of a protocol.
+#[derive(Debug)]
+pub struct Protocol {
+    /// Lowercase name: the section of its settings, the label of its metrics and its key in the ready line.
+    pub name: &'static str,
+    /// The name in sentences.
+    pub title: &'static str,
+    /// The head's settings, each named `<name>.<key>`. The node itself reads two keys:
+    /// - `bind` (required) is the default listener. If its kind allows `off`, a taken default port only causes a warning.
+    /// - `advertise` (optional) is the address for [`Head::advertise`].
+    ///
+    /// Every protocol gets further listeners and TLS through `[[<name>.listener]]` in the settings file.
+    pub settings: &'static [Declaration],
+    /// False if clients can act without a login. The node then refuses by default to listen beyond loopback.
+    pub requires_login: bool,
+    /// True keeps the protocol out of `polylog settings` and `deploy/`.
+    pub is_example: bool,
+    /// Printed at start after each listener's address. The node fills in `{advertised}`.
+    pub start_note: &'static str,
+    /// Shell commands printed at start under "Try it". The node fills in `{address}`.
+    pub try_it: &'static [&'static str],
+}
+
+/// A configured protocol. The node makes one head and clones it for each listener.
+pub trait Head: Clone + Send + Sync + 'static {
+    const PROTOCOL: &'static Protocol;
+    type Stream: Stream;
+
+    /// `values` holds the node's settings and those of [`Protocol::settings`], already validated.
+    fn new(values: &Values, node: &NodeInfo) -> Self;
+
+    /// Makes the head's cross-connection state machines for one shard. [`crate::numbers`] assigns their numbers.
+    ///
+    /// The node calls this even if the protocol has no listener, because the log may hold their notes.
+    fn coordinators(_values: &Values) -> Vec<Box<dyn Coordinator>> {
+        Vec::new()
+    }
+
+    /// Sets the address that sessions of this clone tell their clients to connect to.
+    fn advertise(&mut self, _host: &str, _port: u16) {}
+
+    /// The driver stops reading from a client while more than this many bytes wait for its socket.
+    ///
+    /// The default suits a stream that bounds its output through [`Stream::OUTPUT_AHEAD_BYTES_MAX`].
+    fn unsent_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Opens the session of a new connection.
+    fn open(&self, peer: &Peer) -> Self::Stream;
+}
+
+/// A head that also takes requests which a transport has already decoded.
+pub trait MachineHead: Head {
+    type Machine: Machine;
+
+    /// Opens the session of a new client.
+    fn open_machine(&self, peer: &Peer) -> Self::Machine;
+}
+
+/// A client that has just arrived.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer {
+    /// The kernel's id for this client.
+    pub holder: HolderId,
+    pub address: IpAddr,
+    /// Seeds every random name and id of the session.
+    pub seed: u64,
+    pub now: Now,
+}
+
+impl Peer {
+    /// A client on the broker's own machine.
+    pub fn local(holder: HolderId, seed: u64, now: Now) -> Peer {
+        Peer { holder, address: Ipv4Addr::LOCALHOST.into(), seed, now }
+    }
+
+    /// The context before any login: anonymous, in the default namespace.
+    pub fn anonymous(&self) -> Ctx {
+        Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: self.holder }
+    }
+}
+
+/// Facts about the node that protocols report to their clients.
+#[derive(Clone, Debug, Default)]
+pub struct NodeInfo {
+    pub cluster_id: Arc<str>,
+    pub node_id: i32,
+    /// The absolute data directory, or the storage mode if the node keeps no files.
+    pub location: Arc<str>,
+    pub volume: Arc<Volume>,
+}
+
+/// The size of the volume that records are kept on, told by the driver as often as it likes. Below 0: not known.
+#[derive(Debug)]
+pub struct Volume {
+    pub total_bytes: AtomicI64,
+    pub usable_bytes: AtomicI64,
+}
+
+impl Default for Volume {
+    fn default() -> Volume {
+        Volume { total_bytes: AtomicI64::new(-1), usable_bytes: AtomicI64::new(-1) }
+    }
+}

@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The contract between a protocol head and its drivers, the node and the simulator.
+//!
+//! A head implements these traits itself, so both drivers run the same code:
+//! - [`Head`] describes the protocol, reads its settings and opens a session for each client.
+//! - [`Session`] is the side of a client's state machine that faces the broker.
+//! - [`Stream`] and [`Machine`] are the two layers that face the client: bytes, or decoded requests.
+//!
+//! `docs/internals/adding-a-protocol.md` walks through an example.
+//!
+//! Must not know: any head, and any socket, clock, thread or random source.
+
+mod head;
+pub mod login;
+pub mod numbers;
+mod session;
+pub mod settings;
+mod tickets;
+pub mod view;
+
+pub use head::{Head, MachineHead, NodeInfo, Peer, Protocol, Volume};
+pub use session::{CallId, Close, Event, Machine, Part, Served, Session, Stream, Submission};
+pub use tickets::Tickets;

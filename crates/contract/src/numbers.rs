@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The numbers that heads write to storage, in one place so that no two heads pick the same.
+//!
+//! Invariant: a number never changes and is never reused. The compiler rejects a duplicate.
+
+/// Identifies a coordinator in frames and checkpoints. Numbers from 128 up belong to the kernel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum CoordinatorNumber {
+    KafkaGroups = 1,
+    KafkaConfigs = 2,
+    Access = kernel::auth::registry::ACCESS,
+}

@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One client's state machine, and the rules for driving it.
+//!
+//! ```text
+//! bytes    <-> Stream  -+           +-> Submission -> shard -+
+//!                       +- Session -+                        +-> Event
+//! requests <-> Machine -+           +-> Question  -> driver -+
+//! ```
+//! A driver follows four rules:
+//! 1. After any `handle_*`, it drains questions, commands, output and served requests. Draining one can refill another.
+//! 2. It hands commands to their shards before it sends output that the session produced later.
+//! 3. It offers input only while `wants_input` is true, and offers leftover input again when that turns true.
+//! 4. When the client leaves, it sends [`Command::Gone`] to every shard.
+
+use crate::login::{Question, Revocation, Verdict};
+use crate::view::ClientView;
+use bytes::{Bytes, BytesMut};
+use kernel::queue::{Delivery, Notice};
+use kernel::{Catalog, Command, Ctx, Reply};
+use model::{Now, ShardId, Ticket};
+use std::sync::Arc;
+
+/// The side of a session that faces the broker. Both layers share it.
+pub trait Session: Send + 'static {
+    /// The connection's holder, principal and namespace.
+    fn ctx(&self) -> &Arc<Ctx>;
+
+    fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event);
+
+    /// The deadline from [`Session::poll_timeout`] has passed.
+    fn handle_timeout(&mut self, _now: Now, _catalog: &Catalog) {}
+
+    /// The node is stopping. Returns true if the session says goodbye and closes by itself.
+    /// Otherwise the driver closes the connection once the requests in flight are answered.
+    fn handle_stop(&mut self, _now: Now) -> bool {
+        false
+    }
+
+    /// The next login question. The driver answers questions in order, each with one [`Event::Verdict`].
+    fn poll_question(&mut self) -> Option<Question> {
+        None
+    }
+
+    fn poll_command(&mut self) -> Option<Submission>;
+
+    /// The next finished request, for the metrics.
+    fn poll_served(&mut self) -> Option<Served>;
+
+    /// The next deadline, in monotonic microseconds.
+    fn poll_timeout(&self) -> Option<u64> {
+        None
+    }
+
+    /// Set once the session has ended. The driver still sends the remaining output.
+    fn poll_close(&self) -> Option<Close>;
+
+    /// False applies backpressure: the driver stops reading from the client.
+    fn wants_input(&self) -> bool;
+
+    /// True once the peer has behaved like a client. Until then the node hides it from operators and may evict it.
+    fn is_established(&self) -> bool;
+
+    /// The protocol's part of the operator's view of this client.
+    fn view(&self) -> ClientView {
+        ClientView::default()
+    }
+
+    /// The number of [`ClientView::channels`]. Must be cheap: the driver asks after every step.
+    fn channel_count(&self) -> usize {
+        0
+    }
+
+    /// Bytes taken from the input and not yet submitted. They count against the node's request memory.
+    fn arriving_bytes(&self) -> usize {
+        0
+    }
+
+    /// Bytes of records held for the client. They count against the node's fetch memory.
+    fn held_bytes(&self) -> usize;
+
+    /// True if a reply depends on other clients and may take minutes. A closing connection skips that reply.
+    fn waits_for_others(&self) -> bool {
+        false
+    }
+}
+
+/// The byte layer, for protocols that frame a TCP stream themselves.
+pub trait Stream: Session {
+    /// The driver takes at most this much output ahead of the socket. The session must throttle on the remainder.
+    const OUTPUT_AHEAD_BYTES_MAX: usize = 256 * 1024;
+
+    /// Consumes whole frames from the front of `input` and leaves the rest. Stops early at a bound.
+    fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut);
+
+    /// The next bytes for the client.
+    fn poll_output(&mut self, now: Now) -> Option<Bytes>;
+}
+
+/// The decoded layer, for protocols whose transport does the framing, such as gRPC.
+///
+/// A call gets any number of parts, at any later time, and ends with one last part. Parts of calls may interleave.
+pub trait Machine: Session {
+    type Request: Send;
+    type Answer: Send;
+
+    /// Starts a call, or adds a message to an open call whose client streams.
+    fn handle_request(&mut self, now: Now, catalog: &Catalog, call: CallId, request: Self::Request);
+
+    /// The client abandoned a call. The machine emits no further part for it. Unknown calls are ignored.
+    fn handle_cancel(&mut self, now: Now, call: CallId);
+
+    /// The next part. The driver polls only as fast as the client reads, and the machine must throttle on the rest.
+    fn poll_answer(&mut self) -> Option<Part<Self::Answer>>;
+}
+
+/// Names one call to a [`Machine`]. The driver picks the id and never reuses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CallId(pub u64);
+
+/// One part of the answer to a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Part<A> {
+    pub call: CallId,
+    pub answer: A,
+    pub is_last: bool,
+}
+
+/// A command on its way to a shard.
+#[derive(Debug)]
+pub struct Submission {
+    pub shard: ShardId,
+    /// The kernel authorizes the command against this context: the connection's, or that of one signed request.
+    pub ctx: Arc<Ctx>,
+    /// Comes back in [`Event::Reply`].
+    pub ticket: Ticket,
+    pub command: Command,
+}
+
+/// Input to a session from the broker.
+#[derive(Debug)]
+pub enum Event {
+    /// A shard answered a command.
+    Reply(Ticket, Reply),
+    /// A watched partition has new records.
+    Wake(u64),
+    /// Queues delivered records to the session's consumers.
+    Records(Vec<Delivery>),
+    Notice(Notice),
+    /// The TLS handshake verified a client certificate with this common name. Arrives before the first input.
+    Certificate(Arc<str>),
+    /// The answer to the oldest open question.
+    Verdict(Verdict),
+    /// Users, grants or namespace settings changed after the session entered its namespace.
+    /// The session must use the new context from now on, or close.
+    Access(Result<Arc<Ctx>, Revocation>),
+    /// An operator closes the connection for this reason.
+    Disconnect(Arc<str>),
+    /// Other clients wait for memory. The session should send the records that it is accumulating.
+    MemoryPressure,
+}
+
+/// The reason why a session ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Close {
+    /// The client left in the way that the protocol prescribes.
+    Done,
+    /// The broker ended the session. The text goes to the log.
+    Fault(String),
+}
+
+/// Requests of one kind that finished together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Served {
+    /// The protocol's name for the request.
+    pub api: &'static str,
+    /// The protocol's first error code in the answer; 0 means success.
+    pub error_code: i32,
+    /// More than 1 if the head batched requests into one command.
+    pub count: u32,
+    /// Time from the request's last byte until its answer was queued.
+    pub took_us: u64,
+}

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Settings declared as data, by the node and by each head.
+//!
+//! One declaration yields the flag, the environment variable, the key in the file, the help text and a typed field.
+//! A name states its unit (`_bytes`, `_ms`), and a bound ends in `_max`.
+//!
+//! Must not know: which settings exist, or which source wins.
+
+mod value;
+
+pub use value::{Kind, Value, read_host};
+
+use core::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+pub const KIB: u64 = 1 << 10;
+pub const MIB: u64 = 1 << 20;
+pub const GIB: u64 = 1 << 30;
+pub const TIB: u64 = 1 << 40;
+pub const SECOND: u64 = 1_000;
+pub const DAY: u64 = 24 * 3_600 * SECOND;
+
+/// One setting.
+#[derive(Clone, Copy, Debug)]
+pub struct Declaration {
+    pub name: &'static str,
+    pub kind: Kind,
+    /// In the words of the file.
+    pub default: &'static str,
+    /// The flag and what stands for its value in the help, for the settings that have one.
+    pub flag: Option<(&'static str, &'static str)>,
+    pub meaning: &'static str,
+}
+
+impl Declaration {
+    /// The environment variable.
+    pub fn env(&self) -> String {
+        format!("POLYLOG_{}", self.name.replace('.', "_").to_ascii_uppercase())
+    }
+}
+
+/// A type that a setting's value becomes.
+pub trait FromValue {
+    /// `value` was read by the declaration's kind, which goes with the type.
+    fn from_value(value: Value) -> Self;
+}
+
+macro_rules! from_value {
+    ($type:ty, $($pattern:pat => $result:expr),+) => {
+        impl FromValue for $type {
+            fn from_value(value: Value) -> $type {
+                match value {
+                    $($pattern => $result,)+
+                    other => unreachable!("the kind of a setting goes with its type: {other:?}"),
+                }
+            }
+        }
+    };
+}
+
+from_value!(u64, Value::Number(number) => number);
+from_value!(Option<u64>, Value::Number(number) => Some(number), Value::Auto => None);
+from_value!(bool, Value::Switch(on) => on);
+from_value!(String, Value::Text(text) => text);
+from_value!(PathBuf, Value::Text(text) => PathBuf::from(text));
+from_value!(SocketAddr, Value::Address(address) => address);
+from_value!(Option<SocketAddr>, Value::Address(address) => Some(address), Value::Off => None);
+
+/// The validated value of every declared setting, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Values(pub BTreeMap<&'static str, Value>);
+
+impl Values {
+    /// # Panics
+    /// If no setting of that name and type is declared, which is a bug in the caller.
+    pub fn get<T: FromValue>(&self, name: &str) -> T {
+        T::from_value(self.0.get(name).unwrap_or_else(|| panic!("the setting {name} is not declared")).clone())
+    }
+}
+
+/// Declares a struct of typed settings, with the constant `LIST` and the constructor `from_values`.
+///
+/// Each row reads `field: Type = "name", kind, "default", flag, "Meaning.";`.
+#[macro_export]
+macro_rules! declare_settings {
+    (
+        $visibility:vis struct $settings:ident;
+        $($field:ident: $type:ty = $name:literal, $kind:expr, $default:literal, $flag:expr, $meaning:literal;)+
+    ) => {
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        $visibility struct $settings {
+            $(#[doc = $meaning] pub $field: $type,)+
+        }
+
+        impl $settings {
+            /// The declarations, in display order.
+            pub const LIST: &[$crate::settings::Declaration] = &[$($crate::settings::Declaration {
+                name: $name, kind: $kind, default: $default, flag: $flag, meaning: $meaning,
+            },)+];
+
+            pub fn from_values(values: &$crate::settings::Values) -> $settings {
+                $settings { $($field: values.get($name),)+ }
+            }
+        }
+    };
+}

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The operator's view of a connection, in the same shape for every protocol.
+//!
+//! The head fills in [`ClientView`]; the node adds the socket and the identity.
+
+use core::net::SocketAddr;
+use kernel::subscription::ConsumerId;
+use model::{HolderId, NamespaceId};
+use std::sync::Arc;
+
+/// A snapshot of one connection.
+#[derive(Clone, Debug)]
+pub struct ConnectionView {
+    pub holder: HolderId,
+    /// [`crate::Protocol::name`].
+    pub protocol: &'static str,
+    pub listener: Arc<str>,
+    pub peer: SocketAddr,
+    pub local: SocketAddr,
+    pub is_tls: bool,
+    /// The time of connecting, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// `None` for an anonymous client.
+    pub user: Option<Arc<str>>,
+    pub namespace: NamespaceId,
+    pub client: ClientView,
+}
+
+impl ConnectionView {
+    /// Names the connection by its two ends: `10.0.0.7:41234 -> 10.0.0.1:5672`.
+    pub fn name(&self) -> String {
+        let [peer, local] = [self.peer, self.local].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+        format!("{peer} -> {local}")
+    }
+}
+
+/// The facts that only the head knows. A protocol leaves empty the fields that it has no notion of.
+#[derive(Clone, Debug, Default)]
+pub struct ClientView {
+    /// The name that the client gave itself.
+    pub name: String,
+    /// The login mechanism.
+    pub mechanism: String,
+    /// True while a resource alarm blocks the client's publishes.
+    pub is_blocked: bool,
+    /// The client's description of itself, unverified.
+    pub properties: serde_json::Map<String, serde_json::Value>,
+    /// Negotiated limits, under the protocol's own names.
+    pub tuning: Vec<(&'static str, u64)>,
+    pub channels: Vec<ChannelView>,
+    pub consumers: Vec<ConsumerView>,
+}
+
+impl ClientView {
+    /// Looks up one value of `tuning`.
+    pub fn tuned(&self, name: &str) -> Option<u64> {
+        self.tuning.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
+    }
+}
+
+/// One channel of a multiplexed connection.
+#[derive(Clone, Debug, Default)]
+pub struct ChannelView {
+    pub number: u16,
+    pub is_confirming: bool,
+    pub is_transactional: bool,
+    pub unacked: usize,
+    /// The number of publishes from the oldest unconfirmed one to the newest.
+    pub unconfirmed: usize,
+    pub consumers: usize,
+    /// The prefetch limit of each new consumer; 0 means no limit.
+    pub prefetch: u16,
+    /// The prefetch limit of the whole channel; 0 means no limit.
+    pub shared_prefetch: u16,
+}
+
+/// Links the kernel's id of a consumer to the client's name for it.
+#[derive(Clone, Debug)]
+pub struct ConsumerView {
+    pub id: ConsumerId,
+    pub channel: u16,
+    pub tag: String,
+}

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Lets operators list and close the connections of every protocol.
+//!
+//! Each connection describes itself when asked, so the hot path maintains no shared table.
+
+use crate::net::outbox::Delivery;
+use crate::node::Node;
+use contract::view::ConnectionView;
+use model::HolderId;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+/// Returns the established connections in no particular order, except those that stay silent for `patience`.
+pub async fn collect(node: &Node, patience: Duration) -> Vec<ConnectionView> {
+    let mut receiver = ask_all(node);
+    let deadline = Instant::now() + patience;
+    let mut views = Vec::new();
+    while let Ok(Some(view)) = timeout_at(deadline, receiver.recv()).await {
+        views.push(view);
+    }
+    views
+}
+
+/// Closes a connection if it is still open. The client learns the reason if its protocol can carry one.
+pub fn close(node: &Node, holder: HolderId, reason: &str) {
+    if let Some(outbox) = node.holders.outbox(holder) {
+        outbox.tell(Delivery::Close(reason.into()));
+    }
+}
+
+/// The channel closes after the last answer. Only clients are asked: an HTTP handler would wait for itself.
+fn ask_all(node: &Node) -> mpsc::UnboundedReceiver<ConnectionView> {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    node.holders.each(|outbox| {
+        if outbox.is_established() {
+            outbox.tell(Delivery::Look(sender.clone()));
+        }
+    });
+    receiver
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shards::asker::Asker;
+    use crate::shards::shard_cell::tests::{Rig, rig};
+    use tokio::sync::mpsc::error::TryRecvError;
+
+    #[test]
+    fn a_look_at_everybody_does_not_wait_for_the_page_that_asks() {
+        let Rig { node, .. } = rig();
+        let _page = Asker::join(&node, Duration::from_secs(60));
+        assert!(matches!(ask_all(&node).try_recv(), Err(TryRecvError::Disconnected)));
+    }
+}
