@@ -5,10 +5,10 @@ use crate::catalog::Catalog;
 use crate::log::read::BlockRead;
 use crate::queue::{Delivery, Notice};
 use crate::reply::Reply;
-use crate::shard::ShardMessage;
 use crate::spill::Work;
 use model::media::{BlobOp, BlobTag, MediaError, WalOp};
-use model::{HolderId, ShardId, Ticket};
+use model::{HolderId, PartitionId, ShardEpoch, ShardId, Ticket};
+use std::sync::Arc;
 
 /// See the module.
 #[derive(Debug)]
@@ -38,4 +38,21 @@ pub enum Effect {
     /// The log has failed. The driver stops accepting, reports not ready, and ends the process, so that a restart begins with
     /// what is really on the medium.
     Fatal(MediaError),
+}
+
+/// Message between shards of one node. At start each shard is told what its peers know (`Shard::hello`), which makes up for
+/// messages lost with the previous life.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ShardMessage {
+    /// Home to owner: these are all the topics with partitions placed on you; make what is missing, take their settings, drop what
+    /// is not named.
+    Reconcile { topics: Vec<Arc<crate::catalog::Topic>> },
+    /// Home to owner: make the partitions of this topic that are placed on you and missing, and take its settings.
+    Place { topic: Arc<crate::catalog::Topic> },
+    /// Home to owner: drop them.
+    Unplace { partitions: Vec<PartitionId> },
+    /// Owner to home: what `Place` said of this topic is durable here. One for each.
+    Placed { topic: model::TopicId },
+    /// Owner to home: this shard has opened in this epoch.
+    Epoch { epoch: ShardEpoch },
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One small error enum per operation. Every variant maps to a wire code in each head's `errors.rs`, exhaustively.
 
+use model::media::MediaError;
 use model::{Corrupt, ErrorKind, LeaderEpoch, Offset};
 
 /// The client's leader epoch is not the partition's.
@@ -191,4 +192,16 @@ impl PublishError {
             PublishError::StorageFull | PublishError::LogFailed => ErrorKind::Storage,
         }
     }
+}
+
+/// Why a shard cannot be opened. All but `Media` name a place that the operator can look at.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OpenError {
+    Corrupt(Corrupt),
+    /// Written by a newer version: the feature that this one does not know.
+    Newer {
+        name: String,
+        feature: String,
+    },
+    Media(MediaError),
 }

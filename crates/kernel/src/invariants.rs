@@ -49,44 +49,46 @@ pub fn partition(partition: &Partition) -> Result<(), &'static str> {
 
 /// A shard's invariants (`shard.rs`), its partitions included.
 pub fn shard(shard: &Shard) -> Result<(), String> {
-    if shard.durable_lsn() >= shard.tail.next() {
+    let journal = shard.journal();
+    let (state, tail, segments) = (journal.state(), journal.tail(), journal.segments());
+    if journal.durable_lsn() >= tail.next() {
         return Err("a frame is durable that was never closed".into());
     }
-    for found in shard.state.partitions.iter() {
+    for found in state.partitions.iter() {
         partition(found).map_err(|why| format!("partition {}: {why}", found.id))?;
         if let Some(live) = &found.queue {
             ledger(&live.ledger).map_err(|why| format!("queue {}: {why}", found.id))?;
         }
-        let runs = found.runs.iter().filter_map(|run| Some(shard.segments.run(run)?.1.bytes));
+        let runs = found.runs.iter().filter_map(|run| Some(segments.run(run)?.1.bytes));
         if runs.sum::<u64>() != found.run_bytes {
             return Err(format!("partition {}: the runs' bytes are miscounted", found.id));
         }
         let last_visible = found.tail_index(found.high).checked_sub(1).and_then(|index| found.tail.get(index));
-        if last_visible.is_some_and(|entry| shard.tail.lsn(entry) > shard.durable_lsn()) {
+        if last_visible.is_some_and(|entry| tail.lsn(entry) > journal.durable_lsn()) {
             return Err(format!("partition {}: records are visible that are not durable", found.id));
         }
     }
-    let tail_bytes: u64 = shard.state.partitions.iter().map(|partition| partition.tail_bytes).sum();
-    if tail_bytes != shard.state.spread_bytes {
-        return Err(format!("{tail_bytes} bytes are in the tail, {} are counted", shard.state.spread_bytes));
+    let tail_bytes: u64 = state.partitions.iter().map(|partition| partition.tail_bytes).sum();
+    if tail_bytes != state.spread_bytes {
+        return Err(format!("{tail_bytes} bytes are in the tail, {} are counted", state.spread_bytes));
     }
-    let partitions = shard.state.partitions.iter().chain(&shard.state.dropped);
+    let partitions = state.partitions.iter().chain(&state.dropped);
     let runs = partitions.flat_map(|partition| &partition.runs).filter_map(|run_ref| {
-        let (index, run) = shard.segments.run(run_ref)?;
+        let (index, run) = segments.run(run_ref)?;
         let home = run.repeats().unwrap_or(run_ref.run);
         Some(((run_ref.segment, home), index.runs.get(home as usize)?.bytes))
     });
     let run_bytes: u64 = runs.collect::<BTreeMap<_, _>>().into_values().sum();
-    let live_bytes: u64 = shard.segments.usages().map(|(_, usage)| usage.live_bytes).sum();
-    if live_bytes != shard.segments.live_bytes() || run_bytes != live_bytes {
+    let live_bytes: u64 = segments.usages().map(|(_, usage)| usage.live_bytes).sum();
+    if live_bytes != segments.live_bytes() || run_bytes != live_bytes {
         return Err(format!("{run_bytes} bytes of runs are there, {live_bytes} are counted"));
     }
-    let producers: usize = shard.state.partitions.iter().map(|partition| partition.producers.len()).sum();
-    if producers as u64 != shard.state.producer_count {
-        return Err(format!("{producers} producers are there, {} are counted", shard.state.producer_count));
+    let producers: usize = state.partitions.iter().map(|partition| partition.producers.len()).sum();
+    if producers as u64 != state.producer_count {
+        return Err(format!("{producers} producers are there, {} are counted", state.producer_count));
     }
-    if shard.state.producers_idle.len() != producers {
-        return Err(format!("{producers} producers are there, {} are indexed", shard.state.producers_idle.len()));
+    if state.producers_idle.len() != producers {
+        return Err(format!("{producers} producers are there, {} are indexed", state.producers_idle.len()));
     }
     Ok(())
 }

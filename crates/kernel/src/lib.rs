@@ -7,11 +7,14 @@
 pub mod auth;
 pub mod catalog;
 pub mod command;
+mod config;
 pub mod coordinator;
 pub mod effect;
 pub mod error;
+mod figures;
 pub mod format;
 pub mod invariants;
+mod journal;
 pub mod log;
 pub mod origin;
 pub mod queue;

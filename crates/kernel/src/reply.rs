@@ -113,3 +113,26 @@ pub struct ProducerReady {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
 }
+
+/// The answer to a command whose frame may or may not be in the log.
+pub(crate) fn log_failed(reply: &Reply) -> Reply {
+    match reply {
+        Reply::Published(_) => Reply::Published(Err(PublishError::LogFailed)),
+        Reply::Read(_) => Reply::Read(Err(ReadError::Storage)),
+        Reply::Located(_) => Reply::Located(Err(LocateError::Storage)),
+        Reply::Trimmed(_) => Reply::Trimmed(Err(TrimError::LogFailed)),
+        Reply::Declared(_) => Reply::Declared(Err(DeclareError::LogFailed)),
+        Reply::Altered(_) => Reply::Altered(Err(AlterError::LogFailed)),
+        Reply::Described(_) => Reply::Described(Err(DescribeError::LogFailed)),
+        Reply::Deleted(_) => Reply::Deleted(Err(DeleteError::LogFailed)),
+        Reply::Producer(_) => Reply::Producer(Err(ProducerError::LogFailed)),
+        Reply::Coordinated(_) => Reply::Coordinated(Err(CoordinatorError::LogFailed)),
+        Reply::RoutedTopic(_) => Reply::RoutedTopic(Err(QueueError::LogFailed)),
+        Reply::Queue(_) => Reply::Queue(Err(QueueError::LogFailed)),
+        Reply::Done(_) => Reply::Done(Err(QueueError::LogFailed)),
+        Reply::Routed(_) => Reply::Routed(Err(QueueError::LogFailed)),
+        Reply::Committed(_) => Reply::Committed(Err(QueueError::LogFailed)),
+        Reply::Taken(_) => Reply::Taken(Err(QueueError::LogFailed)),
+        Reply::Surveyed(_) => Reply::Surveyed(Err(QueueError::LogFailed)),
+    }
+}

@@ -6,7 +6,7 @@
 
 pub mod v1;
 
-use crate::shard::OpenError;
+use crate::error::OpenError;
 use model::Corrupt;
 use std::fmt;
 

@@ -10,9 +10,9 @@
 //!
 //! Changes of queues wait for room, too, and so does whatever their holder asks behind them: it may be about that.
 
-use crate::command::{Command, Ctx, Publish};
+use crate::command::{Command, Ctx};
 use crate::error::PublishError;
-use crate::queue::{Atomic, QueueError, Route};
+use crate::queue::QueueError;
 use crate::reply::Reply;
 use model::{HolderId, Now, Ticket};
 use std::collections::btree_map::Entry;
@@ -23,47 +23,45 @@ pub const DELAY_MS_MAX: u64 = 50;
 /// What is counted for a waiting publish beside its batch.
 const PARKED_OVERHEAD_BYTES: u64 = 256;
 
-/// Records for the tail, however they are sent; and what must wait as they do.
-#[derive(Debug)]
-pub enum Incoming {
-    Publish(Publish),
-    Route(Box<Route>),
-    Atomic(Box<Atomic>),
-    /// A question about queues, or a change of them.
-    Ask(Box<Command>),
+/// The bytes of the batches in a command, or `None` if the command carries no records.
+/// The copies that queues will make are unknown until the records are routed.
+pub fn batch_bytes(command: &Command) -> Option<usize> {
+    match command {
+        Command::Publish(publish) => Some(publish.batch.bytes().len()),
+        Command::Route(route) => Some(route.batch.bytes().len()),
+        Command::Atomic(atomic) => Some(atomic.batch_bytes()),
+        _ => None,
+    }
 }
 
-impl Incoming {
-    /// Of the batches. What queues do with one (several may take it) is not known before it is routed.
-    pub fn batch_bytes(&self) -> usize {
-        match self {
-            Incoming::Publish(publish) => publish.batch.bytes().len(),
-            Incoming::Route(route) => route.batch.bytes().len(),
-            Incoming::Atomic(atomic) => atomic.batch_bytes(),
-            Incoming::Ask(_) => 0,
-        }
-    }
+/// Why admission refuses a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    StorageFull,
+    Overloaded { retry_after_ms: u32 },
+    LogFailed,
+}
 
-    /// The answer where it is refused for want of room, or of a log.
-    pub fn refused(&self, error: PublishError) -> Reply {
-        let of_queues = || match error {
-            PublishError::StorageFull => QueueError::StorageFull,
-            PublishError::Overloaded { retry_after_ms } => {
-                QueueError::Overloaded { retry_after_ms: Some(retry_after_ms) }
-            }
-            _ => QueueError::LogFailed,
+impl Refusal {
+    /// The reply to a refused command, which is a publish or a command for the queues.
+    pub fn reply(self, command: &Command) -> Reply {
+        let (publish_error, error) = match self {
+            Refusal::StorageFull => (PublishError::StorageFull, QueueError::StorageFull),
+            Refusal::Overloaded { retry_after_ms } => (
+                PublishError::Overloaded { retry_after_ms },
+                QueueError::Overloaded { retry_after_ms: Some(retry_after_ms) },
+            ),
+            Refusal::LogFailed => (PublishError::LogFailed, QueueError::LogFailed),
         };
-        match self {
-            Incoming::Publish(_) => Reply::Published(Err(error)),
-            Incoming::Route(_) => Reply::Routed(Err(of_queues())),
-            Incoming::Atomic(_) => Reply::Committed(Err(of_queues())),
-            Incoming::Ask(command) => match **command {
-                Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(of_queues())),
-                Command::DeclareQueue(_) => Reply::Queue(Err(of_queues())),
-                Command::Take { .. } => Reply::Taken(Err(of_queues())),
-                Command::Survey(_) => Reply::Surveyed(Err(of_queues())),
-                _ => Reply::Done(Err(of_queues())),
-            },
+        match command {
+            Command::Publish(_) => Reply::Published(Err(publish_error)),
+            Command::Route(_) => Reply::Routed(Err(error)),
+            Command::Atomic(_) => Reply::Committed(Err(error)),
+            Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(error)),
+            Command::DeclareQueue(_) => Reply::Queue(Err(error)),
+            Command::Take { .. } => Reply::Taken(Err(error)),
+            Command::Survey(_) => Reply::Surveyed(Err(error)),
+            _ => Reply::Done(Err(error)),
         }
     }
 }
@@ -73,7 +71,7 @@ impl Incoming {
 pub struct Parked {
     pub ctx: Ctx,
     pub ticket: Ticket,
-    pub what: Incoming,
+    pub command: Command,
     due_us: u64,
 }
 
@@ -84,7 +82,7 @@ pub struct Admission {
     parked_bytes_max: u64,
     parked: VecDeque<Parked>,
     parked_bytes: u64,
-    /// How many of them were asked ([`Incoming::Ask`]), by who did.
+    /// The number of parked commands without records, by holder.
     asked: BTreeMap<HolderId, u32>,
 }
 
@@ -112,12 +110,6 @@ impl Admission {
         tail_bytes == 0 || tail_bytes + bytes <= self.tail_bytes_max
     }
 
-    /// Is there room for what a coordinator may decide? Its notes are small, and nobody paces those who ask, so they have an eighth
-    /// of the tail for themselves: publishes that fill theirs do not keep members of groups from committing.
-    pub fn fits_notes(&self, tail_bytes: u64) -> bool {
-        tail_bytes < self.tail_bytes_max + self.tail_bytes_max / 8
-    }
-
     /// How long a publish waits at this fill.
     fn delay_us(&self, tail_bytes: u64) -> u64 {
         let threshold = self.tail_bytes_max / 4 * 3;
@@ -140,17 +132,17 @@ impl Admission {
     }
 
     /// Puts it at the end of the queue.
-    pub fn park(&mut self, ctx: Ctx, ticket: Ticket, what: Incoming, due_us: Option<u64>) {
-        self.parked_bytes += what.batch_bytes() as u64 + PARKED_OVERHEAD_BYTES;
-        if matches!(what, Incoming::Ask(_)) {
+    pub fn park(&mut self, ctx: Ctx, ticket: Ticket, command: Command, due_us: Option<u64>) {
+        self.parked_bytes += batch_bytes(&command).unwrap_or(0) as u64 + PARKED_OVERHEAD_BYTES;
+        if batch_bytes(&command).is_none() {
             *self.asked.entry(ctx.holder).or_default() += 1;
         }
-        self.parked.push_back(Parked { ctx, ticket, what, due_us: due_us.unwrap_or(0) });
+        self.parked.push_back(Parked { ctx, ticket, command, due_us: due_us.unwrap_or(0) });
     }
 
     /// The next in the queue.
-    pub fn front(&self) -> Option<&Incoming> {
-        self.parked.front().map(|parked| &parked.what)
+    pub fn front(&self) -> Option<&Command> {
+        self.parked.front().map(|parked| &parked.command)
     }
 
     /// Takes the next out of the queue if its time has come.
@@ -168,8 +160,8 @@ impl Admission {
 
     /// It waits no more.
     fn uncount(&mut self, parked: &Parked) {
-        self.parked_bytes -= parked.what.batch_bytes() as u64 + PARKED_OVERHEAD_BYTES;
-        if matches!(parked.what, Incoming::Ask(_))
+        self.parked_bytes -= batch_bytes(&parked.command).unwrap_or(0) as u64 + PARKED_OVERHEAD_BYTES;
+        if batch_bytes(&parked.command).is_none()
             && let Entry::Occupied(mut count) = self.asked.entry(parked.ctx.holder)
         {
             *count.get_mut() -= 1;
@@ -190,7 +182,7 @@ impl Admission {
         if !self.has_asked(holder) {
             return asked;
         }
-        let is_asked = |parked: &Parked| parked.ctx.holder == holder && matches!(parked.what, Incoming::Ask(_));
+        let is_asked = |parked: &Parked| parked.ctx.holder == holder && batch_bytes(&parked.command).is_none();
         for parked in std::mem::take(&mut self.parked) {
             if is_asked(&parked) {
                 self.uncount(&parked);

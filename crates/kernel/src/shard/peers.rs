@@ -12,14 +12,14 @@
 
 use crate::catalog::{Catalog, Topic, cell};
 use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
-use crate::effect::Effect;
+use crate::effect::{Effect, ShardMessage};
 use crate::error::{AlterError, DeclareError, DeleteError};
 use crate::format::v1::entry::Record;
 use crate::format::v1::object::hosted_of;
+use crate::journal::Journal;
 use crate::log::partition::{Hosted, HostedRow};
 use crate::quota::DELAY_MS_MAX;
-use crate::reply::{Altered, Declared, Reply};
-use crate::shard::{Shard, ShardMessage};
+use crate::reply::{Altered, Declared, Reply, log_failed};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{HolderId, Lsn, NamespaceId, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,36 +45,44 @@ struct Pending {
     replies: Vec<(HolderId, Ticket, Reply)>,
 }
 
+/// The peers with a borrowed journal.
+pub(super) struct PeerOps<'a> {
+    peers: &'a mut Peers,
+    journal: &'a mut Journal,
+}
+
 impl Peers {
+    pub(super) fn with<'a>(&'a mut self, journal: &'a mut Journal) -> PeerOps<'a> {
+        PeerOps { peers: self, journal }
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }
 }
 
-impl Shard {
-    pub(super) fn is_cell(&self) -> bool {
-        self.config.shard == ShardId::META
-    }
-
+impl PeerOps<'_> {
     pub(super) fn greet(&mut self, shard_epochs: Arc<[ShardEpoch]>) {
         self.peers.shard_epochs = Some(shard_epochs.clone());
-        if !self.is_cell() {
+        if !self.journal.is_cell() {
             return;
         }
-        self.state.topics.catalog.set_shard_epochs(shard_epochs);
+        self.journal.set_shard_epochs(shard_epochs);
         self.peers.catalog_changed = true;
-        let topics: Vec<Arc<Topic>> = self.state.topics.all().cloned().collect();
-        for shard in (0..self.config.shard_count).map(ShardId).filter(|shard| *shard != self.config.shard) {
+        let topics: Vec<Arc<Topic>> = self.journal.state().topics.all().cloned().collect();
+        let own = self.journal.config().shard;
+        for shard in (0..self.journal.config().shard_count).map(ShardId).filter(|shard| *shard != own) {
             let placed = |topic: &&Arc<Topic>| topic.partitions.iter().any(|placement| placement.shard == shard);
             let topics = topics.iter().filter(placed).cloned().collect();
-            self.effects.push_back(Effect::Send { shard, message: ShardMessage::Reconcile { topics } });
+            self.journal.emit_after(Lsn(0), Effect::Send { shard, message: ShardMessage::Reconcile { topics } });
         }
     }
 
     pub(super) fn declare_topic(&mut self, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) {
         if let Err(error) = self.try_declare(ctx, ticket, declare) {
             // Who is told that it exists may use it at once, so it must be visible by then.
-            let existing = self.state.topics.catalog.named(ctx.namespace, &declare.name).map(|topic| topic.id);
+            let existing =
+                self.journal.state().topics.catalog.named(ctx.namespace, &declare.name).map(|topic| topic.id);
             let existing = existing.filter(|_| error == DeclareError::Exists);
             self.reply_with_topic(existing, ctx.holder, ticket, Reply::Declared(Err(error)));
         }
@@ -82,48 +90,48 @@ impl Shard {
 
     /// Answers something about a topic when heads see the topic as the answer has it.
     fn reply_with_topic(&mut self, id: Option<TopicId>, holder: HolderId, ticket: Ticket, reply: Reply) {
-        if self.failed {
-            self.reply_now(holder, ticket, reply);
+        if self.journal.has_failed() {
+            self.journal.reply_now(holder, ticket, reply);
         } else if let Some(pending) = id.and_then(|id| self.peers.pending.get_mut(&id)) {
             pending.replies.push((holder, ticket, reply));
         } else if self.peers.catalog_changed {
             self.peers.after_catalog.push((holder, ticket, reply));
         } else {
-            self.reply_after(self.state.topics.last_lsn, holder, ticket, reply);
+            self.journal.reply_after(self.journal.state().topics.last_lsn, holder, ticket, reply);
         }
     }
 
     fn try_declare(&mut self, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) -> Result<(), DeclareError> {
-        if !self.is_cell() {
+        if !self.journal.is_cell() {
             return Err(DeclareError::NotOwner);
         }
-        if self.failed {
+        if self.journal.has_failed() {
             return Err(DeclareError::LogFailed);
         }
-        let (topics, next) = (&self.state.topics, self.state.partition_next);
+        let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
         let shard_count = self.shards_for(ctx.namespace, &declare.name, &declare.settings);
         let topic = Arc::new(cell::decide_declare(topics, next, shard_count, ctx, declare)?);
         let declared = Declared { topic: topic.id, partition_count: declare.partition_count };
         let reply = Reply::Declared(Ok(declared));
         if declare.validate_only {
-            self.reply_after(self.state.topics.last_lsn, ctx.holder, ticket, reply);
+            self.journal.reply_after(self.journal.state().topics.last_lsn, ctx.holder, ticket, reply);
             return Ok(());
         }
-        if !self.has_room() {
-            return Err(match self.is_storage_full() {
+        if !self.journal.has_room() {
+            return Err(match self.journal.is_storage_full() {
                 true => DeclareError::StorageFull,
                 false => DeclareError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });
         }
-        let rows = rows_of(&topic, self.config.shard);
+        let rows = rows_of(&topic, self.journal.config().shard);
         self.put_topic(None, topic, rows, (ctx.holder, ticket, reply));
         Ok(())
     }
 
     /// On how many shards a topic's partitions are made: on the cell alone where records go from them to queues, or come from there.
     fn shards_for(&self, namespace: NamespaceId, name: &Arc<str>, settings: &TopicSettings) -> u32 {
-        let is_beside_queues = settings.is_queue || self.state.routes.named(namespace, name).is_some();
-        if is_beside_queues { 1 } else { self.config.shard_count }
+        let is_beside_queues = settings.is_queue || self.journal.state().routes.named(namespace, name).is_some();
+        if is_beside_queues { 1 } else { self.journal.config().shard_count }
     }
 
     pub(super) fn alter_topic(&mut self, ctx: &Ctx, ticket: Ticket, alter: &AlterTopic) {
@@ -135,17 +143,17 @@ impl Shard {
     }
 
     fn try_alter(&mut self, ctx: &Ctx, ticket: Ticket, alter: &AlterTopic) -> Result<(), AlterError> {
-        if !self.is_cell() {
+        if !self.journal.is_cell() {
             return Err(AlterError::NotOwner);
         }
-        if self.failed {
+        if self.journal.has_failed() {
             return Err(AlterError::LogFailed);
         }
-        let (topics, next) = (&self.state.topics, self.state.partition_next);
+        let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
         let before = topics.get(alter.topic).cloned();
         let shard_count = match &before {
             Some(topic) if topic.is_beside_queues() => self.shards_for(topic.namespace, &topic.name, &topic.settings),
-            _ => self.config.shard_count,
+            _ => self.journal.config().shard_count,
         };
         let topic = cell::decide_alter(topics, next, shard_count, ctx, alter)?;
         let reply = Reply::Altered(Ok(Altered { topic: topic.id, partition_count: alter.partition_count }));
@@ -154,8 +162,8 @@ impl Shard {
             self.reply_with_topic(Some(topic.id), ctx.holder, ticket, reply);
             return Ok(());
         }
-        if !self.has_room() {
-            return Err(match self.is_storage_full() {
+        if !self.journal.has_room() {
+            return Err(match self.journal.is_storage_full() {
                 true => AlterError::StorageFull,
                 false => AlterError::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 },
             });
@@ -179,12 +187,12 @@ impl Shard {
         if !rows.is_empty() || self.hosts_otherwise(&hosted) {
             records.push(Record::PartitionPut { hosted, rows });
         }
-        let lsn = self.log_group(records);
+        let lsn = self.journal.log_group(records);
         let placed = topic.partitions.iter().map(|placement| placement.shard);
-        let peers: BTreeSet<ShardId> = placed.filter(|shard| *shard != self.config.shard).collect();
+        let peers: BTreeSet<ShardId> = placed.filter(|shard| *shard != self.journal.config().shard).collect();
         for shard in &peers {
             let message = ShardMessage::Place { topic: topic.clone() };
-            self.emit_after(lsn, Effect::Send { shard: *shard, message });
+            self.journal.emit_after(lsn, Effect::Send { shard: *shard, message });
         }
         // What was pending before is still what heads see; it has a say in nothing else.
         if peers.is_empty() {
@@ -201,29 +209,29 @@ impl Shard {
 
     /// Partitions of the topic are here under other settings.
     fn hosts_otherwise(&self, hosted: &Hosted) -> bool {
-        self.state.hosted.get(&hosted.topic).is_some_and(|here| *here.hosted != *hosted)
+        self.journal.state().hosted.get(&hosted.topic).is_some_and(|here| *here.hosted != *hosted)
     }
 
     /// The partitions of a topic that belong here and are not here.
     fn missing_rows(&self, topic: &Topic) -> Vec<HostedRow> {
-        let mut rows = rows_of(topic, self.config.shard);
-        rows.retain(|row| self.state.partitions.get(row.partition).is_none());
+        let mut rows = rows_of(topic, self.journal.config().shard);
+        rows.retain(|row| self.journal.state().partitions.get(row.partition).is_none());
         rows
     }
 
     pub(super) fn delete_topic(&mut self, ctx: &Ctx, ticket: Ticket, id: TopicId) {
-        let decided = if !self.is_cell() {
+        let decided = if !self.journal.is_cell() {
             Err(DeleteError::NotOwner)
-        } else if self.failed {
+        } else if self.journal.has_failed() {
             Err(DeleteError::LogFailed)
         } else {
-            cell::decide_delete(&self.state.topics, ctx, id)
+            cell::decide_delete(&self.journal.state().topics, ctx, id)
         };
         let topic = match decided {
             Ok(topic) => topic,
             Err(error) => {
-                let after = if self.failed { Lsn(0) } else { self.state.topics.last_lsn };
-                return self.reply_after(after, ctx.holder, ticket, Reply::Deleted(Err(error)));
+                let after = if self.journal.has_failed() { Lsn(0) } else { self.journal.state().topics.last_lsn };
+                return self.journal.reply_after(after, ctx.holder, ticket, Reply::Deleted(Err(error)));
             }
         };
         let mut records = vec![Record::TopicDelete(id)];
@@ -231,15 +239,15 @@ impl Shard {
         for placement in topic.partitions.iter() {
             by_shard.entry(placement.shard).or_default().push(placement.partition);
         }
-        if let Some(partitions) = by_shard.remove(&self.config.shard) {
+        if let Some(partitions) = by_shard.remove(&self.journal.config().shard) {
             records.push(Record::PartitionDrop { partitions });
         }
         let lsn = match topic.partitions.first() {
-            Some(first) => self.unbind_queue(first.partition, records),
-            None => self.log_group(records),
+            Some(first) => self.journal.unbind_queue(first.partition, records),
+            None => self.journal.log_group(records),
         };
         for (shard, partitions) in by_shard {
-            self.emit_after(lsn, Effect::Send { shard, message: ShardMessage::Unplace { partitions } });
+            self.journal.emit_after(lsn, Effect::Send { shard, message: ShardMessage::Unplace { partitions } });
         }
         let mut replies = self.peers.pending.remove(&id).map_or(Vec::new(), |pending| pending.replies);
         replies.push((ctx.holder, ticket, Reply::Deleted(Ok(()))));
@@ -257,8 +265,8 @@ impl Shard {
         if !std::mem::take(&mut self.peers.catalog_changed) {
             return;
         }
-        let after = self.state.topics.last_lsn;
-        let mut catalog: Catalog = self.state.topics.catalog.clone();
+        let after = self.journal.state().topics.last_lsn;
+        let mut catalog: Catalog = self.journal.state().topics.catalog.clone();
         for (id, pending) in &self.peers.pending {
             catalog.remove(*id);
             if let Some(topic) = &pending.visible {
@@ -266,44 +274,42 @@ impl Shard {
             }
         }
         if self.peers.shard_epochs.is_some() {
-            self.emit_after(after, Effect::Catalog(catalog));
+            self.journal.emit_after(after, Effect::Catalog(catalog));
         }
         for (holder, ticket, reply) in std::mem::take(&mut self.peers.after_catalog) {
-            self.reply_after(after, holder, ticket, reply);
+            self.journal.reply_after(after, holder, ticket, reply);
         }
     }
 
     pub(super) fn message(&mut self, from: ShardId, message: ShardMessage) {
-        if self.failed {
+        if self.journal.has_failed() {
             return;
         }
         match message {
             ShardMessage::Reconcile { topics } => {
                 let named: BTreeSet<PartitionId> = topics
                     .iter()
-                    .flat_map(|topic| rows_of(topic, self.config.shard))
+                    .flat_map(|topic| rows_of(topic, self.journal.config().shard))
                     .map(|row| row.partition)
                     .collect();
-                let here = self.state.partitions.ids_from(PartitionId(0));
+                let here = self.journal.state().partitions.ids_from(PartitionId(0));
                 let partitions: Vec<PartitionId> = here.filter(|id| !named.contains(id)).collect();
                 // In pieces, because a frame has a bound.
                 for partitions in partitions.chunks(PARTITIONS_PER_TOPIC_MAX as usize) {
-                    self.log(Record::PartitionDrop { partitions: partitions.to_vec() });
+                    self.journal.log(Record::PartitionDrop { partitions: partitions.to_vec() });
                 }
                 topics.into_iter().for_each(|topic| self.place(&topic));
             }
             ShardMessage::Place { topic } => {
                 self.place(&topic);
                 let message = ShardMessage::Placed { topic: topic.id };
-                self.emit_after(self.state.placement_lsn, Effect::Send { shard: from, message });
+                self.journal.emit_after(self.journal.state().placement_lsn, Effect::Send { shard: from, message });
             }
             ShardMessage::Unplace { partitions } => {
-                // Those that never came here, too.
-                partitions.iter().for_each(|id| self.gaps.forget(*id));
-                let here = |id: &PartitionId| self.state.partitions.get(*id).is_some();
+                let here = |id: &PartitionId| self.journal.state().partitions.get(*id).is_some();
                 let partitions: Vec<PartitionId> = partitions.into_iter().filter(here).collect();
                 if !partitions.is_empty() {
-                    self.log(Record::PartitionDrop { partitions });
+                    self.journal.log(Record::PartitionDrop { partitions });
                 }
             }
             ShardMessage::Placed { topic } => self.placed(from, topic),
@@ -316,7 +322,7 @@ impl Shard {
         let hosted = hosted_of(topic);
         let rows = self.missing_rows(topic);
         if !rows.is_empty() || self.hosts_otherwise(&hosted) {
-            self.log(Record::PartitionPut { hosted, rows });
+            self.journal.log(Record::PartitionPut { hosted, rows });
         }
     }
 
@@ -342,8 +348,8 @@ impl Shard {
         *known = epoch;
         let epochs: Arc<[ShardEpoch]> = epochs.into();
         self.peers.shard_epochs = Some(epochs.clone());
-        if self.is_cell() {
-            self.state.topics.catalog.set_shard_epochs(epochs);
+        if self.journal.is_cell() {
+            self.journal.set_shard_epochs(epochs);
             self.peers.catalog_changed = true;
         }
     }
@@ -353,7 +359,7 @@ impl Shard {
         let replies = pending.into_values().flat_map(|pending| pending.replies);
         let replies: Vec<_> = replies.chain(std::mem::take(&mut self.peers.after_catalog)).collect();
         for (holder, ticket, reply) in replies {
-            self.reply_now(holder, ticket, super::release::log_failed(&reply));
+            self.journal.reply_now(holder, ticket, log_failed(&reply));
         }
     }
 }

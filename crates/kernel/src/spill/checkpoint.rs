@@ -4,10 +4,10 @@
 //! Owns: which files are read, which may be passed over, and how deltas fold into their base. Must not know: the layout
 //! (`format/v1/checkpoint.rs`), what an object is, where the log begins.
 
+use crate::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::head::HEAD_BYTES;
-use crate::shard::OpenError;
 use crate::spill::read_blob;
 use model::media::{BlobKind, BlobName, Blobs};
 use model::{Corrupt, Lsn, ShardEpoch, ShardId};

@@ -3,7 +3,7 @@
 //!
 //! Owns: cutting a long read into pieces and keeping some of them under way. Must not know: what the bytes mean.
 
-use crate::shard::OpenError;
+use crate::error::OpenError;
 use bytes::Bytes;
 use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, MediaError};
 use model::{ShardId, media};

@@ -3,10 +3,10 @@
 //!
 //! Owns: which parts of the file are read, in which order. Must not know: the layout (`format/v1/segment.rs`), the records.
 
+use crate::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::head::{FileHead, HEAD_BYTES};
 use crate::format::v1::segment::{self, SegmentIndex, Trailer};
-use crate::shard::OpenError;
 use crate::spill::read_blob;
 use model::media::{BlobName, Blobs};
 use model::planted::{Bug, planted};

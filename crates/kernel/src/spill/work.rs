@@ -6,10 +6,10 @@
 
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::segment::{Place, SHARED, SegmentIndex, SegmentWriter};
+use crate::journal::spill::compaction::{Keys, Rule};
 use crate::log::read::{self, BlockRange};
 use crate::log::scan::{Look, Looked};
 use crate::origin::Origin;
-use crate::spill::compaction::{Keys, Rule};
 use crate::spill::packing;
 use crate::spill::sharing::Sharing;
 use bytes::Bytes;
@@ -169,7 +169,7 @@ pub struct SegmentPlan {
     pub pieces: Vec<PartitionPiece>,
     /// Batches that stand in slots of the log, and stay there.
     pub lent: BTreeMap<(PartitionId, Offset), Place>,
-    /// See [`crate::shard::ShardConfig::shared_bytes_min`].
+    /// See [`crate::config::ShardConfig::shared_bytes_min`].
     pub shared_bytes_min: u64,
 }
 

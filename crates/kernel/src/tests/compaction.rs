@@ -5,9 +5,9 @@ use super::system::{Out, System};
 use crate::command::{
     Command, Compaction, DeclareTopic, Isolation, Locate, LocateBy, Origin, Publish, Read, TopicSettings, Trim,
 };
+use crate::config::ShardConfig;
 use crate::log::read::Walk;
 use crate::reply::Reply;
-use crate::shard::ShardConfig;
 use bytes::Bytes;
 use model::batch::{self, NewRecord, Numbering, Records, build};
 use model::compression::Compression;
@@ -231,7 +231,7 @@ fn what_it_replaces_goes_with_the_checkpoint_that_names_what_stays() {
     run.spill();
     run.system.advance(3 * CHECK_MS);
     assert_eq!(run.read(0).len(), 2);
-    let referred = run.system.members[0].shard.segments.referred();
+    let referred = run.system.members[0].shard.journal().segments().referred();
     assert_eq!(run.system.segment_files(), referred.into_iter().collect());
 }
 
@@ -311,7 +311,10 @@ fn under_load_without_a_pause_it_takes_its_turn_and_so_do_merges() {
         // Here a read of one small run takes as long as a spill's write.
         run.system.sync(usize::MAX);
         run.system.complete();
-        assert!(run.published.len() == 3 || run.system.members[0].shard.spill.is_under_way(), "there is a pause");
+        assert!(
+            run.published.len() == 3 || run.system.members[0].shard.journal().spill().is_under_way(),
+            "there is a pause"
+        );
         let figures = run.system.members[0].shard.figures();
         spills = figures.spills;
         let quarter = &mut most[(spills * 4 / (SPILLS + 1)) as usize];

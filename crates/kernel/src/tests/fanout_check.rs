@@ -7,9 +7,9 @@ use super::route_script;
 use super::script::Line;
 use super::system::{Out, System};
 use crate::command::{Command, Origin};
+use crate::config::ShardConfig;
 use crate::queue::{DeclareQueue, Route};
 use crate::reply::Reply;
-use crate::shard::ShardConfig;
 use bytes::Bytes;
 use model::ShardId;
 use model::media::BlobKind;
@@ -170,7 +170,7 @@ fn what_is_shared_here_and_there_is_copied() {
     }
     check.run(&Step::Checkpoint);
     check.run(&Step::Settle);
-    let runs = check.system.members[0].shard.state.partitions.iter().map(|partition| partition.runs.len());
+    let runs = check.system.members[0].shard.journal().state().partitions.iter().map(|partition| partition.runs.len());
     assert_eq!(runs.collect::<Vec<_>>(), [1, 1]);
     check.run(&Step::Take { queue: 0, count: 1_001 });
     check.run(&Step::Take { queue: 1, count: 501 });

@@ -4,8 +4,8 @@
 use super::system::{Out, System};
 use crate::Reply;
 use crate::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
+use crate::error::OpenError;
 use crate::log::read::Walk;
-use crate::shard::OpenError;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
 use model::media::BlobKind;

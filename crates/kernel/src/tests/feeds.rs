@@ -71,7 +71,7 @@ fn headers_that_the_kernel_or_a_head_writes_are_a_clients_own_and_not_believed_w
         if is_stored {
             system.checkpoint();
             system.pump();
-            assert_eq!(system.members[0].shard.tail.frames(), 0);
+            assert_eq!(system.members[0].shard.journal().tail().frames(), 0);
         }
         for headers in &written {
             let delivery = take(&mut system);

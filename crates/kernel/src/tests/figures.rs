@@ -9,8 +9,9 @@
 use super::measured::resident_bytes;
 use super::system::ctx;
 use crate::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings};
+use crate::config::ShardConfig;
 use crate::format::v1::object::Object;
-use crate::shard::{Loaded, Shard, ShardConfig};
+use crate::shard::{Loaded, Shard};
 use crate::spill::Work;
 use crate::state::State;
 use crate::{Catalog, Effect, Reply};
@@ -258,7 +259,7 @@ fn figures_of_decoding_state() {
             bench.shard.submit(bench.now, &ctx(1), Ticket(0), Command::Publish(publish));
         }
         bench.drain();
-        let objects = bench.shard.state.objects();
+        let objects = bench.shard.journal().state().objects();
         let bytes: usize = objects.iter().map(|(key, value)| key.key.len() + value.len()).sum();
         let started = Instant::now();
         let mut state = State::new(Catalog::default(), Vec::new());

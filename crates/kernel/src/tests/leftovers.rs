@@ -49,11 +49,11 @@ fn a_partition_that_goes_takes_its_producers_out_of_the_index() {
     system.advance(10_000);
     system.submit(ShardId(0), 1, 3, publish(1, 0, 1));
     system.crash(9);
-    assert_eq!(system.members[0].shard.state.producers_idle.len(), 6);
+    assert_eq!(system.members[0].shard.journal().state().producers_idle.len(), 6);
     system.submit(ShardId(0), 1, 4, Command::DeleteTopic { topic: TOPIC });
-    assert!(system.members[0].shard.state.producers_idle.is_empty());
+    assert!(system.members[0].shard.journal().state().producers_idle.is_empty());
     system.crash(9);
-    assert!(system.members[0].shard.state.producers_idle.is_empty());
+    assert!(system.members[0].shard.journal().state().producers_idle.is_empty());
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn what_is_appended_in_the_frame_that_makes_its_partition_is_visible_with_it() {
     system.submit(ShardId(0), 1, 3, publish(0, 7, 1));
     assert_eq!(system.members[0].wal.staged.len(), 1, "one frame holds it all");
     system.pump();
-    let partition = system.members[0].shard.state.partitions.get(PartitionId(0)).expect("the partition");
+    let partition = system.members[0].shard.journal().state().partitions.get(PartitionId(0)).expect("the partition");
     assert_eq!((partition.high, partition.next), (Offset(2), Offset(2)));
 }
 
@@ -108,7 +108,7 @@ fn leader_epochs_are_remembered_where_something_was_appended_and_only_so_many() 
     system.pump();
     system.submit(ShardId(0), 1, 2, publish(0, 7, 0));
     (0..5).for_each(|_| system.crash(9));
-    let partition = system.members[0].shard.state.partitions.get(PartitionId(0)).expect("the partition");
+    let partition = system.members[0].shard.journal().state().partitions.get(PartitionId(0)).expect("the partition");
     assert_eq!(*partition.epochs, [(LeaderEpoch(1), Offset(0))], "a start alone is not remembered");
 
     let mut state = State::new(Catalog::default(), Vec::new());

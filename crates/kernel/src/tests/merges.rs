@@ -4,8 +4,8 @@
 use super::system::{System, ctx};
 use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
 use crate::format::v1::segment::{Place, SegmentWriter};
+use crate::journal::spill::merge::SOURCES_MAX;
 use crate::log::read::Walk;
-use crate::spill::merge::SOURCES_MAX;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
 use model::media::{BlobKind, BlobName};
@@ -79,7 +79,7 @@ fn what_a_trim_passes_over_in_the_middle_of_a_merge_is_covered_by_no_run_of_it()
         system.submit(ShardId(0), 1, 3, Command::Trim(trim));
         system.pump();
         merges += system.members[0].shard.figures().merges;
-        let segments = &system.members[0].shard.segments;
+        let segments = system.members[0].shard.journal().segments();
         let indexes = segments.referred().into_iter().filter_map(|number| segments.index(number));
         let mut runs: Vec<(Offset, Offset)> = indexes
             .flat_map(|index| index.runs_of(PartitionId(0)))
@@ -100,7 +100,7 @@ fn place(system: &mut System) {
     let shard_epoch = system.members[0].shard.epoch();
     for number in system.segment_files() {
         let name = BlobName { shard: ShardId(0), kind: BlobKind::Segment, number };
-        let index = system.members[0].shard.segments.index(number).expect("it is live").clone();
+        let index = system.members[0].shard.journal().segments().index(number).expect("it is live").clone();
         let files = &mut system.members[0].blobs.files;
         let Some(file) = files.get(&name) else { continue };
         let mut batches = Vec::new();
@@ -165,7 +165,7 @@ fn without_space_a_merged_segment_does_not_stay_beside_its_sources() {
         system.members[0].blobs.no_space = true;
         system.pump();
         system.advance(5_000);
-        let referred: BTreeSet<u64> = system.members[0].shard.segments.referred().into_iter().collect();
+        let referred: BTreeSet<u64> = system.members[0].shard.journal().segments().referred().into_iter().collect();
         let more: Vec<u64> = system.segment_files().difference(&referred).copied().collect();
         let is_ready = system.members[0].shard.figures().merges == 0;
         assert!(!is_ready || more != [6], "after {count} steps: {more:?} beside {referred:?}");
@@ -232,7 +232,7 @@ fn load(partition_count: u32, spills: u64) -> Load {
         system.checkpoint();
         system.sync(usize::MAX);
         system.complete();
-        assert!(published == 1 || system.members[0].shard.spill.is_under_way(), "there is a pause");
+        assert!(published == 1 || system.members[0].shard.journal().spill().is_under_way(), "there is a pause");
     }
 }
 
@@ -276,7 +276,7 @@ fn a_topic_deleted_in_a_frame_that_is_still_open_is_no_run_missed() {
         system.submit(ShardId(0), 1, 5, Command::DeleteTopic { topic: TopicId([1; 16]) });
         while system.complete() {}
         system.pump();
-        assert_eq!(system.members[0].shard.segments.referred(), []);
+        assert_eq!(system.members[0].shard.journal().segments().referred(), []);
     }
 }
 
@@ -293,7 +293,7 @@ fn beside_small_spills_without_a_pause_a_merge_reads_no_more_than_its_share() {
         publish(&mut system, 0, 100);
         system.checkpoint();
         system.complete();
-        assert!(system.members[0].shard.spill.is_under_way(), "there is a pause");
+        assert!(system.members[0].shard.journal().spill().is_under_way(), "there is a pause");
     }
     // One round, which is 8 MiB, of the 16 MB that there are.
     let figures = system.members[0].shard.figures();

@@ -6,9 +6,9 @@ use super::system::{Out, System};
 use crate::command::{
     AlterTopic, Command, DeclareTopic, Describe, Isolation, Origin, Publish, Read, TopicSettings, Trim,
 };
+use crate::config::ShardConfig;
 use crate::error::{AlterError, CoordinatorError, PublishError, ReadError};
 use crate::reply::Reply;
-use crate::shard::ShardConfig;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
 use model::media::BlobKind;
@@ -355,7 +355,7 @@ impl Check {
                 let (_, visible) = self.topic();
                 assert!(visible.0 >= altered.0 && visible.1 >= altered.1, "{visible:?} is seen, not {altered:?}");
                 for member in &self.system.members {
-                    for topic in member.shard.state.hosted.values() {
+                    for topic in member.shard.journal().state().hosted.values() {
                         assert!(topic.hosted.batch_bytes_max >= altered.0, "a shard acts upon earlier settings");
                     }
                 }
@@ -382,7 +382,7 @@ impl Check {
         let mut lost = BTreeMap::new();
         for partition in 0..PARTITIONS {
             let shard = &self.system.members[self.shard_of(partition).0 as usize].shard;
-            let found = shard.state.partitions.get(PartitionId(partition)).expect("the partition");
+            let found = shard.journal().state().partitions.get(PartitionId(partition)).expect("the partition");
             let (start, high) = (found.visible_start.0, found.high.0);
             let log = &mut self.logs[partition as usize];
             assert!(high >= log.safe, "{} were acknowledged, {high} are there", log.safe);
@@ -415,7 +415,7 @@ impl Check {
     fn is_placed(&self) {
         let ((batch_bytes_max, count), visible) = self.topic();
         assert_eq!((batch_bytes_max, count), visible);
-        let shards = self.system.members.iter().map(|member| &member.shard.state);
+        let shards = self.system.members.iter().map(|member| member.shard.journal().state());
         let placed: usize = shards.clone().map(|state| state.partitions.len()).sum();
         assert_eq!(placed, count as usize);
         for hosted in shards.flat_map(|state| state.hosted.values()) {
@@ -440,7 +440,8 @@ impl Check {
             assert!(member.wal.durable.is_empty(), "and the log");
             let listed = member.blobs.files.keys().filter(|name| name.kind == BlobKind::Segment).count();
             // Where nothing new was logged there was no checkpoint to take an earlier life's leftovers away.
-            let waiting = member.shard.spill.leftovers().iter().filter(|name| name.kind == BlobKind::Segment).count();
+            let waiting =
+                member.shard.journal().spill().leftovers().iter().filter(|name| name.kind == BlobKind::Segment).count();
             let expected = member.shard.figures().segment_count + waiting as u64;
             assert_eq!(listed as u64, expected, "no segment is left behind");
         }

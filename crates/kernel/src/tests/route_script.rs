@@ -86,7 +86,7 @@ pub(super) fn attributes(line: &Line<'_>) -> Option<Box<Attributes>> {
 /// Everything that routes, as the shard has it.
 pub(super) fn list(shard: &Shard) -> String {
     let mut out = String::new();
-    let routes = &shard.state.routes;
+    let routes = &shard.journal().state().routes;
     for routed_topic in routes.of(NamespaceId::DEFAULT) {
         writeln!(out, "{} {:?}", routed_topic.name, routed_topic.settings.kind).expect("text");
         for binding in routes.router().from(routed_topic.id) {

@@ -8,9 +8,9 @@ use crate::command::{
     AlterTopic, Command, Compaction, Condition, DeclareTopic, Describe, Isolation, Locate, LocateBy, Origin, Publish,
     Read, TopicSettings, Trim,
 };
+use crate::config::ShardConfig;
 use crate::queue::{Lease, QueueSettings};
 use crate::reply::{ReadReply, Reply};
-use crate::shard::ShardConfig;
 use bytes::Bytes;
 use model::batch::{Batch, CRC_START, HEADER_BYTES, Header, NewRecord, Numbering, Records, build, inflate};
 use model::media::{BlobKind, BlobName};

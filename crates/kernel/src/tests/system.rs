@@ -6,10 +6,13 @@
 use super::counter::Counter;
 use crate::auth::Principal;
 use crate::command::{Command, Ctx, Isolation, Read};
+use crate::config::ShardConfig;
 use crate::coordinator::Coordinator;
+use crate::effect::ShardMessage;
+use crate::error::OpenError;
 use crate::log::read::{BlockRead, Walk};
 use crate::queue::{Delivery, Notice};
-use crate::shard::{Loaded, OpenError, Shard, ShardConfig, ShardMessage};
+use crate::shard::{Loaded, Shard};
 use crate::spill::Work;
 use crate::{Catalog, Effect, Reply, invariants};
 use bytes::Bytes;
@@ -332,7 +335,9 @@ impl System {
             assert_eq!(*self.hashes.entry((shard_id, applied)).or_insert(hash), hash, "state at frame {applied}");
         }
         invariants::shard(&member.shard).expect("invariants hold");
-        for partition in member.shard.state.partitions.iter().filter(|found| found.hosted.compaction.is_none()) {
+        for partition in
+            member.shard.journal().state().partitions.iter().filter(|found| found.hosted.compaction.is_none())
+        {
             invariants::dense(partition).expect("no gaps");
         }
         while let Some(effect) = member.shard.poll_effect() {

@@ -5,13 +5,10 @@
 
 use crate::auth::Action;
 use crate::command::Ctx;
-use crate::error::PublishError;
 use crate::queue::{Consume, Credit, How, Lease, QueueError, Settle};
-use crate::quota::Parked;
 use crate::reply::Reply;
-use crate::shard::Shard;
-use crate::shard::queues::Outcome;
 use crate::shard::queues::consumer_table::{ConsumerEntry, Pause};
+use crate::shard::queues::{Outcome, QueueOps};
 use crate::subscription::{Attach, AttachError, ConsumerId, Release};
 use crate::survey::Flow;
 use model::planted::{Bug, planted};
@@ -28,7 +25,7 @@ pub(super) struct Taker {
     pub no_ack: bool,
 }
 
-impl Shard {
+impl QueueOps<'_> {
     pub(super) fn consume(&mut self, now: Now, ctx: &Ctx, consume: &Consume) -> Outcome<u64> {
         let id = self.find_queue(ctx, &consume.queue, Action::Read)?;
         if self.queues.consumer_table.of(ctx.holder, consume.consumer).is_some() {
@@ -45,7 +42,7 @@ impl Shard {
             bytes_max: None,
             room_bytes: Some(consume.room_bytes),
         };
-        let live = self.at_work(id).ok_or(QueueError::NoQueue)?;
+        let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
         live.used_us = now.mono_us;
         live.ledger.attach(attach).map_err(|error| match error {
             AttachError::Exists => QueueError::ConsumerExists,
@@ -61,7 +58,7 @@ impl Shard {
         }
         // A client is told that it consumes before it is sent anything.
         let after = self.queue_lsn(id);
-        if let Some(live) = self.live_aside(id) {
+        if let Some(live) = self.queue_uncaptured(id) {
             live.deliver_after = live.deliver_after.max(after);
         }
         Ok((0, after))
@@ -71,7 +68,7 @@ impl Shard {
     pub(super) fn cancel(&mut self, now: Now, ctx: &Ctx, consumer: ConsumerId) -> Outcome<u64> {
         if let Some(number) = self.queues.consumer_table.of(ctx.holder, consumer)
             && let Some(consumer_entry) = self.queues.consumer_table.leave(number)
-            && let Some(live) = self.at_work(consumer_entry.queue)
+            && let Some(live) = self.queue_with_turn(consumer_entry.queue)
         {
             if planted(Bug::LeaseGivenTwice) {
                 for handle in live.ledger.leases_of(number) {
@@ -81,14 +78,14 @@ impl Shard {
             live.ledger.detach(number);
             self.left(now, consumer_entry.queue);
             // It may have been given something in this drain.
-            self.send_deliveries();
+            self.journal.send_deliveries();
         }
-        Ok((0, self.queues.sent_lsn))
+        Ok((0, self.journal.deliveries_lsn()))
     }
 
     /// A consumer has left the queue, which may go with its last.
     fn left(&mut self, now: Now, id: PartitionId) {
-        let Some(live) = self.live_mut(id).filter(|live| live.ledger.consumer_count() == 0) else { return };
+        let Some(live) = self.queue_for_change(id).filter(|live| live.ledger.consumer_count() == 0) else { return };
         live.used_us = now.mono_us;
         if live.queue.settings.auto_delete {
             self.remove_queue(id);
@@ -109,7 +106,7 @@ impl Shard {
         let Some((number, queue)) = number.and_then(|number| Some((number, consumer_table.get(number)?.queue))) else {
             return;
         };
-        let Some(live) = self.at_work(queue) else { return };
+        let Some(live) = self.queue_with_turn(queue) else { return };
         match credit {
             Credit::Room { bytes, .. } => live.ledger.add_room(number, bytes),
             Credit::Records { records_max, .. } => live.ledger.set_credit(number, records_max, None),
@@ -126,7 +123,7 @@ impl Shard {
 
     pub(super) fn pause(&mut self, pauses: &[Pause]) {
         for Pause { queue, consumer_entry, paused } in pauses {
-            if let Some(live) = self.at_work(*queue) {
+            if let Some(live) = self.queue_with_turn(*queue) {
                 live.ledger.set_paused(*consumer_entry, *paused);
             }
         }
@@ -134,7 +131,8 @@ impl Shard {
 
     pub(super) fn take(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, name: &Arc<str>, no_ack: bool) {
         let found = self.find_queue(ctx, name, Action::Read);
-        let is_for_consumers = |id: &PartitionId| self.live(*id).is_some_and(|live| live.queue.settings.consumers_only);
+        let is_for_consumers =
+            |id: &PartitionId| self.queue(*id).is_some_and(|live| live.queue.settings.consumers_only);
         let found = found.and_then(|id| if is_for_consumers(&id) { Err(QueueError::NotForThis) } else { Ok(id) });
         match found {
             Ok(queue) => {
@@ -147,11 +145,11 @@ impl Shard {
 
     /// Leases that are not there any more, or are somebody else's by now, are left alone: their holder knows what it had.
     pub(super) fn settle_leases(&mut self, ctx: &Ctx, settle: &Settle) {
-        if self.failed {
+        if self.journal.has_failed() {
             return;
         }
         for leases in settle.leases.chunk_by(|one, next| one.queue == next.queue) {
-            let Some(live) = leases.first().and_then(|lease| self.at_work(lease.queue)) else { continue };
+            let Some(live) = leases.first().and_then(|lease| self.queue_with_turn(lease.queue)) else { continue };
             let (ledger, decided) = (&mut live.ledger, &mut live.decided);
             let mut ended = 0;
             for Lease { handle, .. } in leases {
@@ -172,21 +170,19 @@ impl Shard {
 
     /// A holder is gone: its consumers and its queues with it, and what it held is ready again.
     pub(in crate::shard) fn leave_queues(&mut self, now: Now, holder: HolderId) {
-        for Parked { ticket, what, .. } in self.admission.take_asked(holder) {
-            let refused = what.refused(PublishError::Overloaded { retry_after_ms: 0 });
-            self.reply_after(self.queues.sent_lsn, holder, ticket, refused);
-        }
         let takers = std::mem::take(&mut self.queues.takers);
         let (own, others) = takers.into_iter().partition(|taker| taker.holder == holder);
         self.queues.takers = others;
         let own: VecDeque<Taker> = own;
-        own.iter().for_each(|taker| self.reply_now(holder, taker.ticket, Reply::Taken(Ok(None))));
-        let Some(known) = self.queues.consumer_table.gone(holder).filter(|_| !self.failed) else { return };
+        own.iter().for_each(|taker| self.journal.reply_now(holder, taker.ticket, Reply::Taken(Ok(None))));
+        let Some(known) = self.queues.consumer_table.gone(holder).filter(|_| !self.journal.has_failed()) else {
+            return;
+        };
         for id in known.owned {
             self.remove_queue(id);
         }
         for id in known.queues {
-            let Some(live) = self.at_work(id) else { continue };
+            let Some(live) = self.queue_with_turn(id) else { continue };
             let consumers = live.ledger.consumer_count();
             if planted(Bug::HeldRecordsDropped) {
                 let held: Vec<_> = known

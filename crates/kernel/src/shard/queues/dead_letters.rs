@@ -13,15 +13,15 @@
 //! One that is too large for the frames of all its queues together is appended in several: a crash in between can leave it twice.
 
 use crate::format::v1::entry::entry_bytes;
+use crate::journal::Where;
 use crate::origin::Origin;
 use crate::queue::{AttributeValue, Attributes, DeadLetter, Death, Queue, Route, Sent};
 use crate::record_meta::{Later, RecordMeta};
-use crate::shard::Shard;
-use crate::shard::queues::Opened;
 use crate::shard::queues::delays::{self, Held};
 use crate::shard::queues::intake::{Load, OUTCOME_BYTES, alone};
-use crate::shard::queues::records::{Found, Where};
+use crate::shard::queues::records::Found;
 use crate::shard::queues::routes::By;
+use crate::shard::queues::{QueueOps, QueueWithRecords};
 use crate::subscription::{Handle, Look, Why};
 use bytes::Bytes;
 use model::batch::{self, Batch, Record, Records};
@@ -82,7 +82,7 @@ enum Fate {
     Stays,
 }
 
-impl Shard {
+impl QueueOps<'_> {
     /// Sends on what the queue has given up, in that order, at most so many. True: its ledger, or this, may go on at once.
     pub(super) fn send_dead(&mut self, now: Now, id: PartitionId, left: &mut usize) -> bool {
         let mut is_any = false;
@@ -90,7 +90,7 @@ impl Shard {
             if *left == 0 || !self.may_give() {
                 return true;
             }
-            let Some(Opened { queue_records, .. }) = self.opened(id) else {
+            let Some(QueueWithRecords { queue_records, .. }) = self.queue_with_records(id) else {
                 self.queues.leaving.remove(id);
                 return false;
             };
@@ -119,19 +119,19 @@ impl Shard {
             self.log_decided(id);
             let bytes =
                 letter.as_ref().map_or(0, |letter| letter.queues.len() * entry_bytes(letter.batch.bytes().len()));
-            let append = |shard: &mut Shard| {
+            let append = |ops: &mut Self| {
                 if let (Some(letter), Some(origin)) = (&letter, origin) {
-                    shard.append_letter(now, letter, origin);
+                    ops.append_letter(now, letter, origin);
                 }
             };
             if planted(Bug::DeadLetterTwice) || bytes + 2 * OUTCOME_BYTES > FRAME_BODY_BYTES_MAX {
                 append(self);
-                self.close_frame();
+                self.journal.close_frame();
                 self.has_left(id, handle);
             } else {
-                self.in_one_frame(bytes + 2 * OUTCOME_BYTES, |shard| {
-                    append(shard);
-                    shard.has_left(id, handle);
+                self.in_one_frame(bytes + 2 * OUTCOME_BYTES, |ops| {
+                    append(ops);
+                    ops.has_left(id, handle);
                 });
             }
         }
@@ -149,7 +149,7 @@ impl Shard {
 
     /// What the queue gave up is settled.
     fn has_left(&mut self, id: PartitionId, handle: Handle) {
-        if let Some(live) = self.at_work(id) {
+        if let Some(live) = self.queue_with_turn(id) {
             let _is_known = live.ledger.left(handle, &mut live.decided);
         }
         self.log_decided(id);
@@ -157,11 +157,11 @@ impl Shard {
 
     /// Makes a dead letter of a record, if it is its time. `None`: nobody is there to take it.
     fn fate(&mut self, now: Now, id: PartitionId, why: Why, found: Found) -> Option<Fate> {
-        let live = self.live(id)?;
+        let live = self.queue(id)?;
         let (namespace, queue) = (live.namespace, live.queue.clone());
         let fields = match found.fields {
             Where::Here(fields) => fields,
-            Where::Open(range) => Bytes::copy_from_slice(self.frame.body().get(range)?),
+            Where::Open(range) => Bytes::copy_from_slice(self.journal.open_frame().get(range)?),
         };
         let record = Record::of(&fields, found.timestamp_ms)?;
         let record_meta = RecordMeta::read(&record);
@@ -244,8 +244,8 @@ impl Shard {
         if why != Why::Rejected {
             queues.retain(|id| {
                 // A log has what the queue of its name has.
-                let log_name = || self.state.partitions.get(*id).map(|log| &log.hosted.name);
-                let name = self.live(*id).map(|live| &live.queue.name).or_else(log_name);
+                let log_name = || self.journal.state().partitions.get(*id).map(|log| &log.hosted.name);
+                let name = self.queue(*id).map(|live| &live.queue.name).or_else(log_name);
                 !name.is_some_and(|name| record_meta.circles(name))
             });
         }
@@ -259,7 +259,7 @@ impl Shard {
     /// Sends on what full queues did not take, where these say that it is a dead letter then.
     pub(super) fn send_refused(&mut self, now: Now) {
         while let Some((id, batch, origin)) = self.queues.refused.pop_front() {
-            let Some(live) = self.live(id) else { continue };
+            let Some(live) = self.queue(id) else { continue };
             let (namespace, queue) = (live.namespace, live.queue.clone());
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
                 let letter = self.letter_of(now, namespace, &queue, Why::Dropped, (&record, origin));
@@ -281,7 +281,7 @@ impl Shard {
             return Cow::Borrowed(batch);
         }
         let any =
-            |wants: fn(&Queue) -> bool| queues.iter().any(|id| self.live(*id).is_some_and(|live| wants(&live.queue)));
+            |wants: fn(&Queue) -> bool| queues.iter().any(|id| self.queue(*id).is_some_and(|live| wants(&live.queue)));
         let needs_keys = !says_keys
             && any(|queue| queue.settings.dead_letter.as_ref().is_some_and(|dead_letter| dead_letter.key.is_none()));
         let needs_priority = *priority > 0 && any(|queue| queue.settings.dead_letter.is_some());

@@ -30,7 +30,7 @@
 
 use crate::queue::{Queue, QueueError, QueueSettings, Route, Routed};
 use crate::record_meta::{Later, RecordMeta};
-use crate::shard::Shard;
+use crate::shard::queues::QueueOps;
 use crate::shard::queues::intake::Load;
 use crate::state::queues::LiveQueue;
 use crate::subscription::Settings;
@@ -130,7 +130,7 @@ impl Bucket {
     }
 }
 
-impl Shard {
+impl QueueOps<'_> {
     /// Where a record waits that asks for a delay, and what it is then. `None`: its topic does not delay.
     pub(super) fn plan_later(
         &mut self,
@@ -139,7 +139,8 @@ impl Shard {
         route: &Route,
     ) -> Result<Option<(Held, Batch)>, QueueError> {
         let Some(delay_ms) = route.delay_ms.filter(|delay_ms| *delay_ms > 0) else { return Ok(None) };
-        let delays = self.state.routes.named(namespace, &route.topic).is_some_and(|topic| topic.settings.delays);
+        let delays =
+            self.journal.state().routes.named(namespace, &route.topic).is_some_and(|topic| topic.settings.delays);
         if !delays {
             return Ok(None);
         }
@@ -173,7 +174,7 @@ impl Shard {
             Some(bucket) => self.held_queue(now, behind, &bucket.name())?,
             None => self.held_queue(now, behind, HELD)?,
         };
-        if bucket.is_none() && self.live(queue).is_some_and(|live| live.ledger.depth().held >= HELD_MAX) {
+        if bucket.is_none() && self.queue(queue).is_some_and(|live| live.ledger.depth().held >= HELD_MAX) {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
         let record_meta = RecordMeta { expires_ms: bucket.map(|bucket| bucket.opens_ms), ..record_meta.clone() };
@@ -196,14 +197,14 @@ impl Shard {
         let settings = QueueSettings { auto_delete: is_bucket, ledger: Arc::new(ledger), ..QueueSettings::default() };
         let (queue, _) = self.make_queue(now, behind, Arc::from(name), Arc::new(settings))?;
         // If nothing comes into it after all, it goes again.
-        self.at_work(queue.id);
+        self.queue_with_turn(queue.id);
         self.bucket_there(queue.id);
         Ok(queue.id)
     }
 
     /// Where a queue is among the buckets, if it is one.
     fn place_of(&self, id: PartitionId) -> Option<(NamespaceId, Bucket)> {
-        let live = self.live(id).filter(|live| is_behind(live.namespace))?;
+        let live = self.queue(id).filter(|live| is_behind(live.namespace))?;
         Some((live.namespace, Bucket::named(&live.queue.name)?))
     }
 
@@ -220,7 +221,7 @@ impl Shard {
         self.queues.buckets.0.remove(&(behind, width_ms, begins_ms, id));
         for width_ms in WIDTHS_MS {
             if let Some((_, next)) = self.queues.buckets.first(behind, width_ms) {
-                self.at_work(next);
+                self.queue_with_turn(next);
             }
         }
     }
@@ -244,11 +245,11 @@ impl Shard {
         (held, due_ms): (PartitionId, u64),
         load: Load<'_>,
     ) -> (Routed, Lsn) {
-        let first = self.state.partitions.get(held).map_or(0, |partition| partition.next.0);
+        let first = self.journal.state().partitions.get(held).map_or(0, |partition| partition.next.0);
         let (routed, _) = self.append_to_each(now, &[held], load, false);
         let records =
             Records::of(&load.batch.bytes()[batch::HEADER_BYTES..], load.batch.header()).map_while(Result::ok);
-        if let Some(live) = self.at_work(held) {
+        if let Some(live) = self.queue_with_turn(held) {
             for (key, record) in (first..).zip(records) {
                 let bytes = record.value.map_or(0, <[u8]>::len) as u32;
                 live.ledger.hold_back(0, key, bytes, due_ms, &mut live.decided);

@@ -13,6 +13,7 @@
 
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
+use crate::journal::{Alarm, QueueIo, QueueRead};
 use crate::log::read::{BlockRange, Checked};
 use crate::queue::{Delivery, Lease, Notice, QueueError, VOLATILE_FROM};
 use crate::reply::Reply;
@@ -20,12 +21,10 @@ use crate::shard::queues::clock::Clock;
 use crate::shard::queues::consume::Taker;
 use crate::shard::queues::delays;
 use crate::shard::queues::records::{Found, Piece};
-use crate::shard::queues::{Opened, VolatileQueue};
-use crate::shard::{Shard, Timer};
+use crate::shard::queues::{QueueOps, QueueWithRecords, VolatileQueue};
 use crate::state::queues::LiveQueue;
 use crate::subscription::{ConsumerId, Grant, Handle, Outcome, Step, Taken, Why, room_bytes};
 use crate::survey::Flow;
-use model::media::MediaError;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, Now, PartitionId};
 use std::collections::VecDeque;
@@ -36,23 +35,9 @@ const READ_AGAIN_MS: u64 = 1_000;
 /// Ranges in one entry. More are several.
 const RANGES_AN_ENTRY_MAX: usize = 32 * 1024;
 
-impl Shard {
-    /// A queue whose ledger decides nothing now.
-    pub(super) fn live_aside(&mut self, id: PartitionId) -> Option<&mut LiveQueue> {
-        if id.0 >= VOLATILE_FROM {
-            self.queues.volatile.get_mut(&id).map(|queue| &mut queue.live)
-        } else {
-            self.state.partitions.get_mut(id)?.queue.as_deref_mut()
-        }
-    }
-
+impl QueueOps<'_> {
     pub(super) fn may_give(&self) -> bool {
-        !self.failed && !self.is_log_short && self.admission.fits_notes(self.tail_fill_bytes())
-    }
-
-    /// There are turns for which nothing must be waited for.
-    pub(in crate::shard) fn wants_turns(&self) -> bool {
-        !self.queues.turns.is_empty() && self.may_give()
+        super::may_give(self.journal)
     }
 
     /// Ends a drain for the queues: what was decided is logged, and consumers are given records.
@@ -71,12 +56,12 @@ impl Shard {
                     self.turn(now, id, &mut left)
                 } else {
                     self.log_decided(id);
-                    self.live(id).is_some()
+                    self.queue(id).is_some()
                 };
                 self.count(id);
                 if has_more {
                     self.queues.turns.push_back(id);
-                } else if let Some(live) = self.live_aside(id) {
+                } else if let Some(live) = self.queue_uncaptured(id) {
                     live.has_turn = false;
                 }
             }
@@ -85,14 +70,14 @@ impl Shard {
                 break;
             }
         }
-        self.send_deliveries();
+        self.journal.send_deliveries();
     }
 
     /// The queue has given these up: they are sent on when it has its turn.
     fn gives_up(&mut self, id: PartitionId, given_up: Vec<(Handle, Why)>) {
         if !given_up.is_empty() {
             self.queues.leaving.add(id, given_up);
-            self.at_work(id);
+            self.queue_with_turn(id);
         }
     }
 
@@ -102,7 +87,9 @@ impl Shard {
         let (mut late, mut pauses, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
         let records_max = TURN_RECORDS_MAX.min(*left);
         let waits = self.is_behind_buckets(id);
-        let Some(Opened { live, queue_records, consumer_table }) = self.opened(id) else { return false };
+        let Some(QueueWithRecords { live, queue_records, consumer_table }) = self.queue_with_records(id) else {
+            return false;
+        };
         let looks = looks_at_head(live) && !waits;
         let (mut has_more, mut moved) = (true, Flow::default());
         while granted.len() < records_max {
@@ -140,10 +127,10 @@ impl Shard {
         self.queues.leaving.add(id, given_up);
         self.moved(id, moved);
         self.log_decided(id);
-        let deliver_after = self.live(id).map_or(Lsn(0), |live| live.deliver_after);
+        let deliver_after = self.queue(id).map_or(Lsn(0), |live| live.deliver_after);
         for (grant, found) in granted.drain(..) {
             let delivery = self.delivery(id, &grant, &found);
-            self.pack(grant.holder, found.lsn.max(deliver_after), delivery, found);
+            self.journal.pack(grant.holder, found.lsn.max(deliver_after), delivery, found.place());
         }
         self.queues.granted = granted;
         self.tell_late(id, late);
@@ -176,27 +163,27 @@ impl Shard {
     }
 
     fn tell_late(&mut self, queue: PartitionId, late: Vec<(HolderId, Option<ConsumerId>, Handle)>) {
-        let lease_ms_max = self.live(queue).and_then(|live| live.ledger.settings().lease_ms_max).unwrap_or(0);
+        let lease_ms_max = self.queue(queue).and_then(|live| live.ledger.settings().lease_ms_max).unwrap_or(0);
         for (holder, consumer_entry, handle) in late {
             let consumer = consumer_entry
                 .and_then(|consumer_entry| self.queues.consumer_table.get(consumer_entry))
                 .map(|consumer_entry| consumer_entry.consumer);
             let notice = Notice::Late { consumer, lease: Lease { queue, handle }, lease_ms_max };
-            self.emit_after(self.queues.sent_lsn, Effect::Notice { holder, notice });
+            self.journal.emit_after(self.journal.deliveries_lsn(), Effect::Notice { holder, notice });
         }
     }
 
     /// Gives the next record to who asks for one, past all consumers; these have their turn first.
     pub(super) fn take_one(&mut self, now: Now, taker: Taker) {
         let Taker { queue: id, holder, ticket, no_ack } = taker;
-        if let Some(live) = self.at_work(id) {
+        if let Some(live) = self.queue_with_turn(id) {
             live.used_us = now.mono_us;
             self.turn(now, id, &mut TURN_RECORDS_MAX.clone());
         }
         let (mut late, mut given_up) = (Vec::new(), Vec::new());
         let taken = loop {
-            let Some(Opened { live, queue_records, .. }) = self.opened(id) else {
-                return self.reply_now(holder, ticket, Reply::Taken(Err(QueueError::NoQueue)));
+            let Some(QueueWithRecords { live, queue_records, .. }) = self.queue_with_records(id) else {
+                return self.journal.reply_now(holder, ticket, Reply::Taken(Err(QueueError::NoQueue)));
             };
             match live.ledger.take(now, holder, no_ack, &queue_records, &mut live.decided) {
                 Taken::First(step) => aside(step, &mut late, &mut given_up),
@@ -215,14 +202,14 @@ impl Shard {
         self.tell_late(id, late);
         self.log_decided(id);
         self.gives_up(id, given_up);
-        let Some((grant, found)) = taken else { return self.reply_now(holder, ticket, Reply::Taken(Ok(None))) };
+        let Some((grant, found)) = taken else { return self.journal.reply_now(holder, ticket, Reply::Taken(Ok(None))) };
         let (taken, taken_no_ack) = (u64::from(!no_ack), u64::from(no_ack));
         self.moved(id, Flow { taken, taken_no_ack, redelivered: u64::from(grant.redelivered), ..Flow::default() });
-        let live = self.live(id);
+        let live = self.queue(id);
         let after = found.lsn.max(live.map_or(Lsn(0), |live| live.deliver_after));
         let ready = live.map_or(0, |live| live.ledger.depth().ready);
         let delivery = self.delivery(id, &grant, &found);
-        self.answer_take((holder, ticket), after, ready, (delivery, found));
+        self.journal.answer_take((holder, ticket), after, ready, (delivery, found.place()));
     }
 
     /// Logs what a queue's ledger has decided. The last frame that changed the queue.
@@ -231,7 +218,7 @@ impl Shard {
             self.let_go(id);
             return Lsn(0);
         }
-        let mut decided = self.live_aside(id).map(|live| std::mem::take(&mut live.decided)).unwrap_or_default();
+        let mut decided = self.queue_uncaptured(id).map(|live| std::mem::take(&mut live.decided)).unwrap_or_default();
         if planted(Bug::AckForgotten) || planted(Bug::GrantForgotten) {
             decided.retain(|outcome| match outcome {
                 Outcome::Settled { why: Why::Acked, .. } => !planted(Bug::AckForgotten),
@@ -248,8 +235,8 @@ impl Shard {
             outcome.in_order();
             last = self.log_outcome(id, outcome);
         }
-        self.state.decided(last, id);
-        if let Some(live) = self.live_aside(id) {
+        self.journal.outcomes_logged(last, id);
+        if let Some(live) = self.queue_uncaptured(id) {
             if grants {
                 live.deliver_after = last;
             }
@@ -261,16 +248,16 @@ impl Shard {
 
     fn log_outcome(&mut self, queue: PartitionId, outcome: Outcome) -> Lsn {
         let Outcome::Settled { lane, why, ranges, bytes } = &outcome else {
-            return self.log_folded(&Record::Outcome { queue, outcome });
+            return self.journal.log_folded(&Record::Outcome { queue, outcome });
         };
         if ranges.len() <= RANGES_AN_ENTRY_MAX {
-            return self.log_folded(&Record::Outcome { queue, outcome });
+            return self.journal.log_folded(&Record::Outcome { queue, outcome });
         }
         let (mut last, mut bytes) = (Lsn(0), *bytes);
         for ranges in ranges.chunks(RANGES_AN_ENTRY_MAX) {
             let bytes = std::mem::take(&mut bytes);
             let outcome = Outcome::Settled { lane: *lane, why: *why, ranges: ranges.to_vec(), bytes };
-            last = self.log_folded(&Record::Outcome { queue, outcome });
+            last = self.journal.log_folded(&Record::Outcome { queue, outcome });
         }
         last
     }
@@ -295,19 +282,31 @@ impl Shard {
         if !self.queues.reading.insert(id) {
             return;
         }
-        let is_read = if id.0 >= VOLATILE_FROM { self.read_away(id, key) } else { self.read_for_queue(id, key) };
-        if !is_read {
-            self.queues.reading.remove(&id);
+        let read = if id.0 >= VOLATILE_FROM { self.read_away(id, key) } else { self.journal.read_for_queue(id, key) };
+        match read {
+            QueueRead::Started => {}
+            QueueRead::NothingStored => {
+                self.queues.reading.remove(&id);
+            }
+            QueueRead::Overloaded => self.piece_failed(id),
+        }
+    }
+
+    /// Takes a finished read or write that the queues had asked the journal for.
+    pub(in crate::shard) fn handle_io(&mut self, now: Now, io: QueueIo) {
+        match io {
+            QueueIo::Blocks { range, key, checked } => self.piece_came(now, &range, key, checked),
+            QueueIo::ScratchPut { number, is_written } => self.went_out(now, number, is_written),
+            QueueIo::ScratchGot { away, got } => self.came_back(now, &away, got),
         }
     }
 
     /// Records were read for a queue, from this key on.
-    pub(in crate::shard) fn piece_came(&mut self, now: Now, range: &BlockRange, key: u64, checked: Checked) {
+    fn piece_came(&mut self, now: Now, range: &BlockRange, key: u64, checked: Checked) {
         let (now, id) = (self.queues.clock.at(now), range.partition);
         let mut pieces = checked.pieces.into_iter();
         let Some(piece) = pieces.next() else {
             // It was read for nothing if the queue is beyond it by now; if not, it asks again.
-            self.figures.corrupt_reads += u64::from(matches!(checked.stopped, Some(MediaError::Corrupt(_))));
             return self.piece_failed(id);
         };
         // What did not come with it, or is damaged behind it, is asked for when it is reached.
@@ -318,7 +317,7 @@ impl Shard {
     /// Records that the queue's ledger waits for.
     pub(super) fn piece_is_here(&mut self, now: Now, id: PartitionId, piece: Piece) {
         self.queues.reading.remove(&id);
-        if self.at_work(id).is_some() {
+        if self.queue_with_turn(id).is_some() {
             self.queues.pieces.put(id, piece);
         }
         for taker in self.takers_of(id) {
@@ -334,12 +333,12 @@ impl Shard {
     }
 
     /// Its records cannot be read now: who takes is told, and consumers wait.
-    pub(in crate::shard) fn piece_failed(&mut self, id: PartitionId) {
+    pub(super) fn piece_failed(&mut self, id: PartitionId) {
         self.queues.reading.remove(&id);
         self.queues.unread.push(id);
         self.bucket_gone(id);
         for taker in self.takers_of(id) {
-            self.reply_now(taker.holder, taker.ticket, Reply::Taken(Err(QueueError::Unreadable)));
+            self.journal.reply_now(taker.holder, taker.ticket, Reply::Taken(Err(QueueError::Unreadable)));
         }
     }
 
@@ -347,7 +346,7 @@ impl Shard {
 
     /// A queue that nobody has used for too long goes. Otherwise it is looked at again when something in it comes due.
     fn look_at_clock(&mut self, now: Now, id: PartitionId) {
-        let Some(live) = self.live(id) else { return };
+        let Some(live) = self.queue(id) else { return };
         if delays::is_spent(live) {
             self.remove_queue(id);
             return;
@@ -378,30 +377,31 @@ impl Shard {
     }
 
     pub(super) fn set_queue_timer(&mut self, id: PartitionId, due_us: u64) {
-        if let Some(live) = self.live_aside(id).filter(|live| live.timer_us == 0 || live.timer_us > due_us) {
+        if let Some(live) = self.queue_uncaptured(id).filter(|live| live.timer_us == 0 || live.timer_us > due_us) {
             live.timer_us = due_us;
-            self.timers.set(due_us, Timer::Queue(id));
+            self.journal.set_alarm(due_us, Alarm::Queue(id));
         }
     }
 
     /// A timer of the queue came due, perhaps one that an earlier one has taken the place of.
     pub(in crate::shard) fn queue_due(&mut self, now: Now, id: PartitionId) {
-        if let Some(live) = self.live_aside(id).filter(|live| live.timer_us != 0 && live.timer_us <= now.mono_us) {
+        if let Some(live) = self.queue_uncaptured(id).filter(|live| live.timer_us != 0 && live.timer_us <= now.mono_us)
+        {
             live.timer_us = 0;
-            self.at_work(id);
+            self.queue_with_turn(id);
         }
     }
 
     /// After a start: what may have been delivered before is known, and time runs again.
     pub(in crate::shard) fn start_queues(&mut self, now: Now) {
-        self.queues.clock = Clock::from(now, self.state.queue_ms);
-        for id in self.state.partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
+        self.queues.clock = Clock::from(now, self.journal.state().queue_ms);
+        for id in self.journal.state().partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
             self.bucket_there(id);
-            let Some(live) = self.live_aside(id) else { continue };
+            let Some(live) = self.queue_uncaptured(id) else { continue };
             live.ledger.recovered();
             live.used_us = now.mono_us;
             self.count(id);
-            let Some(live) = self.live_aside(id) else { continue };
+            let Some(live) = self.queue_uncaptured(id) else { continue };
             // What waits for its time is counted when somebody has a turn.
             let waits = live.ledger.depth().held > 0;
             if live.queue.settings.unused_ms_max.is_some() || waits || looks_at_head(live) {

@@ -19,7 +19,7 @@ use crate::format::v1::entry::entry_bytes;
 use crate::queue::{Attributes, Route};
 use crate::record_meta::{self, RecordMeta, Times};
 use crate::routing::Set;
-use crate::shard::Shard;
+use crate::shard::queues::QueueOps;
 use crate::shard::queues::dead_letters::attributes;
 use crate::shard::queues::intake::Load;
 use bytes::Bytes;
@@ -54,7 +54,7 @@ struct Open {
     has_likeness: bool,
 }
 
-impl Shard {
+impl QueueOps<'_> {
     /// Appends a batch to a log, and with it what of it goes on to queues.
     pub(in crate::shard) fn append_and_feed(
         &mut self,
@@ -65,24 +65,24 @@ impl Shard {
         let Publish { partition, origin, batch, .. } = publish;
         let copies = self.fed(now, publish);
         if copies.is_empty() {
-            return self.log_append(now, *partition, (*origin, 0), batch, place);
+            return self.journal.log_append(now, *partition, (*origin, 0), batch, place);
         }
         let copies_bytes: usize = copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.load())).sum();
         let bytes = copies_bytes + entry_bytes(batch.bytes().len());
-        let feed = |shard: &mut Shard| {
-            let queues_now = shard.queues.clock.at(now);
+        let feed = |ops: &mut Self| {
+            let queues_now = ops.queues.clock.at(now);
             for copy in &copies {
-                let (routed, _) = shard.append_to_each(queues_now, &copy.queues, copy.load(), false);
-                shard.received(&copy.batch, routed);
+                let (routed, _) = ops.append_to_each(queues_now, &copy.queues, copy.load(), false);
+                ops.received(&copy.batch, routed);
             }
         };
-        let append = |shard: &mut Shard| {
-            feed(shard);
-            shard.log_append(now, *partition, (*origin, 0), batch, place)
+        let append = |ops: &mut Self| {
+            feed(ops);
+            ops.journal.log_append(now, *partition, (*origin, 0), batch, place)
         };
         if planted(Bug::FedLater) {
-            let lsn = self.log_append(now, *partition, (*origin, 0), batch, place);
-            self.close_frame();
+            let lsn = self.journal.log_append(now, *partition, (*origin, 0), batch, place);
+            self.journal.close_frame();
             feed(self);
             return lsn;
         }
@@ -91,20 +91,20 @@ impl Shard {
 
     /// What of a batch goes on to queues, in its order.
     fn fed(&mut self, now: Now, publish: &Publish) -> Vec<Copy> {
-        let router = self.state.routes.router();
+        let router = self.journal.state().routes.router();
         if !publish.feeds_queues || router.binding_count() == 0 {
             return Vec::new();
         }
-        let partition = self.state.partitions.get(publish.partition);
+        let partition = self.journal.state().partitions.get(publish.partition);
         let routed_topic = partition.and_then(|partition| {
-            let routed_topic = self.state.routes.named(partition.hosted.namespace, &partition.hosted.name)?;
-            let own = self.state.topics.get(partition.hosted.topic)?.routed_log()?;
+            let routed_topic = self.journal.state().routes.named(partition.hosted.namespace, &partition.hosted.name)?;
+            let own = self.journal.state().topics.get(partition.hosted.topic)?.routed_log()?;
             let leads_on = router.bindings_from(routed_topic.id) > 0 || routed_topic.settings.alternate.is_some();
             leads_on.then_some((routed_topic.id, own))
         });
         let Some((routed_topic, own)) = routed_topic else { return Vec::new() };
         let Ok(inner) = batch::inflate(publish.batch.bytes(), publish.batch.header()) else {
-            self.figures.malformed_batches += 1;
+            self.queues.totals.malformed_batches += 1;
             return Vec::new();
         };
         let mut copies = Vec::new();
@@ -137,7 +137,7 @@ impl Shard {
 
     fn copy(&self, now: Now, own: PartitionId, gathered: Open) -> Copy {
         let Open { set, records, subject, has_likeness } = gathered;
-        let mut queues = self.state.with_logs(set.queues.to_vec());
+        let mut queues = self.journal.state().with_logs(set.queues.to_vec());
         queues.retain(|queue| *queue != own);
         let batch = records.finish(record_meta::numbering(Origin::COPIED));
         let route = Route::plain(Arc::from(""), vec![subject], batch, Origin::COPIED);

@@ -5,10 +5,12 @@
 
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::Ctx;
+use crate::figures::ShardFigures;
 use crate::queue::{BindTo, QueueError, Routed, VOLATILE_FROM};
 use crate::reply::Reply;
 use crate::routing::{Binding, Destination, Place};
-use crate::shard::Shard;
+use crate::shard::queues::{QueueOps, Queues};
+use crate::state::State;
 use crate::state::queues::{Counted, LiveQueue};
 use crate::survey::{BindingFigures, ConsumerFigures, Flow, QueueFigures, Survey, Surveyed};
 use model::batch::Batch;
@@ -30,12 +32,38 @@ fn may_see(ctx: &Ctx, resource: Resource<'_>) -> bool {
     auth::decide(&ctx.principal, ctx.namespace, resource, Action::Describe) == Verdict::Allow
 }
 
-impl Shard {
+/// Sums over all queues, reported as the `queue_*` fields of [`ShardFigures`].
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    ready: u64,
+    unsettled: u64,
+    received: u64,
+    unroutable: u64,
+    flow: Flow,
+    pub malformed_batches: u64,
+}
+
+impl Queues {
+    /// Adds the queues' share to a shard's figures.
+    pub(in crate::shard) fn report(&self, state: &State, figures: &mut ShardFigures) {
+        figures.queues = self.count(state) as u64;
+        figures.queue_consumers = self.consumer_table.len() as u64;
+        figures.scratch_bytes = self.scratch.bytes();
+        figures.queue_ready = self.totals.ready;
+        figures.queue_unsettled = self.totals.unsettled;
+        figures.queue_received = self.totals.received;
+        figures.queue_unroutable = self.totals.unroutable;
+        figures.queue_flow = self.totals.flow;
+        figures.malformed_batches += self.totals.malformed_batches;
+    }
+}
+
+impl QueueOps<'_> {
     /// Counts what has moved through a queue.
     pub(super) fn moved(&mut self, id: PartitionId, flow: Flow) {
         if flow != Flow::default() {
-            self.figures.queue_flow += flow;
-            if let Some(live) = self.live_aside(id) {
+            self.queues.totals.flow += flow;
+            if let Some(live) = self.queue_uncaptured(id) {
                 *live.flow() += flow;
             }
         }
@@ -44,15 +72,15 @@ impl Shard {
     /// Counts what has come for queues.
     pub(super) fn received(&mut self, batch: &Batch, routed: Routed) {
         let records = batch.header().record_count as u64;
-        self.figures.queue_received += records;
+        self.queues.totals.received += records;
         if routed.queues == 0 && routed.refused == 0 {
-            self.figures.queue_unroutable += records;
+            self.queues.totals.unroutable += records;
         }
     }
 
     /// Keeps the sums over all queues true. Called when a queue has had its turn.
     pub(super) fn count(&mut self, id: PartitionId) {
-        let Some(live) = self.live_aside(id) else { return };
+        let Some(live) = self.queue_uncaptured(id) else { return };
         let depth = live.ledger.depth();
         let counted = Counted { ready: depth.ready, unsettled: depth.leased + depth.held };
         let before = std::mem::replace(&mut live.counted, counted);
@@ -60,16 +88,16 @@ impl Shard {
     }
 
     pub(super) fn count_change(&mut self, before: Counted, after: Counted) {
-        self.figures.queue_ready = self.figures.queue_ready + after.ready - before.ready;
-        self.figures.queue_unsettled = self.figures.queue_unsettled + after.unsettled - before.unsettled;
+        self.queues.totals.ready = self.queues.totals.ready + after.ready - before.ready;
+        self.queues.totals.unsettled = self.queues.totals.unsettled + after.unsettled - before.unsettled;
     }
 
     pub(super) fn survey(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, survey: &Survey) {
         let surveyed = match survey {
-            _ if !self.is_cell() => Err(QueueError::NotOwner),
+            _ if !self.journal.is_cell() => Err(QueueError::NotOwner),
             Survey::Queue { name } => {
                 let id = self.queue_id(ctx.namespace, name);
-                let figures = id.and_then(|id| self.live(id)).and_then(|live| self.figures_of(now, ctx, live));
+                let figures = id.and_then(|id| self.queue(id)).and_then(|live| self.figures_of(now, ctx, live));
                 figures
                     .ok_or(QueueError::NoQueue)
                     .map(|figures| Surveyed { queues: vec![figures], ..Surveyed::default() })
@@ -77,11 +105,11 @@ impl Shard {
             Survey::Queues { from } => Ok(self.piece_of_queues(now, ctx, *from)),
             Survey::Topic { name } => {
                 let is_seen = may_see(ctx, Resource::Topic { namespace: ctx.namespace, name });
-                let topic = self.state.routes.named(ctx.namespace, name).filter(|_| is_seen).cloned();
+                let topic = self.journal.state().routes.named(ctx.namespace, name).filter(|_| is_seen).cloned();
                 topic.ok_or(QueueError::NoTopic).map(|topic| Surveyed { topics: vec![topic], ..Surveyed::default() })
             }
             Survey::Topics { behind } => {
-                let topics = self.state.routes.behind(ctx.namespace, behind);
+                let topics = self.journal.state().routes.behind(ctx.namespace, behind);
                 let seen = topics
                     .filter(|topic| may_see(ctx, Resource::Topic { namespace: ctx.namespace, name: &topic.name }));
                 Ok(Surveyed { topics: seen.take(TOPICS_MAX).cloned().collect(), ..Surveyed::default() })
@@ -90,30 +118,30 @@ impl Shard {
             Survey::BindingsTo { destination } => self.bindings_to(ctx, destination),
         };
         // Queues are shown when they are durable, as everything is.
-        let after = self.state.queue_names.last_lsn.max(self.state.routes.last_lsn);
-        self.reply_after(after, ctx.holder, ticket, Reply::Surveyed(surveyed));
+        let after = self.journal.state().queue_names.last_lsn.max(self.journal.state().routes.last_lsn);
+        self.journal.reply_after(after, ctx.holder, ticket, Reply::Surveyed(surveyed));
     }
 
     fn piece_of_queues(&self, now: Now, ctx: &Ctx, from: PartitionId) -> Surveyed {
         // Volatile ones come after all others; their ids are given out one after the other.
         let volatile = from.0.max(VOLATILE_FROM)..VOLATILE_FROM + self.queues.volatile_next;
-        let ids = self.state.partitions.ids_from(from).chain(volatile.map(PartitionId));
+        let ids = self.journal.state().partitions.ids_from(from).chain(volatile.map(PartitionId));
         let mut queues = Vec::new();
         for (looked_at, id) in ids.enumerate() {
             if looked_at == LOOKED_AT_MAX || queues.len() == QUEUES_MAX {
                 return Surveyed { queues, next: Some(id), ..Surveyed::default() };
             }
-            queues.extend(self.live(id).and_then(|live| self.figures_of(now, ctx, live)));
+            queues.extend(self.queue(id).and_then(|live| self.figures_of(now, ctx, live)));
         }
         Surveyed { queues, ..Surveyed::default() }
     }
 
     /// Bindings of one place stay together, so a piece may be a little longer.
     fn piece_of_bindings(&self, ctx: &Ctx, topic: &Arc<str>, behind: Option<&Place>) -> Result<Surveyed, QueueError> {
-        let topic = self.state.routes.named(ctx.namespace, topic).ok_or(QueueError::NoTopic)?;
+        let topic = self.journal.state().routes.named(ctx.namespace, topic).ok_or(QueueError::NoTopic)?;
         let mut surveyed = Surveyed::default();
         let mut last: Option<Place> = None;
-        for binding in self.state.routes.router().from_behind(topic.id, behind) {
+        for binding in self.journal.state().routes.router().from_behind(topic.id, behind) {
             let place = (binding.destination, binding.key.clone());
             if surveyed.bindings.len() >= BINDINGS_MAX && last.as_ref() != Some(&place) {
                 surveyed.bindings_behind = last;
@@ -131,11 +159,11 @@ impl Shard {
                 let queue = self.queue_id(ctx.namespace, name).or_else(|| self.log_id(ctx.namespace, name));
                 Destination::Queue(queue.ok_or(QueueError::NoQueue)?)
             }
-            BindTo::Topic(name) => {
-                Destination::Topic(self.state.routes.named(ctx.namespace, name).ok_or(QueueError::NoTopic)?.id)
-            }
+            BindTo::Topic(name) => Destination::Topic(
+                self.journal.state().routes.named(ctx.namespace, name).ok_or(QueueError::NoTopic)?.id,
+            ),
         };
-        let bindings = self.state.routes.router().leading_to(to);
+        let bindings = self.journal.state().routes.router().leading_to(to);
         let bindings = bindings.iter().filter_map(|binding| self.binding_figures(ctx, binding)).collect();
         Ok(Surveyed { bindings, ..Surveyed::default() })
     }
@@ -144,15 +172,15 @@ impl Shard {
     fn binding_figures(&self, ctx: &Ctx, binding: &Binding) -> Option<BindingFigures> {
         let namespace = ctx.namespace;
         let topic_named = |id| {
-            let name = &self.state.routes.get(id)?.name;
+            let name = &self.journal.state().routes.get(id)?.name;
             may_see(ctx, Resource::Topic { namespace, name }).then(|| name.clone())
         };
         let destination = match binding.destination {
             Destination::Topic(id) => BindTo::Topic(topic_named(id)?),
             Destination::Queue(id) => {
-                let name = match self.live(id) {
+                let name = match self.queue(id) {
                     Some(live) => &live.queue.name,
-                    None => &self.state.partitions.get(id)?.hosted.name,
+                    None => &self.journal.state().partitions.get(id)?.hosted.name,
                 };
                 BindTo::Queue(may_see(ctx, Resource::Queue { namespace, name }).then(|| name.clone())?)
             }

@@ -7,18 +7,16 @@
 //! volatile queues alone waits for nothing.
 
 use crate::auth::Action;
-use crate::command::{Command, Ctx, Origin};
-use crate::error::PublishError;
+use crate::command::{Ctx, Origin};
 use crate::format::v1::entry::{SHARE_PLACE_BYTES, SharePlace, entry_bytes, weigh};
-use crate::queue::{Atomic, Lease, Life, QueueError, Route, Routed, VOLATILE_FROM};
-use crate::quota::{Admit, Incoming};
+use crate::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::record_meta;
 use crate::reply::Reply;
-use crate::shard::Shard;
+use crate::shard::queues::QueueOps;
 use crate::shard::queues::delays::Held;
 use crate::shard::queues::records::Held as HeldRecords;
 use crate::shard::queues::routes::By;
-use crate::subscription::{ConsumerId, Overflow};
+use crate::subscription::Overflow;
 use crate::survey::Flow;
 use model::batch::{self, Batch, Builder, HEADER_BYTES, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -75,115 +73,30 @@ pub(super) fn alone(record: &Record<'_>, origin: Origin) -> Batch {
     builder.finish(record_meta::numbering(origin))
 }
 
-impl Shard {
-    /// Takes records in now, or when there is room for them.
-    pub(super) fn take_in(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, what: Incoming) {
-        let refused = if self.failed {
-            PublishError::LogFailed
-        } else if self.is_volatile(ctx, &what) {
-            return self.take_in_now(now, ctx, ticket, what);
-        } else if self.takes_no_publishes() {
-            PublishError::StorageFull
-        } else {
-            let batch_bytes = what.batch_bytes();
-            let (tail_bytes, more) = self.frame_need(batch_bytes);
-            match self.admission.decide(now, tail_bytes, more, batch_bytes) {
-                Admit::Now => return self.take_in_now(now, ctx, ticket, what),
-                Admit::Park(None) | Admit::Refuse { .. } if self.spill.no_space() => PublishError::StorageFull,
-                Admit::Park(due_us) => {
-                    self.figures.parked_publishes += 1;
-                    self.admission.park(ctx.clone(), ticket, what, due_us);
-                    return self.set_admission_timer(now);
-                }
-                Admit::Refuse { retry_after_ms } => PublishError::Overloaded { retry_after_ms },
-            }
-        };
-        self.reply_now(ctx.holder, ticket, what.refused(refused));
-    }
-
-    /// There is room, or it needs none.
-    pub(in crate::shard) fn take_in_now(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, what: Incoming) {
-        match what {
-            Incoming::Publish(publish) => self.publish_now(now, ctx, ticket, &publish),
-            Incoming::Route(route) => self.route_now(now, ctx, ticket, &route),
-            Incoming::Atomic(atomic) => self.commit_now(now, ctx, ticket, &atomic),
-            Incoming::Ask(command) => self.ask_at_once(now, ctx, ticket, *command),
-        }
-    }
-
-    /// Does a question wait? A change does for which there is no room in the log: who declares something waits for a spill, as who publishes
-    /// does, and is not refused for it. And so does what its holder asks behind it, if it may be about that.
-    pub(super) fn must_wait(&self, ctx: &Ctx, command: &Command) -> bool {
-        let is_known = |consumer: &ConsumerId| self.queues.consumer_table.of(ctx.holder, *consumer).is_some();
-        match command {
-            // Those wait by themselves; these are about what the holder has already.
-            Command::Route(_) | Command::Atomic(_) | Command::Settle(_) | Command::Credit(_) => return false,
-            Command::Cancel { consumer } if is_known(consumer) => return false,
-            _ if self.failed => return false,
-            _ if self.admission.has_asked(ctx.holder) => return true,
-            _ if self.has_room() || self.is_storage_full() => return false,
-            _ => {}
-        }
-        match command {
-            Command::DeclareRoutedTopic(declare) => {
-                declare.settings.is_some() && self.state.routes.named(ctx.namespace, &declare.name).is_none()
-            }
-            Command::DeclareQueue(declare) => {
-                let is_logged = declare.settings.as_ref().is_some_and(|settings| settings.life == Life::Durable);
-                is_logged && self.queue_id(ctx.namespace, &declare.name).is_none()
-            }
-            Command::AlterRoutedTopic(_) | Command::AlterQueue(_) | Command::Bind(_) => true,
-            _ => false,
-        }
-    }
-
-    /// Puts a question behind all that waits. Where these have reached their bound it is one more if its holder has another among them, and
-    /// is refused at once if not.
-    pub(super) fn wait_in_line(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
-        let due_us = match self.admission.decide(now, self.tail_fill_bytes(), 1, 0) {
-            Admit::Park(due_us) => due_us,
-            Admit::Refuse { .. } if self.admission.has_asked(ctx.holder) => None,
-            Admit::Now | Admit::Refuse { .. } => return self.ask_at_once(now, ctx, ticket, command),
-        };
-        self.admission.park(ctx.clone(), ticket, Incoming::Ask(Box::new(command)), due_us);
-        self.set_admission_timer(now);
-    }
-
-    /// It goes to a single queue, of which nothing is logged.
-    fn is_volatile(&self, ctx: &Ctx, what: &Incoming) -> bool {
-        let Incoming::Route(route) = what else { return false };
-        let key = route.keys.first().and_then(|key| std::str::from_utf8(key).ok());
-        let is_direct = route.topic.is_empty() && route.keys.len() == 1;
-        let is_next = !self.admission.has_asked(ctx.holder);
-        is_next
-            && is_direct
-            && key.and_then(|key| self.queue_id(ctx.namespace, key)).is_some_and(|id| id.0 >= VOLATILE_FROM)
-    }
-
-    pub(in crate::shard) fn route_now(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, route: &Route) {
-        let now = self.queues.clock.at(now);
+impl QueueOps<'_> {
+    pub(super) fn route(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, route: &Route) {
         match self.plan(now, ctx, route) {
             Ok(plan) => {
                 let (routed, lsn) = match plan.held {
                     Some(_) => {
                         let bytes = self.frame_bytes_of(&plan.queues, plan.load());
-                        self.in_one_frame(bytes, |shard| shard.carry_out(now, &plan))
+                        self.in_one_frame(bytes, |ops| ops.carry_out(now, &plan))
                     }
                     None => self.append_to_each(now, &plan.queues, plan.load(), true),
                 };
                 self.received(&route.batch, routed);
                 // That one is missing may be news as well.
                 let is_missing = plan.queues.len() < route.keys.len();
-                let after = if is_missing { lsn.max(self.state.queue_names.last_lsn) } else { lsn };
-                self.routed_after(after, ctx.holder, ticket, routed);
+                let after = if is_missing { lsn.max(self.journal.state().queue_names.last_lsn) } else { lsn };
+                self.journal.routed_after(after, ctx.holder, ticket, routed);
             }
-            Err(error) => self.reply_now(ctx.holder, ticket, Reply::Routed(Err(error))),
+            Err(error) => self.journal.reply_now(ctx.holder, ticket, Reply::Routed(Err(error))),
         }
     }
 
     /// Decides where records go; nothing is appended yet.
     fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
-        if !self.is_cell() {
+        if !self.journal.is_cell() {
             return Err(QueueError::NotOwner);
         }
         self.may_use_topic(ctx, &route.topic, Action::Write)?;
@@ -224,9 +137,9 @@ impl Shard {
         }
         let is_shared = shares.len() > 1;
         for places in shares.chunks(SHARES_AN_ENTRY_MAX).filter(|_| is_shared) {
-            last = self.log_share(now, places.to_vec(), load.origin, load.batch);
+            last = self.journal.log_share(now, places.to_vec(), load.origin, load.batch);
             for (id, ..) in places {
-                self.at_work(*id);
+                self.queue_with_turn(*id);
             }
             routed.queues += places.len() as u32;
         }
@@ -261,13 +174,13 @@ impl Shard {
 
     /// Where records would stand in a queue that can have them together with others: one that is logged, and refuses nothing.
     fn share_of(&self, id: PartitionId, priority: u8) -> Option<SharePlace> {
-        let partition = self.state.partitions.get(id)?;
+        let partition = self.journal.state().partitions.get(id)?;
         let live = partition.queue.as_deref().filter(|live| live.ledger.settings().overflow == Overflow::DropHead)?;
         Some((id, priority.min(live.queue.settings.priority_max), partition.next))
     }
 
     fn may_refuse(&self, id: PartitionId) -> bool {
-        self.live(id).is_some_and(|live| live.ledger.settings().overflow != Overflow::DropHead)
+        self.queue(id).is_some_and(|live| live.ledger.settings().overflow != Overflow::DropHead)
     }
 
     /// Appends records one by one to a queue that may refuse them. How many it did refuse: once it is full, all that follow.
@@ -276,7 +189,8 @@ impl Shard {
         let mut singles: VecDeque<Batch> = singles(load.batch).into();
         while let Some(batch) = singles.front() {
             let (bytes, _) = weigh(load.origin, batch.bytes(), batch.header());
-            let is_full = |shard: &mut Shard| shard.live_mut(id).is_none_or(|live| live.ledger.refuses(bytes.into()));
+            let is_full =
+                |ops: &mut Self| ops.queue_for_change(id).is_none_or(|live| live.ledger.refuses(bytes.into()));
             let mut is_refused = is_full(self);
             if is_refused && has_turns && self.may_give() {
                 self.turn(now, id, &mut singles.len());
@@ -288,7 +202,7 @@ impl Shard {
             singles.pop_front();
         }
         let refused = singles.len() as u32;
-        if self.live(id).is_some_and(|live| live.ledger.settings().overflow == Overflow::RejectToDeadLetters) {
+        if self.queue(id).is_some_and(|live| live.ledger.settings().overflow == Overflow::RejectToDeadLetters) {
             self.queues.refused.extend(singles.into_iter().map(|batch| (id, batch, load.origin)));
         }
         (refused, last)
@@ -297,11 +211,11 @@ impl Shard {
     /// `None`: the queue takes no more.
     fn append_to_queue(&mut self, now: Now, id: PartitionId, load: Load<'_>) -> Option<Lsn> {
         let Load { batch, origin, priority } = load;
-        let Some(live) = self.live(id) else { return self.append_to_log(now, id, load) };
+        let Some(live) = self.queue(id) else { return self.append_to_log(now, id, load) };
         let lane = priority.min(live.queue.settings.priority_max);
         if id.0 >= VOLATILE_FROM {
             let need = HeldRecords::need(batch);
-            if self.queues.volatile_bytes + need > self.config.volatile_bytes_max {
+            if self.queues.volatile_bytes + need > self.journal.config().volatile_bytes_max {
                 return None;
             }
             let queue = self.queues.volatile.get_mut(&id)?;
@@ -311,21 +225,20 @@ impl Shard {
             let held_bytes = queue.held.bytes;
             self.queues.volatile_bytes += need;
             self.make_memory(now, id, (held_bytes, need));
-            self.at_work(id);
+            self.queue_with_turn(id);
             self.moved(id, published(batch));
             return Some(Lsn(0));
         }
-        let partition = self.state.partitions.get(id)?;
-        let place = (partition.next, partition.leader_epoch(self.epoch));
-        let lsn = self.log_append(now, id, (origin, lane), batch, place);
-        self.at_work(id);
+        let partition = self.journal.state().partitions.get(id)?;
+        let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
+        let lsn = self.journal.log_append(now, id, (origin, lane), batch, place);
+        self.queue_with_turn(id);
         self.moved(id, published(batch));
         Some(lsn)
     }
 
     /// All of it in one frame, or nothing.
-    pub(in crate::shard) fn commit_now(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, atomic: &Atomic) {
-        let now = self.queues.clock.at(now);
+    pub(super) fn commit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, atomic: &Atomic) {
         let committed = self.try_commit(now, ctx, atomic);
         self.answer(ctx, ticket, committed, Reply::Committed);
     }
@@ -336,7 +249,7 @@ impl Shard {
         let mut bytes: usize = plans.iter().map(|plan| self.frame_bytes_of(&plan.queues, plan.load())).sum();
         let leases = atomic.settles.iter().flat_map(|settle| &settle.leases);
         // Who waited for room may have left meanwhile: then nothing of it is done. A queue that is gone has taken its leases along.
-        let is_held = |lease: &Lease| self.live(lease.queue).is_none_or(|live| live.ledger.is_held(lease.handle));
+        let is_held = |lease: &Lease| self.queue(lease.queue).is_none_or(|live| live.ledger.is_held(lease.handle));
         if !leases.clone().all(is_held) {
             return Err(QueueError::NotForThis);
         }
@@ -352,18 +265,18 @@ impl Shard {
             self.log_decided(*id);
         }
         // Whatever was looked up, and not found.
-        let mut last = self.state.queue_names.last_lsn;
-        Ok(self.in_one_frame(bytes, |shard| {
+        let mut last = self.journal.state().queue_names.last_lsn;
+        Ok(self.in_one_frame(bytes, |ops| {
             let mut routed = Vec::with_capacity(plans.len());
             for plan in &plans {
-                let (one, lsn) = shard.carry_out(now, plan);
-                shard.received(&plan.batch, one);
+                let (one, lsn) = ops.carry_out(now, plan);
+                ops.received(&plan.batch, one);
                 routed.push(one);
                 last = last.max(lsn);
             }
-            atomic.settles.iter().for_each(|settle| shard.settle_leases(ctx, settle));
+            atomic.settles.iter().for_each(|settle| ops.settle_leases(ctx, settle));
             for id in &touched {
-                last = last.max(shard.log_decided(*id));
+                last = last.max(ops.log_decided(*id));
             }
             (routed, last)
         }))

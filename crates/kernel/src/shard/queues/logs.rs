@@ -14,7 +14,7 @@ use crate::command::Ctx;
 use crate::queue::{Denied, QueueError};
 use crate::record_meta;
 use crate::routing::BindError;
-use crate::shard::Shard;
+use crate::shard::queues::QueueOps;
 use crate::shard::queues::intake::{Load, singles};
 use crate::shard::queues::routes::By;
 use model::batch::{self, Keys};
@@ -22,16 +22,16 @@ use model::partitioner::place_of;
 use model::{Lsn, NamespaceId, Now, PartitionId};
 use std::sync::Arc;
 
-impl Shard {
+impl QueueOps<'_> {
     /// Where routes lead to the topic of that name, if there is one whose partitions are here.
     pub(super) fn log_id(&self, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
-        let first = self.state.topics.catalog.named(namespace, name)?.partitions.first()?;
-        (first.shard == self.config.shard).then_some(first.partition)
+        let first = self.journal.state().topics.catalog.named(namespace, name)?.partitions.first()?;
+        (first.shard == self.journal.config().shard).then_some(first.partition)
     }
 
     /// The same for who binds it, or unbinds it.
     pub(super) fn find_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
-        self.state.topics.catalog.named(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
+        self.journal.state().topics.catalog.named(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
         self.may_use_topic(ctx, name, Action::Write)?;
         self.log_id(ctx.namespace, name).ok_or(QueueError::Bind(BindError::Elsewhere))
     }
@@ -44,7 +44,8 @@ impl Shard {
         by: By<'_>,
         name: &str,
     ) -> Result<Option<PartitionId>, QueueError> {
-        let topic = self.state.topics.catalog.named(namespace, name).filter(|topic| topic.partitions.len() == 1);
+        let topic =
+            self.journal.state().topics.catalog.named(namespace, name).filter(|topic| topic.partitions.len() == 1);
         let Some(topic) = topic else { return Ok(None) };
         if let By::Client(ctx) = by {
             let what = || Denied::Queue { name: topic.name.clone(), action: Action::Write };
@@ -55,9 +56,9 @@ impl Shard {
 
     /// Appends records to a topic. `None`: it has gone, or keeps the last record of each key and there is one without.
     pub(super) fn append_to_log(&mut self, now: Now, first: PartitionId, load: Load<'_>) -> Option<Lsn> {
-        let hosted = self.state.partitions.get(first)?.hosted.clone();
-        let topic = self.state.topics.get(hosted.topic)?.clone();
-        let shard = self.config.shard;
+        let hosted = self.journal.state().partitions.get(first)?.hosted.clone();
+        let topic = self.journal.state().topics.get(hosted.topic)?.clone();
+        let shard = self.journal.config().shard;
         let here = || topic.partitions.iter().filter(|placement| placement.shard == shard);
         let count = here().count();
         let batch = record_meta::take_off_all(load.batch);
@@ -71,9 +72,9 @@ impl Shard {
         let parts = if count > 1 { singles(&batch) } else { vec![batch.into_owned()] };
         for batch in parts {
             let at = batch::first_key(&batch).map_or(0, |key| place_of(key, count));
-            let partition = self.state.partitions.get(here().nth(at)?.partition)?;
-            let place = (partition.next, partition.leader_epoch(self.epoch));
-            last = self.log_append(now, partition.id, (load.origin, 0), &batch, place);
+            let partition = self.journal.state().partitions.get(here().nth(at)?.partition)?;
+            let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
+            last = self.journal.log_append(now, partition.id, (load.origin, 0), &batch, place);
         }
         Some(last)
     }

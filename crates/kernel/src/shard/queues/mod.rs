@@ -24,27 +24,24 @@ mod feeds;
 mod figures;
 mod intake;
 mod logs;
-mod pending_delivery;
 mod records;
 mod routes;
 mod scratch;
-
-pub(super) use pending_delivery::PendingDelivery;
-pub(crate) use records::Away;
 
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::{Command, Ctx, Origin};
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
+use crate::journal::Journal;
 use crate::queue::{
     Alter, DeadLetter, DeclareQueue, Declared, Denied, Life, Notice, Queue, QueueError, QueueSettings, VOLATILE_FROM,
 };
-use crate::quota::{DELAY_MS_MAX, Incoming};
+use crate::quota::DELAY_MS_MAX;
 use crate::reply::Reply;
 use crate::routing::{BindError, Destinations};
-use crate::shard::Shard;
+use crate::state::State;
 use crate::state::queues::{Counted, LiveQueue};
-use crate::subscription::Grant;
+use crate::subscription::{ConsumerId, Grant};
 use clock::Clock;
 use consume::Taker;
 use consumer_table::ConsumerTable;
@@ -54,8 +51,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::Batch;
 use model::planted::{Bug, planted};
-use model::{Lsn, NamespaceId, Now, PartitionId, Ticket};
-use pending_delivery::PendingDeliveries;
+use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
 use records::{Found, Held, Pieces, QueueRecords};
 use scratch::Scratch;
 use std::collections::{BTreeSet, VecDeque};
@@ -84,11 +80,7 @@ pub(super) struct Queues {
     consumer_table: ConsumerTable,
     /// Queues that have a turn.
     turns: VecDeque<PartitionId>,
-    pending_deliveries: PendingDeliveries,
-    /// A parcel waits for bytes of the open frame.
-    has_open: bool,
-    /// The last frame that a parcel waits for.
-    sent_lsn: Lsn,
+    totals: figures::Totals,
     /// Those of `holds.rs` that are there.
     buckets: Buckets,
     /// Of segments, for queues whose next records rest.
@@ -110,23 +102,39 @@ pub(super) struct Queues {
     destinations: Destinations,
 }
 
+/// The queues with a borrowed journal. Every operation on queues is a method of this pair.
+pub(super) struct QueueOps<'a> {
+    queues: &'a mut Queues,
+    journal: &'a mut Journal,
+}
+
 impl Queues {
-    pub(super) fn consumer_count(&self) -> usize {
-        self.consumer_table.len()
+    pub(super) fn with<'a>(&'a mut self, journal: &'a mut Journal) -> QueueOps<'a> {
+        QueueOps { queues: self, journal }
     }
 
-    /// Of volatile queues, on the medium.
-    pub(super) fn scratch_bytes(&self) -> u64 {
-        self.scratch.bytes()
+    /// The queue of this name, volatile or durable.
+    pub(super) fn id_of(&self, state: &State, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
+        let volatile = self.volatile_names.get(&namespace).and_then(|names| names.get(name)).copied();
+        volatile.or_else(|| state.queue_named(namespace, name))
     }
 
-    pub(super) fn take_open(&mut self) -> bool {
-        std::mem::take(&mut self.has_open)
+    pub(super) fn has_consumer(&self, holder: HolderId, consumer: ConsumerId) -> bool {
+        self.consumer_table.of(holder, consumer).is_some()
+    }
+
+    /// A queue has a turn that it can take now.
+    pub(super) fn wants_turns(&self, journal: &Journal) -> bool {
+        !self.turns.is_empty() && may_give(journal)
+    }
+
+    fn count(&self, state: &State) -> usize {
+        self.volatile.len() + state.queue_names.len()
     }
 }
 
 /// A queue as its ledger needs it to decide.
-struct Opened<'a> {
+struct QueueWithRecords<'a> {
     live: &'a mut LiveQueue,
     queue_records: QueueRecords<'a>,
     consumer_table: &'a mut ConsumerTable,
@@ -135,15 +143,9 @@ struct Opened<'a> {
 /// What was asked, with the frame that must be durable for it to be said.
 type Outcome<T> = Result<(T, Lsn), QueueError>;
 
-impl Shard {
-    pub(super) fn ask_queues(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
-        match self.must_wait(ctx, &command) {
-            true => self.wait_in_line(now, ctx, ticket, command),
-            false => self.ask_at_once(now, ctx, ticket, command),
-        }
-    }
-
-    fn ask_at_once(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+impl QueueOps<'_> {
+    /// Carries out a command that has passed admission.
+    pub(super) fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
         let now = self.queues.clock.at(now);
         match command {
             Command::DeclareQueue(declare) => {
@@ -162,8 +164,8 @@ impl Shard {
                 let purged = self.purge(now, ctx, &queue);
                 self.answer(ctx, ticket, purged, Reply::Done);
             }
-            Command::Route(route) => self.take_in(now, ctx, ticket, Incoming::Route(route)),
-            Command::Atomic(atomic) => self.take_in(now, ctx, ticket, Incoming::Atomic(atomic)),
+            Command::Route(route) => self.route(now, ctx, ticket, &route),
+            Command::Atomic(atomic) => self.commit(now, ctx, ticket, &atomic),
             Command::Consume(consume) => {
                 let attached = self.consume(now, ctx, &consume);
                 self.answer(ctx, ticket, attached, Reply::Done);
@@ -196,7 +198,7 @@ impl Shard {
                 let unbound = self.unbind(ctx, &unbind);
                 self.answer(ctx, ticket, unbound, Reply::Done);
             }
-            // `Shard::submit` has taken all others.
+            // `Shard::dispatch` handles all other commands.
             command => debug_assert!(false, "{command:?} is not about queues"),
         }
     }
@@ -205,54 +207,66 @@ impl Shard {
         let (outcome, after) = match outcome {
             Ok((value, after)) => (Ok(value), after),
             // That there is none may be news as well.
-            Err(QueueError::NoQueue) => (Err(QueueError::NoQueue), self.state.queue_names.last_lsn),
+            Err(QueueError::NoQueue) => (Err(QueueError::NoQueue), self.journal.state().queue_names.last_lsn),
             Err(error @ (QueueError::NoTopic | QueueError::Bind(BindError::NoDestination))) => {
-                (Err(error), self.state.routes.last_lsn)
+                (Err(error), self.journal.state().routes.last_lsn)
             }
             Err(error) => (Err(error), Lsn(0)),
         };
-        self.reply_after(after, ctx.holder, ticket, reply(outcome));
+        self.journal.reply_after(after, ctx.holder, ticket, reply(outcome));
+    }
+
+    /// Keeps every record that `decide` logs, at most `bytes` together, in one frame.
+    fn in_one_frame<R>(&mut self, bytes: usize, decide: impl FnOnce(&mut Self) -> R) -> R {
+        self.journal.begin_group(bytes);
+        let result = decide(self);
+        self.journal.end_group();
+        result
     }
 
     // Finding queues.
 
-    pub(in crate::shard) fn queue_count(&self) -> usize {
-        self.queues.volatile.len() + self.state.queue_names.len()
-    }
-
     fn queue_id(&self, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
-        let volatile = self.queues.volatile_names.get(&namespace).and_then(|names| names.get(name)).copied();
-        volatile.or_else(|| self.state.queue_named(namespace, name))
+        self.queues.id_of(self.journal.state(), namespace, name)
     }
 
-    fn live(&self, id: PartitionId) -> Option<&LiveQueue> {
+    fn queue(&self, id: PartitionId) -> Option<&LiveQueue> {
         if id.0 >= VOLATILE_FROM {
             self.queues.volatile.get(&id).map(|queue| &queue.live)
         } else {
-            self.state.partitions.get(id)?.queue.as_deref()
+            self.journal.state().partitions.get(id)?.queue.as_deref()
         }
     }
 
     /// The last frame that changed it.
     fn queue_lsn(&self, id: PartitionId) -> Lsn {
-        self.state.partitions.get(id).map_or(Lsn(0), |partition| partition.last_lsn)
+        self.journal.state().partitions.get(id).map_or(Lsn(0), |partition| partition.last_lsn)
     }
 
     /// A queue about which its ledger is going to decide something.
-    fn live_mut(&mut self, id: PartitionId) -> Option<&mut LiveQueue> {
+    fn queue_for_change(&mut self, id: PartitionId) -> Option<&mut LiveQueue> {
         if id.0 >= VOLATILE_FROM {
             self.queues.volatile.get_mut(&id).map(|queue| &mut queue.live)
         } else {
-            self.state.queue_mut(id)?.queue.as_deref_mut()
+            self.journal.queue_for_change(id)
         }
     }
 
-    /// The same. It has a turn at the end of the drain.
-    fn at_work(&mut self, id: PartitionId) -> Option<&mut LiveQueue> {
+    /// A queue, for changes that no checkpoint holds: timers, turns, counters.
+    fn queue_uncaptured(&mut self, id: PartitionId) -> Option<&mut LiveQueue> {
+        if id.0 >= VOLATILE_FROM {
+            self.queues.volatile.get_mut(&id).map(|queue| &mut queue.live)
+        } else {
+            self.journal.queue_uncaptured(id)
+        }
+    }
+
+    /// Like `queue_for_change`, and gives the queue a turn at the end of the drain.
+    fn queue_with_turn(&mut self, id: PartitionId) -> Option<&mut LiveQueue> {
         let live = if id.0 >= VOLATILE_FROM {
             &mut self.queues.volatile.get_mut(&id)?.live
         } else {
-            self.state.queue_mut(id)?.queue.as_deref_mut()?
+            self.journal.queue_for_change(id)?
         };
         if !std::mem::replace(&mut live.has_turn, true) {
             self.queues.turns.push_back(id);
@@ -260,30 +274,33 @@ impl Shard {
         Some(live)
     }
 
-    fn opened(&mut self, id: PartitionId) -> Option<Opened<'_>> {
-        let Queues { volatile, consumer_table, pieces, .. } = &mut self.queues;
+    /// Like `queue_for_change`, with the queue's records and consumers.
+    fn queue_with_records(&mut self, id: PartitionId) -> Option<QueueWithRecords<'_>> {
+        let Queues { volatile, consumer_table, pieces, .. } = &mut *self.queues;
         if id.0 >= VOLATILE_FROM {
             let VolatileQueue { live, held } = &mut **volatile.get_mut(&id)?;
-            return Some(Opened { live, queue_records: QueueRecords::volatile(held, pieces.get(id)), consumer_table });
+            return Some(QueueWithRecords {
+                live,
+                queue_records: QueueRecords::volatile(held, pieces.get(id)),
+                consumer_table,
+            });
         }
-        let partition = self.state.queue_mut(id)?;
-        let live = partition.queue.as_deref_mut()?;
-        let queue_records =
-            QueueRecords::logged(&partition.tail, &partition.runs, &self.tail, self.frame.body(), pieces.get(id));
-        Some(Opened { live, queue_records, consumer_table })
+        let (live, records) = self.journal.queue_with_records(id)?;
+        let queue_records = QueueRecords::logged(records, pieces.get(id));
+        Some(QueueWithRecords { live, queue_records, consumer_table })
     }
 
     /// The queue of that name, if the asker may do this to it.
     fn find_queue(&self, ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<PartitionId, QueueError> {
-        if !self.is_cell() {
+        if !self.journal.is_cell() {
             return Err(QueueError::NotOwner);
         }
-        if self.failed {
+        if self.journal.has_failed() {
             return Err(QueueError::LogFailed);
         }
         may_use_queue(ctx, name, action)?;
         let id = self.queue_id(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
-        match self.live(id).map(|live| live.queue.settings.life) {
+        match self.queue(id).map(|live| live.queue.settings.life) {
             Some(Life::Holder(holder)) if holder != ctx.holder => Err(QueueError::Locked),
             _ => Ok(id),
         }
@@ -291,9 +308,9 @@ impl Shard {
 
     /// Is there room for something small that is decided, not published?
     fn has_room_for_queues(&self) -> Result<(), QueueError> {
-        match self.has_room() {
+        match self.journal.has_room() {
             true => Ok(()),
-            false if self.is_storage_full() => Err(QueueError::StorageFull),
+            false if self.journal.is_storage_full() => Err(QueueError::StorageFull),
             false => Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) }),
         }
     }
@@ -304,7 +321,7 @@ impl Shard {
         let action = if declare.settings.is_some() { Action::Create } else { Action::Describe };
         match (self.find_queue(ctx, &declare.name, action), declare.settings) {
             (Ok(id), _) => {
-                let live = self.live_mut(id).ok_or(QueueError::NoQueue)?;
+                let live = self.queue_for_change(id).ok_or(QueueError::NoQueue)?;
                 live.used_us = now.mono_us;
                 let consumers = live.ledger.consumer_count() as u64;
                 let ready = live.ledger.depth().ready;
@@ -335,17 +352,17 @@ impl Shard {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(QueueError::TooLarge { bytes_max: NAME_BYTES_MAX as u32 });
         }
-        if self.queue_count() >= QUEUES_MAX {
+        if self.queues.count(self.journal.state()) >= QUEUES_MAX {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
-        let settings = self.state.queues_alike.shared(settings);
+        let settings = self.journal.intern_settings(settings);
         let (queue, lsn) = if settings.life == Life::Durable {
             self.has_room_for_queues()?;
-            let queue = Arc::new(Queue { id: PartitionId(self.state.partition_next), name, settings });
-            let lsn = self.log(Record::QueuePut { namespace, queue: queue.clone() });
+            let queue = Arc::new(Queue { id: PartitionId(self.journal.state().partition_next), name, settings });
+            let lsn = self.journal.log(Record::QueuePut { namespace, queue: queue.clone() });
             (queue, lsn)
         } else {
-            let queues = &mut self.queues;
+            let queues = &mut *self.queues;
             let id = PartitionId(VOLATILE_FROM + queues.volatile_next);
             queues.volatile_next += 1;
             if let Life::Holder(holder) = settings.life {
@@ -358,11 +375,11 @@ impl Shard {
             (queue, Lsn(0))
         };
         let expires = queue.settings.unused_ms_max.is_some();
-        if let Some(live) = self.live_mut(queue.id) {
+        if let Some(live) = self.queue_for_change(queue.id) {
             live.used_us = now.mono_us;
         }
         if expires {
-            self.at_work(queue.id);
+            self.queue_with_turn(queue.id);
         }
         Ok((queue, lsn))
     }
@@ -375,31 +392,31 @@ impl Shard {
             return Err(QueueError::NotForThis);
         }
         let id = self.queue_id(ctx.namespace, &name);
-        let Some((id, live)) = id.and_then(|id| Some((id, self.live(id)?))) else {
-            return Ok((0, self.state.queue_names.last_lsn));
+        let Some((id, live)) = id.and_then(|id| Some((id, self.queue(id)?))) else {
+            return Ok((0, self.journal.state().queue_names.last_lsn));
         };
         if live.queue.settings != seen {
             return Ok((0, self.queue_lsn(id)));
         }
         let (namespace, name) = (live.namespace, live.queue.name.clone());
-        let queue = Arc::new(Queue { id, name, settings: self.state.queues_alike.shared(settings) });
+        let queue = Arc::new(Queue { id, name, settings: self.journal.intern_settings(settings) });
         let lsn = if id.0 < VOLATILE_FROM {
             self.has_room_for_queues()?;
-            self.log(Record::QueuePut { namespace, queue })
+            self.journal.log(Record::QueuePut { namespace, queue })
         } else {
-            if let Some(live) = self.live_mut(id) {
+            if let Some(live) = self.queue_for_change(id) {
                 live.set_queue(queue);
             }
             Lsn(0)
         };
         // What is there may be too much or too old now.
-        self.at_work(id);
+        self.queue_with_turn(id);
         Ok((1, lsn))
     }
 
     fn delete_queue(&mut self, ctx: &Ctx, name: &Arc<str>, if_unused: bool, if_empty: bool) -> Outcome<u64> {
         let id = self.find_queue(ctx, name, Action::Delete)?;
-        let live = self.live(id).ok_or(QueueError::NoQueue)?;
+        let live = self.queue(id).ok_or(QueueError::NoQueue)?;
         if if_unused && live.ledger.consumer_count() > 0 {
             return Err(QueueError::InUse);
         }
@@ -412,7 +429,7 @@ impl Shard {
     /// Removes a queue with what is in it, and tells its consumers. How many records were ready, and the frame that says so.
     fn remove_queue(&mut self, id: PartitionId) -> (u64, Lsn) {
         self.bucket_gone(id);
-        let Some(live) = self.live(id) else { return (0, Lsn(0)) };
+        let Some(live) = self.queue(id) else { return (0, Lsn(0)) };
         let ready = live.ledger.depth().ready;
         let consumer_table: Vec<_> = live.ledger.consumers().map(|(consumer_entry, _)| consumer_entry).collect();
         let (namespace, queue, counted) = (live.namespace, live.queue.clone(), live.counted);
@@ -429,16 +446,16 @@ impl Shard {
             if let Life::Holder(holder) = queue.settings.life {
                 self.queues.consumer_table.disown(holder, id);
             }
-            self.unbind_queue(id, Vec::new())
+            self.journal.unbind_queue(id, Vec::new())
         } else {
-            self.unbind_queue(id, vec![Record::QueueDelete(id)])
+            self.journal.unbind_queue(id, vec![Record::QueueDelete(id)])
         };
         self.queues.pieces.remove(id);
         self.queues.leaving.remove(id);
         for consumer_entry in consumer_table {
             if let Some(consumer_entry) = self.queues.consumer_table.leave(consumer_entry) {
                 let notice = Notice::ConsumerGone(consumer_entry.consumer);
-                self.emit_after(lsn, Effect::Notice { holder: consumer_entry.holder, notice });
+                self.journal.emit_after(lsn, Effect::Notice { holder: consumer_entry.holder, notice });
             }
         }
         (ready, lsn)
@@ -446,7 +463,7 @@ impl Shard {
 
     fn purge(&mut self, now: Now, ctx: &Ctx, name: &Arc<str>) -> Outcome<u64> {
         let id = self.find_queue(ctx, name, Action::Read)?;
-        let live = self.at_work(id).ok_or(QueueError::NoQueue)?;
+        let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
         let purged = live.ledger.purge(now, &mut live.decided);
         Ok((purged, self.log_decided(id)))
     }
@@ -458,4 +475,9 @@ fn may_use_queue(ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<(), Queue
         Verdict::Allow => Ok(()),
         Verdict::Deny => Err(QueueError::Denied { what: Denied::Queue { name: name.clone(), action } }),
     }
+}
+
+/// Deliveries are logged, so consumers get records only while the log has room.
+fn may_give(journal: &Journal) -> bool {
+    !journal.has_failed() && journal.has_room_for_notes()
 }

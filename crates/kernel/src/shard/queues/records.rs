@@ -12,6 +12,7 @@
 //! A ledger asks for its head again and again, so what was found last is kept until it asks for another.
 
 use crate::format::v1::entry::weigh;
+use crate::journal::{Away, LoggedRecords, RecordPlace, Where};
 use crate::log::partition::RunRef;
 use crate::log::read::Walk;
 use crate::log::tail::{Tail, TailEntry};
@@ -25,14 +26,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-/// Where a record's fields are.
-#[derive(Clone, Debug)]
-pub(super) enum Where {
-    Here(Bytes),
-    /// In the body of a frame that is still being filled.
-    Open(Range<usize>),
-}
-
 /// A record that was found.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
@@ -44,6 +37,12 @@ pub(super) struct Found {
     /// It has a slip (`record_meta.rs`), which no consumer sees.
     pub has_record_meta: bool,
     meta: Meta,
+}
+
+impl Found {
+    pub(super) fn place(self) -> RecordPlace {
+        RecordPlace { fields: self.fields, lsn: self.lsn, has_record_meta: self.has_record_meta }
+    }
 }
 
 /// See the module.
@@ -119,13 +118,8 @@ fn record_at(records: &[u8], header: &Header, base: u64, key: u64, mark: &Cell<M
 }
 
 impl<'a> QueueRecords<'a> {
-    pub(super) fn logged(
-        entries: &'a VecDeque<TailEntry>,
-        runs: &'a [RunRef],
-        frames: &'a Tail,
-        open: &'a [u8],
-        piece: Option<&'a RefCell<Piece>>,
-    ) -> QueueRecords<'a> {
+    pub(super) fn logged(records: LoggedRecords<'a>, piece: Option<&'a RefCell<Piece>>) -> QueueRecords<'a> {
+        let LoggedRecords { entries, runs, frames, open } = records;
         QueueRecords::of(Place::Logged { entries, runs, frames, open, piece })
     }
 
@@ -329,17 +323,6 @@ enum Rest {
     Away(Away),
     /// All of it is settled.
     Settled,
-}
-
-/// Records of a volatile queue that rest in a file of their own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Away {
-    pub queue: PartitionId,
-    /// The file's.
-    pub number: u64,
-    pub bytes: u32,
-    pub from: u64,
-    pub end: u64,
 }
 
 /// What is counted for a batch beside its bytes.

@@ -8,17 +8,15 @@
 
 use crate::auth::{self, Action, Principal, Resource, Verdict};
 use crate::command::Ctx;
-use crate::format::v1::entry::{Record, put_bytes};
 use crate::queue::{
     Alter, AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Declared, Denied, QueueError, RoutedTopic,
     RoutedTopicSettings,
 };
 use crate::routing::{BindError, Binding, Destination, Kind, Message, RouteError, Set, Value};
-use crate::shard::Shard;
-use crate::shard::queues::{NAME_BYTES_MAX, Outcome};
+use crate::shard::queues::{NAME_BYTES_MAX, Outcome, QueueOps};
 use crate::state::routes::RouteChange;
 use bytes::Bytes;
-use model::{Lsn, NamespaceId, PartitionId, TopicId};
+use model::{NamespaceId, PartitionId, TopicId};
 use std::sync::Arc;
 
 /// Most bytes that a head may keep with a topic or a binding. Beyond, it is refused.
@@ -34,12 +32,12 @@ pub(super) enum By<'a> {
     Shard,
 }
 
-impl Shard {
+impl QueueOps<'_> {
     /// Is this the shard that decides about queues, and does its log take anything?
     pub(super) fn decides(&self) -> Result<(), QueueError> {
         match () {
-            () if !self.is_cell() => Err(QueueError::NotOwner),
-            () if self.failed => Err(QueueError::LogFailed),
+            () if !self.journal.is_cell() => Err(QueueError::NotOwner),
+            () if self.journal.has_failed() => Err(QueueError::LogFailed),
             () => Ok(()),
         }
     }
@@ -62,7 +60,7 @@ impl Shard {
     ) -> Result<(), QueueError> {
         let has_rules = matches!(&ctx.principal, Principal::User(user) if !user.rights.keys.is_empty());
         let is_pattern = |routed_topic: &Arc<RoutedTopic>| routed_topic.settings.kind == Kind::Pattern;
-        if !has_rules || !self.state.routes.named(ctx.namespace, topic).is_some_and(is_pattern) {
+        if !has_rules || !self.journal.state().routes.named(ctx.namespace, topic).is_some_and(is_pattern) {
             return Ok(());
         }
         for key in keys {
@@ -76,28 +74,17 @@ impl Shard {
     }
 
     fn routed_topic_named(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<RoutedTopic>, QueueError> {
-        self.state.routes.named(ctx.namespace, name).cloned().ok_or(QueueError::NoTopic)
+        self.journal.state().routes.named(ctx.namespace, name).cloned().ok_or(QueueError::NoTopic)
     }
 
     /// The same. A topic with partitions alone is one as well to who asks: one that routes by patterns, and has no binding yet.
     fn routed_topic_or_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<RoutedTopic>, QueueError> {
         self.routed_topic_named(ctx, name).or_else(|missing| {
-            let topic = self.state.topics.catalog.named(ctx.namespace, name);
+            let topic = self.journal.state().topics.catalog.named(ctx.namespace, name);
             let topic = topic.filter(|topic| topic.routed_log().is_some()).ok_or(missing)?;
             let settings = Arc::new(RoutedTopicSettings::plain(Kind::Pattern));
             Ok(Arc::new(RoutedTopic { id: topic.id, name: topic.name.clone(), settings }))
         })
-    }
-
-    /// Folds changes, and logs those that survive, in one frame. The last frame that changed what routes.
-    pub(super) fn change_routes(&mut self, changes: Vec<RouteChange>) -> Lsn {
-        let is_logged = |change: &RouteChange| self.state.routes.is_logged(change);
-        let (logged, volatile): (Vec<_>, Vec<_>) = changes.into_iter().partition(is_logged);
-        volatile.iter().for_each(|change| self.state.change_routes(change));
-        if !logged.is_empty() {
-            self.log_group(logged.into_iter().map(Record::Route).collect());
-        }
-        self.state.routes.last_lsn
     }
 
     pub(super) fn declare_routed_topic(
@@ -117,9 +104,9 @@ impl Shard {
         }
         let declared = |object, existed| Declared { object, existed, ready: 0, consumers: 0 };
         let settings = match (self.routed_topic_named(ctx, &name), settings) {
-            (Ok(routed_topic), _) => return Ok((declared(routed_topic, true), self.state.routes.last_lsn)),
+            (Ok(routed_topic), _) => return Ok((declared(routed_topic, true), self.journal.state().routes.last_lsn)),
             (Err(_), None) => {
-                let after = self.state.routes.last_lsn.max(self.state.topics.last_lsn);
+                let after = self.journal.state().routes.last_lsn.max(self.journal.state().topics.last_lsn);
                 return Ok((declared(self.routed_topic_or_log(ctx, &name)?, true), after));
             }
             (Err(_), Some(settings)) => settings,
@@ -134,15 +121,15 @@ impl Shard {
             }
         }
         // Ids are random bytes: one that is taken is nobody's wish.
-        if id == TopicId::NONE || self.state.routes.get(id).is_some() {
+        if id == TopicId::NONE || self.journal.state().routes.get(id).is_some() {
             return Err(QueueError::NotForThis);
         }
-        if self.state.routes.len() >= ROUTED_TOPICS_MAX {
+        if self.journal.state().routes.len() >= ROUTED_TOPICS_MAX {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
         self.has_room_for_queues()?;
         let routed_topic = Arc::new(RoutedTopic { id, name, settings });
-        let lsn = self.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic.clone())]);
+        let lsn = self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic.clone())]);
         Ok((declared(routed_topic, false), lsn))
     }
 
@@ -153,12 +140,16 @@ impl Shard {
         if settings.life != seen.life {
             return Err(QueueError::NotForThis);
         }
-        let routed_topic =
-            self.state.routes.named(ctx.namespace, &name).filter(|routed_topic| routed_topic.settings == seen);
-        let Some(routed_topic) = routed_topic.cloned() else { return Ok((0, self.state.routes.last_lsn)) };
+        let routed_topic = self
+            .journal
+            .state()
+            .routes
+            .named(ctx.namespace, &name)
+            .filter(|routed_topic| routed_topic.settings == seen);
+        let Some(routed_topic) = routed_topic.cloned() else { return Ok((0, self.journal.state().routes.last_lsn)) };
         self.has_room_for_queues()?;
         let routed_topic = Arc::new(RoutedTopic { id: routed_topic.id, name: routed_topic.name.clone(), settings });
-        Ok((1, self.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)])))
+        Ok((1, self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)])))
     }
 
     pub(super) fn delete_routed_topic(&mut self, ctx: &Ctx, name: &Arc<str>, if_unused: bool) -> Outcome<u64> {
@@ -168,15 +159,15 @@ impl Shard {
         }
         self.may_use_topic(ctx, name, Action::Delete)?;
         let routed_topic = self.routed_topic_named(ctx, name)?;
-        if if_unused && self.state.routes.router().bindings_from(routed_topic.id) > 0 {
+        if if_unused && self.journal.state().routes.router().bindings_from(routed_topic.id) > 0 {
             return Err(QueueError::InUse);
         }
-        Ok((0, self.change_routes(self.deletes(routed_topic.id))))
+        Ok((0, self.journal.change_routes(self.deletes(routed_topic.id))))
     }
 
     /// A topic goes, and what goes along.
     fn deletes(&self, id: TopicId) -> Vec<RouteChange> {
-        let along = self.state.routes.goes_along(Destination::Topic(id));
+        let along = self.journal.state().routes.goes_along(Destination::Topic(id));
         [id].into_iter().chain(along).map(RouteChange::Delete).collect()
     }
 
@@ -193,12 +184,12 @@ impl Shard {
             if self.routed_topic_named(ctx, name).is_err() {
                 self.has_room_for_queues()?;
                 let routed_topic = self.routed_topic_or_log(ctx, name)?;
-                self.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)]);
+                self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)]);
             }
         }
-        let router = self.state.routes.router();
+        let router = self.journal.state().routes.router();
         if router.check(source.id, destination, &bind.key, &bind.arguments).map_err(QueueError::Bind)? {
-            return Ok((0, self.state.routes.last_lsn));
+            return Ok((0, self.journal.state().routes.last_lsn));
         }
         let number = router.number_next();
         self.has_room_for_queues()?;
@@ -208,20 +199,20 @@ impl Shard {
         };
         let Bind { key, arguments, .. } = bind;
         let binding = Binding { source: source.id, destination, key, arguments, user, number };
-        Ok((0, self.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
+        Ok((0, self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
     }
 
     pub(super) fn unbind(&mut self, ctx: &Ctx, unbind: &Bind) -> Outcome<u64> {
         let (source, destination) = self.ends_of(ctx, unbind)?;
-        let router = self.state.routes.router();
+        let router = self.journal.state().routes.router();
         let Some(binding) = router.find(source.id, destination, &unbind.key, &unbind.arguments) else {
-            return Ok((0, self.state.routes.last_lsn));
+            return Ok((0, self.journal.state().routes.last_lsn));
         };
         let mut changes = vec![RouteChange::Unbind(binding.clone())];
         if source.settings.auto_delete && router.bindings_from(source.id) == 1 {
             changes.extend(self.deletes(source.id));
         }
-        Ok((0, self.change_routes(changes)))
+        Ok((0, self.journal.change_routes(changes)))
     }
 
     /// From where to where a binding leads, if both are there and the asker may.
@@ -247,26 +238,6 @@ impl Shard {
         Ok((self.routed_topic_or_log(ctx, &bind.source)?, destination))
     }
 
-    /// A queue goes, of which nothing is logged, or these records; or a topic with partitions, whose first is `id`: its bindings, and the topics that
-    /// go with their last one.
-    pub(in crate::shard) fn unbind_queue(&mut self, id: PartitionId, records: Vec<Record>) -> Lsn {
-        let along = self.state.routes.goes_along(Destination::Queue(id));
-        let along: Vec<RouteChange> = along.into_iter().map(RouteChange::Delete).collect();
-        if records.is_empty() {
-            self.state.queue_unbound(id);
-            return if along.is_empty() { Lsn(0) } else { self.change_routes(along) };
-        }
-        let bytes = records.iter().map(put_bytes).sum::<usize>()
-            + along.len() * put_bytes(&Record::Route(RouteChange::Delete(TopicId::NONE)));
-        self.in_one_frame(bytes, |shard| {
-            let lsn = shard.log_group(records);
-            if !along.is_empty() {
-                shard.change_routes(along);
-            }
-            lsn
-        })
-    }
-
     /// The queues and logs that a record goes to, ascending, each once.
     pub(super) fn queues_by(
         &mut self,
@@ -287,7 +258,7 @@ impl Shard {
                 queues.dedup();
             }
             queues
-        } else if let Some(routed_topic) = self.state.routes.named(namespace, topic) {
+        } else if let Some(routed_topic) = self.journal.state().routes.named(namespace, topic) {
             if routed_topic.settings.internal && matches!(by, By::Client(_)) {
                 return Err(QueueError::NotForThis);
             }
@@ -295,9 +266,9 @@ impl Shard {
             let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
             self.set_by(topic, &keys, attributes.unwrap_or(&Attributes::default()))?.queues.to_vec()
         } else {
-            vec![self.state.topics.catalog.routed_log(namespace, topic).ok_or(QueueError::NoTopic)?]
+            vec![self.journal.state().topics.catalog.routed_log(namespace, topic).ok_or(QueueError::NoTopic)?]
         };
-        Ok(self.state.with_logs(queues))
+        Ok(self.journal.state().with_logs(queues))
     }
 
     /// The same, of a topic that is known.
@@ -316,9 +287,11 @@ impl Shard {
             correlation_id: correlation_id.as_deref(),
             timestamp: timestamp.as_deref(),
         };
-        self.queues.destinations.route(self.state.routes.router(), topic, &message).map_err(|error| match error {
-            RouteError::NotFound => QueueError::NoTopic,
-            RouteError::TooCostly { .. } => QueueError::TooCostly,
+        self.queues.destinations.route(self.journal.state().routes.router(), topic, &message).map_err(|error| {
+            match error {
+                RouteError::NotFound => QueueError::NoTopic,
+                RouteError::TooCostly { .. } => QueueError::TooCostly,
+            }
         })
     }
 }

@@ -11,13 +11,13 @@
 //!
 //! Bounds: `PUTS_MAX` files on their way; `ShardConfig::scratch_bytes_max` in all. Beyond, or where the medium takes none, memory fills up, and what is sent is refused.
 
+use crate::journal::{Away, QueueRead};
 use crate::log::read::Walk;
-use crate::shard::Shard;
-use crate::shard::cold::BlobUse;
-use crate::shard::queues::records::{Away, Piece};
+use crate::shard::queues::QueueOps;
+use crate::shard::queues::records::Piece;
 use bytes::Bytes;
 use model::batch::{CRC_START, Header};
-use model::media::{BlobKind, BlobName, BlobOp, MediaError};
+use model::media::MediaError;
 use model::{Now, PartitionId, crc};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,19 +69,15 @@ impl Scratch {
     }
 }
 
-impl Shard {
+impl QueueOps<'_> {
     fn file_bytes(&self) -> u64 {
-        FILE_BYTES.min(self.config.volatile_bytes_max / 16)
-    }
-
-    fn scratch_name(&self, number: u64) -> BlobName {
-        BlobName { shard: self.config.shard, kind: BlobKind::Scratch, number }
+        FILE_BYTES.min(self.journal.config().volatile_bytes_max / 16)
     }
 
     /// A volatile queue has more records, and has so many bytes of them in memory now. Where all queues together have more than half of what they may, the
     /// newest of the largest go to files.
     pub(super) fn make_memory(&mut self, now: Now, queue: PartitionId, (held_bytes, more_bytes): (u64, u64)) {
-        if self.config.scratch_bytes_max == 0 {
+        if self.journal.config().scratch_bytes_max == 0 {
             return;
         }
         let file_bytes = self.file_bytes();
@@ -89,7 +85,7 @@ impl Shard {
         if held_bytes >= large_bytes && held_bytes - more_bytes < large_bytes {
             self.queues.scratch.is_large(queue, true);
         }
-        let half_bytes = self.config.volatile_bytes_max / 2;
+        let half_bytes = self.journal.config().volatile_bytes_max / 2;
         if self.queues.volatile_bytes <= half_bytes || now.mono_us < self.queues.scratch.again_us {
             return;
         }
@@ -99,7 +95,7 @@ impl Shard {
         again.into_iter().for_each(|number| self.put_out(number));
         let Scratch { going, bytes, .. } = &self.queues.scratch;
         let going_bytes: u64 = going.values().map(|going| u64::from(going.away.bytes)).sum();
-        let has_room = bytes + going_bytes + file_bytes <= self.config.scratch_bytes_max;
+        let has_room = bytes + going_bytes + file_bytes <= self.journal.config().scratch_bytes_max;
         if self.queues.volatile_bytes - going_bytes <= half_bytes || !has_room || going.len() >= PUTS_MAX {
             return;
         }
@@ -130,17 +126,15 @@ impl Shard {
     }
 
     fn put_out(&mut self, number: u64) {
-        let name = self.scratch_name(number);
         if let Some(going) = self.queues.scratch.going.get_mut(&number)
             && !std::mem::replace(&mut going.is_asked, true)
         {
-            let parts = vec![going.bytes.clone()];
-            self.start_blob(BlobUse::ScratchPut { number }, BlobOp::Put { name, parts });
+            self.journal.put_scratch(number, going.bytes.clone());
         }
     }
 
     /// Records are in their file, or the medium took none.
-    pub(in crate::shard) fn went_out(&mut self, now: Now, number: u64, is_out: bool) {
+    pub(super) fn went_out(&mut self, now: Now, number: u64, is_out: bool) {
         let scratch = &mut self.queues.scratch;
         let Some(going) = scratch.going.get_mut(&number) else { return };
         going.is_asked = false;
@@ -166,24 +160,23 @@ impl Shard {
         }
     }
 
-    /// Reads the file in which the record of this key is. False: there is none.
-    pub(super) fn read_away(&mut self, id: PartitionId, key: u64) -> bool {
-        let Some(away) = self.queues.volatile.get(&id).and_then(|queue| queue.held.away(key)) else { return false };
+    /// Reads the file in which the record of this key is.
+    pub(super) fn read_away(&mut self, id: PartitionId, key: u64) -> QueueRead {
+        let Some(away) = self.queues.volatile.get(&id).and_then(|queue| queue.held.away(key)) else {
+            return QueueRead::NothingStored;
+        };
         match self.queues.scratch.going.get_mut(&away.number) {
             Some(going) => {
                 going.is_wanted = true;
                 self.put_out(away.number);
             }
-            None => {
-                let get = BlobOp::Get { name: self.scratch_name(away.number), at: 0, len: away.bytes };
-                self.start_blob(BlobUse::ScratchGet(away), get);
-            }
+            None => self.journal.get_scratch(away),
         }
-        true
+        QueueRead::Started
     }
 
     /// A file was read. What is not as it was written is not served.
-    pub(in crate::shard) fn came_back(&mut self, now: Now, away: &Away, got: Result<Bytes, MediaError>) {
+    pub(super) fn came_back(&mut self, now: Now, away: &Away, got: Result<Bytes, MediaError>) {
         let is_whole = |bytes: &Bytes, at: usize, header: Header| {
             header.crc == crc::crc32c(&bytes[at + CRC_START..at + header.bytes])
         };
@@ -206,8 +199,7 @@ impl Shard {
                 }
                 None => {
                     self.queues.scratch.bytes -= u64::from(bytes);
-                    let delete = BlobOp::Delete { name: self.scratch_name(number) };
-                    self.start_blob(BlobUse::Delete { slots: Vec::new() }, delete);
+                    self.journal.delete_scratch(number);
                 }
             }
         }

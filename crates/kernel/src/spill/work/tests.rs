@@ -2,9 +2,9 @@
 //! Segments as a spill makes and an open loads them.
 
 use super::*;
+use crate::error::OpenError;
 use crate::log::partition::RunRef;
 use crate::origin::Origin;
-use crate::shard::OpenError;
 use crate::spill::segment_index;
 use crate::spill::test_blobs::TestBlobs;
 use model::batch::{Header, NewRecord, Numbering, build, patch};

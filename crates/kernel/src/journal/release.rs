@@ -4,15 +4,11 @@
 //! Owns: how far the log is durable, and the order in which things leave. Must not know: what they are about.
 
 use crate::effect::Effect;
-use crate::error::{
-    AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, LocateError, ProducerError, PublishError,
-    ReadError, TrimError,
-};
+use crate::journal::Journal;
+use crate::journal::deliveries::PendingDelivery;
 use crate::log::partition::Partition;
-use crate::queue::{QueueError, Routed};
-use crate::reply::{Published, Reply};
-use crate::shard::Shard;
-use crate::shard::queues::PendingDelivery;
+use crate::queue::Routed;
+use crate::reply::{Published, Reply, log_failed};
 use bytes::Bytes;
 use model::media::MediaError;
 use model::{HolderId, Lsn, Offset, PartitionId, Ticket};
@@ -97,14 +93,14 @@ impl Release {
     }
 }
 
-impl Shard {
+impl Journal {
     /// The last frame known to be durable.
     pub(crate) fn durable_lsn(&self) -> Lsn {
         self.release.durable
     }
 
     /// Lets an effect out when frame `after` is durable.
-    pub(super) fn emit_after(&mut self, after: Lsn, effect: Effect) {
+    pub(crate) fn emit_after(&mut self, after: Lsn, effect: Effect) {
         if after <= self.release.durable {
             self.effects.push_back(effect);
         } else {
@@ -113,7 +109,7 @@ impl Shard {
     }
 
     /// Answers a publish when frame `after` is durable.
-    pub(super) fn published_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, published: Published) {
+    pub(crate) fn published_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, published: Published) {
         let waiting = &mut self.release.waiting;
         if after > self.release.durable && !self.failed && waiting.back().is_none_or(|last| last.after <= after) {
             // The usual case, written in place.
@@ -124,7 +120,7 @@ impl Shard {
     }
 
     /// Answers records that were sent to queues when frame `after` is durable.
-    pub(super) fn routed_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, routed: Routed) {
+    pub(crate) fn routed_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, routed: Routed) {
         let what = What::Routed { holder, ticket, routed };
         if after <= self.release.durable { self.effects.push_back(what.effect()) } else { self.wait(after, what) }
     }
@@ -165,11 +161,11 @@ impl Shard {
         }
     }
 
-    pub(super) fn reply_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, reply: Reply) {
+    pub(crate) fn reply_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, reply: Reply) {
         self.emit_after(after, Effect::Reply { holder, ticket, reply });
     }
 
-    pub(super) fn reply_now(&mut self, holder: HolderId, ticket: Ticket, reply: Reply) {
+    pub(crate) fn reply_now(&mut self, holder: HolderId, ticket: Ticket, reply: Reply) {
         self.effects.push_back(Effect::Reply { holder, ticket, reply });
     }
 
@@ -229,33 +225,5 @@ impl Shard {
         for waiting in std::mem::take(&mut self.release.waiting) {
             self.answer_failed(waiting.what.effect());
         }
-        while let Some(parked) = self.admission.take() {
-            let reply = parked.what.refused(PublishError::LogFailed);
-            self.reply_now(parked.ctx.holder, parked.ticket, reply);
-        }
-        self.fail_peers();
-    }
-}
-
-/// The answer to a command whose frame may or may not be in the log.
-pub(super) fn log_failed(reply: &Reply) -> Reply {
-    match reply {
-        Reply::Published(_) => Reply::Published(Err(PublishError::LogFailed)),
-        Reply::Read(_) => Reply::Read(Err(ReadError::Storage)),
-        Reply::Located(_) => Reply::Located(Err(LocateError::Storage)),
-        Reply::Trimmed(_) => Reply::Trimmed(Err(TrimError::LogFailed)),
-        Reply::Declared(_) => Reply::Declared(Err(DeclareError::LogFailed)),
-        Reply::Altered(_) => Reply::Altered(Err(AlterError::LogFailed)),
-        Reply::Described(_) => Reply::Described(Err(DescribeError::LogFailed)),
-        Reply::Deleted(_) => Reply::Deleted(Err(DeleteError::LogFailed)),
-        Reply::Producer(_) => Reply::Producer(Err(ProducerError::LogFailed)),
-        Reply::Coordinated(_) => Reply::Coordinated(Err(CoordinatorError::LogFailed)),
-        Reply::RoutedTopic(_) => Reply::RoutedTopic(Err(QueueError::LogFailed)),
-        Reply::Queue(_) => Reply::Queue(Err(QueueError::LogFailed)),
-        Reply::Done(_) => Reply::Done(Err(QueueError::LogFailed)),
-        Reply::Routed(_) => Reply::Routed(Err(QueueError::LogFailed)),
-        Reply::Committed(_) => Reply::Committed(Err(QueueError::LogFailed)),
-        Reply::Taken(_) => Reply::Taken(Err(QueueError::LogFailed)),
-        Reply::Surveyed(_) => Reply::Surveyed(Err(QueueError::LogFailed)),
     }
 }

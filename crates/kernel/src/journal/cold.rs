@@ -13,12 +13,14 @@ use crate::log::locate::{self, Time};
 use crate::log::read::{self, BlockRange, BlockRead, COLD_READ_BYTES_MAX, Checked};
 use crate::log::scan::LookFor;
 use crate::reply::{ReadReply, Reply};
-use crate::shard::queues::Away;
-use crate::shard::read_ahead::{Ahead, Expected, Held};
-use crate::shard::scans::Search;
-use crate::shard::{Shard, Timer};
+use bytes::Bytes;
+use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, MediaError};
+
+use crate::journal::Journal;
+use crate::journal::read_ahead::{Ahead, Expected, Held};
+use crate::journal::searches::Search;
+use crate::journal::upkeep::Timer;
 use model::batch::Header;
-use model::media::{BlobDone, BlobOp, BlobTag, MediaError};
 use model::{Corrupt, HolderId, Now, Offset, PartitionId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -43,6 +45,46 @@ pub(super) enum Ask {
     Queue {
         key: u64,
     },
+}
+
+/// Records of a volatile queue that rest in a file of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Away {
+    pub queue: PartitionId,
+    /// The file's.
+    pub number: u64,
+    pub bytes: u32,
+    pub from: u64,
+    pub end: u64,
+}
+
+/// A finished operation that the queues had asked for.
+#[derive(Debug)]
+pub(crate) enum QueueIo {
+    /// Blocks of a durable queue, read for the record `key`.
+    Blocks {
+        range: BlockRange,
+        key: u64,
+        checked: Checked,
+    },
+    ScratchPut {
+        number: u64,
+        is_written: bool,
+    },
+    ScratchGot {
+        away: Away,
+        got: Result<Bytes, MediaError>,
+    },
+}
+
+/// The outcome of asking for a queue's stored records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum QueueRead {
+    /// A [`QueueIo`] will follow.
+    Started,
+    NothingStored,
+    /// Too many reads wait already.
+    Overloaded,
 }
 
 /// Who asks for a queue.
@@ -202,8 +244,8 @@ impl Cold {
     }
 }
 
-impl Shard {
-    pub(crate) fn start_blob(&mut self, what: BlobUse, op: BlobOp) {
+impl Journal {
+    pub(super) fn start_blob(&mut self, what: BlobUse, op: BlobOp) {
         let tag = self.cold.next_tag;
         self.cold.next_tag += 1;
         self.cold.under_way.insert(tag, what);
@@ -238,16 +280,36 @@ impl Shard {
         self.fetch(Fetch { holder, ticket, range, ask: Ask::Read(read), goes_on, ahead_bytes: 0 });
     }
 
-    /// Reads records of a queue from this one on. False: there are none at rest.
-    pub(super) fn read_for_queue(&mut self, id: PartitionId, key: u64) -> bool {
-        let Some(partition) = self.state.partitions.get(id) else { return false };
-        let Some(range) = read::blocks_from(partition, &self.segments, Offset(key), COLD_READ_BYTES_MAX) else {
-            return false;
-        };
-        let range = range.one_piece();
-        let (ask, ticket) = (Ask::Queue { key }, Ticket(0));
+    /// Reads a durable queue's records from segments, starting at `key`.
+    pub(crate) fn read_for_queue(&mut self, id: PartitionId, key: u64) -> QueueRead {
+        let blocks = |partition| read::blocks_from(partition, &self.segments, Offset(key), COLD_READ_BYTES_MAX);
+        let Some(range) = self.state.partitions.get(id).and_then(blocks) else { return QueueRead::NothingStored };
+        if self.cold.waiting.len() >= WAITING_MAX {
+            return QueueRead::Overloaded;
+        }
+        let (range, ask, ticket) = (range.one_piece(), Ask::Queue { key }, Ticket(0));
         self.fetch(Fetch { holder: NOBODY, ticket, range, ask, goes_on: false, ahead_bytes: 0 });
-        true
+        QueueRead::Started
+    }
+
+    fn scratch_name(&self, number: u64) -> BlobName {
+        BlobName { shard: self.config.shard, kind: BlobKind::Scratch, number }
+    }
+
+    /// Writes a scratch file; [`QueueIo::ScratchPut`] follows.
+    pub(crate) fn put_scratch(&mut self, number: u64, bytes: Bytes) {
+        let put = BlobOp::Put { name: self.scratch_name(number), parts: vec![bytes] };
+        self.start_blob(BlobUse::ScratchPut { number }, put);
+    }
+
+    /// Reads a scratch file; [`QueueIo::ScratchGot`] follows.
+    pub(crate) fn get_scratch(&mut self, away: Away) {
+        let get = BlobOp::Get { name: self.scratch_name(away.number), at: 0, len: away.bytes };
+        self.start_blob(BlobUse::ScratchGet(away), get);
+    }
+
+    pub(crate) fn delete_scratch(&mut self, number: u64) {
+        self.delete_blob(self.scratch_name(number));
     }
 
     fn fetch(&mut self, fetch: Fetch) {
@@ -328,11 +390,11 @@ impl Shard {
         self.expect(now, place, expected);
     }
 
-    pub(super) fn blob_done(&mut self, now: Now, tag: BlobTag, done: BlobDone) {
-        let Some(what) = self.cold.under_way.remove(&tag.0) else { return };
+    pub(crate) fn blob_done(&mut self, now: Now, tag: BlobTag, done: BlobDone) -> Option<QueueIo> {
+        let what = self.cold.under_way.remove(&tag.0)?;
         if self.failed {
             // What the log did not keep must not be trimmed from it.
-            return;
+            return None;
         }
         match (what, done) {
             (BlobUse::SpillPut, BlobDone::Put(outcome)) => self.spill_put_done(now, outcome),
@@ -342,15 +404,18 @@ impl Shard {
             (BlobUse::MergeRead { segment }, BlobDone::Got(got)) => self.merge_read_done(segment, got),
             (BlobUse::CompactRead { range }, BlobDone::Got(got)) => self.compaction_read_done(range, got),
             (BlobUse::MergePut, BlobDone::PutPiece(outcome)) => self.merge_put_done(outcome),
-            (BlobUse::ScratchPut { number }, BlobDone::Put(outcome)) => self.went_out(now, number, outcome.is_ok()),
-            (BlobUse::ScratchGet(away), BlobDone::Got(got)) => self.came_back(now, &away, got),
+            (BlobUse::ScratchPut { number }, BlobDone::Put(outcome)) => {
+                return Some(QueueIo::ScratchPut { number, is_written: outcome.is_ok() });
+            }
+            (BlobUse::ScratchGet(away), BlobDone::Got(got)) => return Some(QueueIo::ScratchGot { away, got }),
             (BlobUse::Reserve, BlobDone::Reserved(outcome)) => self.reserved(now, outcome),
             (BlobUse::UseReserve, BlobDone::Reserved(_)) => {}
             (what, done) => debug_assert!(false, "{what:?} was answered with {done:?}"),
         }
+        None
     }
 
-    pub(super) fn blocks_done(&mut self, now: Now, tag: BlobTag, checked: Checked) {
+    pub(crate) fn blocks_done(&mut self, now: Now, tag: BlobTag, checked: Checked) -> Option<QueueIo> {
         match self.cold.under_way.remove(&tag.0) {
             Some(BlobUse::Fetch(fetch)) => {
                 self.cold.ended(&fetch.range);
@@ -360,6 +425,12 @@ impl Shard {
                     self.start_fetch(next);
                 }
                 self.figures.cold_read_bytes += checked.bytes() as u64;
+                if let Ask::Queue { key } = fetch.ask {
+                    let is_corrupt =
+                        checked.pieces.is_empty() && matches!(checked.stopped, Some(MediaError::Corrupt(_)));
+                    self.figures.corrupt_reads += u64::from(is_corrupt);
+                    return Some(QueueIo::Blocks { range: fetch.range, key, checked });
+                }
                 self.fetched(now, fetch, checked);
             }
             Some(BlobUse::Ahead { range, from }) => {
@@ -368,13 +439,11 @@ impl Shard {
             }
             what => debug_assert!(what.is_none(), "{what:?} was answered with blocks"),
         }
+        None
     }
 
     fn fetched(&mut self, now: Now, fetch: Fetch, checked: Checked) {
         let id = fetch.range.partition;
-        if let Ask::Queue { key } = fetch.ask {
-            return self.piece_came(now, &fetch.range, key, checked);
-        }
         let Some(found) = self.state.partitions.get(id) else {
             if let Ask::Search { .. } = fetch.ask {
                 return self.end_search(fetch.search(), Err(LocateError::NotFound));
@@ -508,7 +577,7 @@ impl Shard {
 
     fn answer_fetch_error(&mut self, fetch: &Fetch, error: ReadError) {
         match (&fetch.ask, error) {
-            (Ask::Queue { .. }, _) => self.piece_failed(fetch.range.partition),
+            (Ask::Queue { .. }, _) => debug_assert!(false, "queues learn of errors through QueueRead and QueueIo"),
             (Ask::Read(_), error) => self.reply_now(fetch.holder, fetch.ticket, Reply::Read(Err(error))),
             (Ask::Search { .. }, ReadError::Corrupt(corrupt)) => {
                 self.end_search(fetch.search(), Err(LocateError::Corrupt(corrupt)));

@@ -15,24 +15,25 @@
 
 use crate::auth::registry::Registry;
 use crate::catalog::Catalog;
-use crate::catalog::meta::ProducerIds;
+use crate::config::ShardConfig;
 use crate::coordinator::Coordinator;
 use crate::effect::Effect;
+use crate::error::OpenError;
+use crate::figures::ShardFigures;
 use crate::format::FormatError;
 use crate::format::v1::entry::{Entries, Record};
 use crate::format::v1::object::{Compacted, Object};
 use crate::format::v1::segment::SegmentIndex;
+use crate::journal::Journal;
+use crate::journal::cold::Cold;
+use crate::journal::release::Release;
+use crate::journal::spill::Spill;
+use crate::journal::spill::compaction::Compaction;
 use crate::log::partition::RunRef;
 use crate::log::tail::Tail;
-use crate::quota::Admission;
-use crate::shard::cold::Cold;
-use crate::shard::release::Release;
-use crate::shard::scans::Looks;
-use crate::shard::{OpenError, Shard, ShardConfig, ShardFigures};
 use crate::spill::checkpoint::{self, LoadedCheckpoints};
-use crate::spill::compaction::Compaction;
 use crate::spill::segments::Segments;
-use crate::spill::{Spill, read_blob, segment_index};
+use crate::spill::{read_blob, segment_index};
 use crate::state::State;
 use crate::timer::Wheel;
 use model::media::{BlobKind, BlobName, Blobs, WalOpened};
@@ -132,13 +133,13 @@ fn check_lent(shard: ShardId, segments: &[SegmentIndex]) -> Result<(), OpenError
     Ok(())
 }
 
-pub(super) fn open(
+pub(crate) fn open(
     config: ShardConfig,
     loaded: Loaded,
     wal: WalOpened,
     coordinators: Vec<Box<dyn Coordinator>>,
     now: Now,
-) -> Result<Shard, OpenError> {
+) -> Result<Journal, OpenError> {
     let from = loaded.wal_from();
     check_reach(&config, &loaded, &wal)?;
     let Loaded { checkpoints, segments: indexes, missing, leftovers, mut segment_next } = loaded;
@@ -233,35 +234,31 @@ pub(super) fn open(
     }
     settle_partitions(&mut state, &mut segments);
 
-    let mut shard = Shard {
+    let mut journal = Journal {
         epoch: wal.epoch,
         release: Release::new(Lsn(wal.next.0 - 1)),
-        producer_ids: ProducerIds::after(state.producer_next),
         spill: Spill::new(&checkpoints, segment_next, leftovers),
         merge: Default::default(),
         compaction: Compaction::new(compacted),
-        admission: Admission::new(config.tail_bytes_max),
         timers: Wheel::new(now.mono_us),
         cold: Cold::new(config.read_ahead_bytes_max),
-        looks: Looks::default(),
         config,
         state,
         tail,
         segments,
         frame: Default::default(),
         watches: Default::default(),
-        peers: Default::default(),
-        queues: Default::default(),
-        gaps: Default::default(),
+        deliveries: Default::default(),
+        searches: Default::default(),
+        dropped: Default::default(),
         upkeep: Default::default(),
         effects: VecDeque::<Effect>::new(),
         failed: false,
         is_log_short: false,
         figures: ShardFigures::default(),
     };
-    shard.start_upkeep(now);
-    shard.start_queues(now);
-    Ok(shard)
+    journal.start_upkeep(now);
+    Ok(journal)
 }
 
 /// A segment that is not there, and nobody let go.

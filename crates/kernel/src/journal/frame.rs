@@ -7,10 +7,10 @@
 
 use crate::effect::Effect;
 use crate::format::v1::entry::{self, Record, SharePlace};
+use crate::journal::Journal;
+use crate::journal::release::{Closed, Touched};
 use crate::log::tail::frame_bytes;
 use crate::origin::Origin;
-use crate::shard::Shard;
-use crate::shard::release::{Closed, Touched};
 use bytes::Bytes;
 use model::batch::Batch;
 use model::limits::{FRAME_BODY_BYTES_MAX, FRAME_BODY_BYTES_TARGET, PAGE_BYTES};
@@ -50,7 +50,7 @@ impl OpenFrame {
     }
 }
 
-impl Shard {
+impl Journal {
     /// Bytes of the tail, the open frame included.
     pub(crate) fn tail_bytes(&self) -> u64 {
         self.tail.bytes() + self.frame.bytes()
@@ -62,7 +62,7 @@ impl Shard {
     }
 
     /// How full the tail is, and how many bytes more a batch of this size would take.
-    pub(super) fn frame_need(&self, batch_bytes: usize) -> (u64, u64) {
+    pub(crate) fn frame_need(&self, batch_bytes: usize) -> (u64, u64) {
         let open = self.frame.bytes();
         let with = frame_bytes(self.frame.body.len() + entry::entry_bytes(batch_bytes));
         (self.tail_fill_bytes(), with - open)
@@ -89,21 +89,27 @@ impl Shard {
         }
     }
 
-    /// Everything that `decide` logs, of at most so many bytes, stands in one frame.
+    /// Keeps every record logged until `end_group`, at most `bytes` together, in one frame.
     ///
     /// # Panics
-    /// When it is more than a frame holds: who groups has looked.
-    pub(super) fn in_one_frame<R>(&mut self, bytes: usize, decide: impl FnOnce(&mut Shard) -> R) -> R {
+    /// When `bytes` is more than a frame holds. The caller checks that first.
+    pub(crate) fn begin_group(&mut self, bytes: usize) {
         assert!(bytes <= FRAME_BODY_BYTES_MAX, "a group is bounded before it is logged");
         self.make_room(bytes);
         self.frame.is_group = true;
-        let result = decide(self);
+    }
+
+    pub(crate) fn end_group(&mut self) {
         self.frame.is_group = false;
-        result
+    }
+
+    /// The body of the frame being filled.
+    pub(crate) fn open_frame(&self) -> &[u8] {
+        self.frame.body()
     }
 
     /// Appends a batch, which came through this head; of a queue, into this lane.
-    pub(super) fn log_append(
+    pub(crate) fn log_append(
         &mut self,
         now: Now,
         partition: PartitionId,
@@ -124,7 +130,7 @@ impl Shard {
     }
 
     /// Appends a batch to several queues, of which it takes the room once.
-    pub(super) fn log_share(&mut self, now: Now, places: Vec<SharePlace>, origin: Origin, batch: &Batch) -> Lsn {
+    pub(crate) fn log_share(&mut self, now: Now, places: Vec<SharePlace>, origin: Origin, batch: &Batch) -> Lsn {
         let count = places.len() as u64;
         self.make_room(entry::entry_bytes(batch.bytes().len() + places.len() * entry::SHARE_PLACE_BYTES));
         let lsn = self.tail.next();
@@ -148,14 +154,14 @@ impl Shard {
     }
 
     /// Logs what was folded when it was decided.
-    pub(super) fn log_folded(&mut self, record: &Record) -> Lsn {
+    pub(crate) fn log_folded(&mut self, record: &Record) -> Lsn {
         self.make_room(entry::put_bytes(record));
         entry::put(&mut self.frame.body, record);
         self.tail.next()
     }
 
     /// Logs several records in one frame.
-    pub(super) fn log_group(&mut self, records: Vec<Record>) -> Lsn {
+    pub(crate) fn log_group(&mut self, records: Vec<Record>) -> Lsn {
         let bytes = records.iter().map(entry::put_bytes).sum();
         self.make_room(bytes);
         let lsn = self.tail.next();
@@ -167,7 +173,7 @@ impl Shard {
     }
 
     /// Closes the open frame, if there is something in it: into the tail, and to the log.
-    pub(super) fn close_frame(&mut self) {
+    pub(crate) fn close_frame(&mut self) {
         if self.frame.is_empty() {
             return;
         }
@@ -180,8 +186,7 @@ impl Shard {
             body.shrink_to_fit();
         }
         let body = Bytes::from(body);
-        if self.queues.take_open() {
-            self.queues.deliveries_closed(&body);
+        if self.deliveries.frame_closed(&body) {
             self.deliveries_closed(lsn, &body);
         }
         self.tail.push(body.clone(), std::mem::take(&mut self.frame.batches));
@@ -195,7 +200,7 @@ impl Shard {
             self.make_visible(&touched);
         }
         let dropped = std::mem::take(&mut self.state.dropped);
-        dropped.iter().for_each(|partition| self.gaps.forget(partition.id));
+        self.dropped.extend(dropped.iter().map(|partition| partition.id));
         for run in dropped.iter().flat_map(|partition| &partition.runs) {
             self.segments.release(run);
         }

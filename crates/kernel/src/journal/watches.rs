@@ -7,8 +7,8 @@
 //! append finds it without a search, and in an index by holder, so that a holder that is gone takes its watches along.
 
 use crate::effect::Effect;
+use crate::journal::Journal;
 use crate::log::partition::Partition;
-use crate::shard::Shard;
 use model::planted::{Bug, planted};
 use model::{HolderId, PartitionId};
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ impl Watches {
     }
 }
 
-impl Shard {
+impl Journal {
     pub(super) fn watch(&mut self, partition: PartitionId, holder: HolderId, watch: u64) {
         if self.watches.by_holder.len() >= WATCHES_MAX {
             self.effects.push_back(Effect::Wake { holder, watch });
@@ -63,7 +63,7 @@ impl Shard {
     }
 
     /// The holder is gone.
-    pub(super) fn unwatch(&mut self, holder: HolderId) {
+    pub(crate) fn unwatch(&mut self, holder: HolderId) {
         self.cold.forget(holder);
         let range = (holder, PartitionId(0), 0)..=(holder, PartitionId(u64::MAX), u64::MAX);
         let gone: Vec<(HolderId, PartitionId, u64)> = self.watches.by_holder.range(range).copied().collect();

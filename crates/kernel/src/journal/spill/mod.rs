@@ -21,33 +21,24 @@
 //! start does not miss them. Where what is dead shares segments with what is alive, a reserve lets it be copied out (`reserve.rs`).
 //! Invariant: numbers of segments and checkpoints are never used again, for other bytes.
 
-pub mod checkpoint;
 pub(crate) mod compaction;
 mod lending;
 pub(crate) mod merge;
-mod packing;
-pub mod read_blob;
-pub(crate) mod reserve;
-pub mod segment_index;
-pub mod segments;
-mod sharing;
-#[cfg(test)]
-mod test_blobs;
-pub mod work;
-
-pub use work::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone};
+pub(super) mod reserve;
 
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
 use crate::format::v1::object;
 use crate::format::v1::segment::{Place, Run, SHARED, SegmentIndex};
+use crate::journal::Journal;
+use crate::journal::cold::BlobUse;
+use crate::journal::upkeep::Timer;
 use crate::log::partition::RunRef;
 use crate::log::trim::max_timestamp_ms;
-use crate::shard::Shard;
-use crate::shard::{BlobUse, Timer};
+use crate::spill::checkpoint::LoadedCheckpoints;
+use crate::spill::work::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone};
 use crate::state::capture::Captured;
 use bytes::Bytes;
-use checkpoint::LoadedCheckpoints;
 use lending::Large;
 use merge::Merged;
 use model::media::{BlobKind, BlobName, BlobOp, MediaError, WalOp};
@@ -214,7 +205,7 @@ fn run_refs(index: &SegmentIndex) -> Vec<(PartitionId, RunRef)> {
     index.runs.iter().enumerate().filter(|(_, run)| run.partition != SHARED).map(run_ref).collect()
 }
 
-impl Shard {
+impl Journal {
     /// There is a reason to begin a spill, and none is under way.
     pub(crate) fn spill_is_due(&self, is_wanted: bool) -> bool {
         let is_half_full = self.tail_fill_bytes() >= self.config.tail_bytes_max / 2;

@@ -7,8 +7,8 @@
 
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
+use crate::journal::Journal;
 use crate::log::trim::{self, Removal};
-use crate::shard::Shard;
 use model::media::WalOp;
 use model::{Now, PartitionId};
 
@@ -27,12 +27,17 @@ const SETTLE_MS: u64 = 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Timer {
     Retention,
-    Admission,
     Settle,
     SpillRetry,
     ReserveRetry,
     ReadAhead,
-    /// Something of this queue.
+    Borrower(Alarm),
+}
+
+/// A timer that the journal keeps for a borrower, so that a shard needs only one wheel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Alarm {
+    Admission,
     Queue(PartitionId),
 }
 
@@ -41,51 +46,36 @@ pub(crate) enum Timer {
 pub(super) struct Upkeep {
     /// Where the next slice of retention begins.
     retention_from: Option<PartitionId>,
-    /// A timer for the first who waits is set for then.
-    admission_us: Option<u64>,
     settle_set: bool,
     /// When the last frame was closed.
     last_frame_us: u64,
     frames_seen: u64,
 }
 
-impl Shard {
+impl Journal {
     pub(super) fn start_upkeep(&mut self, now: Now) {
         self.upkeep.frames_seen = self.tail.next().0;
         self.timers.set(now.mono_us_after_ms(self.config.retention_check_ms), Timer::Retention);
     }
 
-    pub(super) fn expire(&mut self, now: Now) {
-        if self.failed {
-            return;
-        }
+    pub(crate) fn set_alarm(&mut self, due_us: u64, alarm: Alarm) {
+        self.timers.set(due_us, Timer::Borrower(alarm));
+    }
+
+    /// Runs the journal's own due timers, and returns the borrowers' due alarms.
+    pub(crate) fn expire(&mut self, now: Now) -> Vec<Alarm> {
+        let mut alarms = Vec::new();
         for timer in self.timers.expire(now.mono_us) {
             match timer {
                 Timer::Retention => self.retention_slice(now),
-                Timer::Admission => {
-                    self.upkeep.admission_us = None;
-                    self.admit_parked(now);
-                }
                 Timer::Settle => self.settle(now),
                 Timer::SpillRetry => self.spill_retry(),
                 Timer::ReserveRetry => self.reserve_retry(now),
                 Timer::ReadAhead => self.expire_ahead(now),
-                Timer::Queue(id) => self.queue_due(now, id),
+                Timer::Borrower(alarm) => alarms.push(alarm),
             }
         }
-        let due: Vec<u8> = self
-            .state
-            .coordinators
-            .iter()
-            .filter(|(_, beside)| beside.machine.poll_timeout().is_some_and(|at_us| at_us <= now.mono_us))
-            .map(|(which, _)| *which)
-            .collect();
-        for which in due {
-            if let Some(beside) = self.state.coordinators.get_mut(&which) {
-                let decision = beside.machine.handle_timeout(now);
-                self.decided(which, decision);
-            }
-        }
+        alarms
     }
 
     fn retention_slice(&mut self, now: Now) {
@@ -138,7 +128,7 @@ impl Shard {
     }
 
     /// Forgets producers beyond the bound, the longest idle first.
-    pub(super) fn forget_surplus(&mut self) {
+    pub(crate) fn forget_surplus(&mut self) {
         for _ in 0..FORGOTTEN_A_SLICE {
             if self.state.producer_count <= u64::from(self.config.producers_max) {
                 return;
@@ -159,14 +149,6 @@ impl Shard {
             self.state.producers_idle.insert((last_ms, id, producer));
         } else {
             self.log(Record::ProducerForget { partition: id, producer });
-        }
-    }
-
-    pub(super) fn set_admission_timer(&mut self, now: Now) {
-        let Some(due_us) = self.admission.due_us() else { return };
-        if due_us > now.mono_us && self.upkeep.admission_us.is_none_or(|set_us| set_us > due_us) {
-            self.upkeep.admission_us = Some(due_us);
-            self.timers.set(due_us, Timer::Admission);
         }
     }
 

@@ -31,9 +31,9 @@
 
 use crate::command::Compaction as Settings;
 use crate::format::v1::object::Compacted;
+use crate::journal::Journal;
 use crate::log::partition::{Partition, RunRef};
 use crate::log::read::{self, BlockRange};
-use crate::shard::Shard;
 use crate::spill::segments::Segments;
 use crate::spill::work::{Stored, unreadable, whole_batches};
 use bytes::Bytes;
@@ -176,7 +176,7 @@ fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wa
     (is_due || tombstones_due).then_some(found)
 }
 
-impl Shard {
+impl Journal {
     /// Looks whether a partition should be compacted; one that is waits for its turn.
     pub(crate) fn look_for_compaction(&mut self, now: Now, id: PartitionId) {
         let Some(partition) = self.state.partitions.get(id) else { return };

@@ -34,10 +34,11 @@
 use crate::effect::Effect;
 use crate::format::v1::object::Compacted;
 use crate::format::v1::segment::{SHARED, SegmentIndex, SegmentWriter};
+use crate::journal::Journal;
+use crate::journal::cold::BlobUse;
+use crate::journal::spill::compaction::{self, Compacting, Turn};
 use crate::log::partition::RunRef;
 use crate::log::read::{self, BlockRange};
-use crate::shard::{BlobUse, Shard};
-use crate::spill::compaction::{self, Compacting, Turn};
 use crate::spill::segments::{Segments, Usage};
 use crate::spill::work::{
     CompactCopied, CompactCopy, CompactNote, CompactNoted, MergeCopied, MergeCopy, MergeFinished, MergeFrom,
@@ -301,7 +302,7 @@ fn within_bounds(candidates: impl Iterator<Item = (u64, Usage)>) -> BTreeSet<u64
         .collect()
 }
 
-impl Shard {
+impl Journal {
     /// Goes on with a merge as far as it can without an event, or begins one.
     pub(crate) fn merge_step(&mut self, now: Now) {
         match self.merge.job.as_ref().map(|job| job.stage) {

@@ -7,19 +7,17 @@
 //! its bytes are; it could not leave before anyhow.
 
 use crate::effect::Effect;
+use crate::journal::Journal;
 use crate::queue::{Delivery, TakenRecord};
 use crate::record_meta;
 use crate::reply::Reply;
-use crate::shard::Shard;
-use crate::shard::queues::Queues;
-use crate::shard::queues::records::{Found, Where};
 use bytes::Bytes;
 use model::{HolderId, Lsn, Ticket};
 use std::ops::Range;
 
 /// See the module.
 #[derive(Debug)]
-pub(in crate::shard) struct PendingDelivery {
+pub(super) struct PendingDelivery {
     holder: HolderId,
     /// It answers a take: how many are still ready.
     take: Option<(Ticket, u64)>,
@@ -27,17 +25,17 @@ pub(in crate::shard) struct PendingDelivery {
     /// Deliveries whose bytes stand in the open frame, and where.
     open: Vec<(usize, Range<usize>)>,
     /// Deliveries whose records have a slip.
-    slips: Vec<usize>,
+    with_meta: Vec<usize>,
 }
 
 impl PendingDelivery {
     pub(super) fn new(holder: HolderId, take: Option<(Ticket, u64)>) -> PendingDelivery {
-        PendingDelivery { holder, take, deliveries: Vec::new(), open: Vec::new(), slips: Vec::new() }
+        PendingDelivery { holder, take, deliveries: Vec::new(), open: Vec::new(), with_meta: Vec::new() }
     }
 
-    pub(in crate::shard) fn effect(self) -> Effect {
-        let PendingDelivery { holder, take, mut deliveries, slips, .. } = self;
-        for at in slips {
+    pub(super) fn effect(self) -> Effect {
+        let PendingDelivery { holder, take, mut deliveries, with_meta, .. } = self;
+        for at in with_meta {
             let delivery = &mut deliveries[at];
             if let Some((deaths, record)) = record_meta::take_off(&delivery.record) {
                 (delivery.deaths, delivery.record) = (deaths, record);
@@ -53,7 +51,7 @@ impl PendingDelivery {
     }
 
     /// The open frame is closed.
-    pub(in crate::shard) fn closed(&mut self, body: &Bytes) {
+    pub(super) fn closed(&mut self, body: &Bytes) {
         for (at, range) in std::mem::take(&mut self.open) {
             self.deliveries[at].record = body.slice(range);
         }
@@ -82,21 +80,55 @@ impl PendingDeliveries {
     }
 }
 
-impl Queues {
-    /// The open frame is closed while parcels are being filled: those that stand in it have their bytes.
-    pub(in crate::shard) fn deliveries_closed(&mut self, body: &Bytes) {
-        let PendingDeliveries(pending_deliveries) = &mut self.pending_deliveries;
-        pending_deliveries.iter_mut().for_each(|(_, pending_delivery)| pending_delivery.closed(body));
+/// Deliveries of the current drain that have not been handed to `release.rs` yet.
+#[derive(Debug, Default)]
+pub(super) struct Deliveries {
+    filling: PendingDeliveries,
+    /// A delivery, here or in `release.rs`, waits for bytes of the open frame.
+    has_open: bool,
+    sent_lsn: Lsn,
+}
+
+impl Deliveries {
+    /// Gives deliveries their bytes from the frame that was just closed. Returns false if no delivery waited for bytes.
+    pub(super) fn frame_closed(&mut self, body: &Bytes) -> bool {
+        if self.has_open {
+            self.filling.0.iter_mut().for_each(|(_, pending)| pending.closed(body));
+        }
+        std::mem::take(&mut self.has_open)
     }
 }
 
-impl Shard {
+/// Where a record's fields are.
+#[derive(Clone, Debug)]
+pub(crate) enum Where {
+    Here(Bytes),
+    /// In the body of a frame that is still being filled.
+    Open(Range<usize>),
+}
+
+/// Where the record of a delivery is stored.
+#[derive(Debug)]
+pub(crate) struct RecordPlace {
+    pub fields: Where,
+    /// The frame that holds the record; 0 for a record in a segment or in a volatile queue.
+    pub lsn: Lsn,
+    /// The record carries a `RecordMeta`, which is removed before the consumer sees the record.
+    pub has_record_meta: bool,
+}
+
+impl Journal {
+    /// The last frame that a sent delivery waits for. An effect that must follow all deliveries waits for this frame.
+    pub(crate) fn deliveries_lsn(&self) -> Lsn {
+        self.deliveries.sent_lsn
+    }
+
     /// Puts a delivery into its holder's parcel. Its record's bytes may be known only later.
-    pub(super) fn pack(&mut self, holder: HolderId, after: Lsn, delivery: Delivery, found: Found) {
+    pub(crate) fn pack(&mut self, holder: HolderId, after: Lsn, delivery: Delivery, place: RecordPlace) {
         let after = if after <= self.durable_lsn() { Lsn(0) } else { after };
-        let has_record_meta = found.has_record_meta;
-        let bytes = self.bytes_of(found);
-        Shard::put(self.queues.pending_deliveries.of(holder, after), delivery, bytes, has_record_meta);
+        let has_record_meta = place.has_record_meta;
+        let bytes = self.bytes_of(place);
+        Journal::put(self.deliveries.filling.of(holder, after), delivery, bytes, has_record_meta);
     }
 
     fn put(
@@ -106,7 +138,7 @@ impl Shard {
         has_record_meta: bool,
     ) {
         if has_record_meta {
-            pending_delivery.slips.push(pending_delivery.deliveries.len());
+            pending_delivery.with_meta.push(pending_delivery.deliveries.len());
         }
         match bytes {
             Ok(record) => delivery.record = record,
@@ -115,14 +147,14 @@ impl Shard {
         pending_delivery.deliveries.push(delivery);
     }
 
-    fn bytes_of(&mut self, found: Found) -> Result<Bytes, Range<usize>> {
-        match found.fields {
+    fn bytes_of(&mut self, place: RecordPlace) -> Result<Bytes, Range<usize>> {
+        match place.fields {
             Where::Here(bytes) => Ok(bytes),
             // What was decided since may have closed it.
-            Where::Open(range) => match self.tail.frame(found.lsn) {
+            Where::Open(range) => match self.tail.frame(place.lsn) {
                 Some(body) => Ok(body.slice(range)),
                 None => {
-                    self.queues.has_open = true;
+                    self.deliveries.has_open = true;
                     Err(range)
                 }
             },
@@ -130,26 +162,32 @@ impl Shard {
     }
 
     /// Answers a take.
-    pub(super) fn answer_take(&mut self, taker: (HolderId, Ticket), after: Lsn, ready: u64, taken: (Delivery, Found)) {
+    pub(crate) fn answer_take(
+        &mut self,
+        taker: (HolderId, Ticket),
+        after: Lsn,
+        ready: u64,
+        taken: (Delivery, RecordPlace),
+    ) {
         let (holder, ticket) = taker;
         let mut pending_delivery = PendingDelivery::new(holder, Some((ticket, ready)));
         let has_record_meta = taken.1.has_record_meta;
         let bytes = self.bytes_of(taken.1);
-        Shard::put(&mut pending_delivery, taken.0, bytes, has_record_meta);
+        Journal::put(&mut pending_delivery, taken.0, bytes, has_record_meta);
         self.send(after, pending_delivery);
     }
 
     /// Everything that was packed goes out, when it is durable.
-    pub(super) fn send_deliveries(&mut self) {
-        let PendingDeliveries(mut pending_deliveries) = std::mem::take(&mut self.queues.pending_deliveries);
+    pub(crate) fn send_deliveries(&mut self) {
+        let PendingDeliveries(mut pending_deliveries) = std::mem::take(&mut self.deliveries.filling);
         for (after, pending_delivery) in pending_deliveries.drain(..) {
             self.send(after, pending_delivery);
         }
-        self.queues.pending_deliveries = PendingDeliveries(pending_deliveries);
+        self.deliveries.filling = PendingDeliveries(pending_deliveries);
     }
 
     fn send(&mut self, after: Lsn, pending_delivery: PendingDelivery) {
-        self.queues.sent_lsn = self.queues.sent_lsn.max(after);
+        self.deliveries.sent_lsn = self.deliveries.sent_lsn.max(after);
         self.delivery_after(after, pending_delivery);
     }
 }

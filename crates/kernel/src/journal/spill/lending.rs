@@ -20,9 +20,10 @@
 
 use crate::effect::Effect;
 use crate::format::v1::segment::Place;
+use crate::journal::Journal;
+use crate::journal::cold::BlobUse;
+use crate::journal::spill::Stage;
 use crate::log::tail::Tail;
-use crate::shard::{BlobUse, Shard};
-use crate::spill::Stage;
 use model::media::{BlobKind, BlobName, BlobOp, LentSlot, WalOp};
 use model::planted::{Bug, planted};
 use model::{Lsn, Offset, PartitionId};
@@ -89,7 +90,7 @@ fn take(slots: &[LentSlot], larges: &[Large], tail: &Tail, slots_max: u64) -> Ta
     taken
 }
 
-impl Shard {
+impl Journal {
     /// All is captured: asks for slots, if there is something to be had by it, or goes on without.
     pub(super) fn ask_for_slots(&mut self) {
         let no_space = self.spill.no_space();

@@ -19,10 +19,12 @@
 //! A medium that cannot set room aside has none.
 
 use crate::format::v1::segment::Run;
-use crate::shard::{BlobUse, Shard, Timer};
-use crate::spill::merge::SOURCES_MAX;
+use crate::journal::Journal;
+use crate::journal::cold::BlobUse;
+use crate::journal::spill::merge::SOURCES_MAX;
+use crate::journal::spill::{RETRY_MS, Stage};
+use crate::journal::upkeep::Timer;
 use crate::spill::segments::Usage;
-use crate::spill::{RETRY_MS, Stage};
 use model::Now;
 use model::media::{BlobOp, MediaError};
 use std::collections::BTreeSet;
@@ -69,7 +71,7 @@ fn dead_bytes(usage: &Usage) -> u64 {
     usage.data_bytes.saturating_sub(usage.live_bytes)
 }
 
-impl Shard {
+impl Journal {
     /// A tail that was full when the process ended, an eighth of notes on top, and what is alive in a segment of half a tail, of which that
     /// much is left: less, and after such a spill nothing can be copied. At most times a spill is half a tail.
     fn reserve_bytes(&self) -> u64 {
@@ -213,10 +215,10 @@ mod tests {
     fn more_is_copied_after_there_was_space_and_less_after_there_was_none() {
         const TAIL_BYTES_MAX: u64 = 1 << 20;
         let mut system = System::new(1, TAIL_BYTES_MAX);
-        let shard = &mut system.members[0].shard;
+        let journal = system.members[0].shard.journal_mut();
         let halves = [true, true, false, false, false].map(|has_space| {
-            shard.spill.reserve.copied(has_space);
-            shard.copy_bytes_max() * 2 / TAIL_BYTES_MAX
+            journal.spill.reserve.copied(has_space);
+            journal.copy_bytes_max() * 2 / TAIL_BYTES_MAX
         });
         assert_eq!(halves, [4, 8, 4, 2, 1]);
     }

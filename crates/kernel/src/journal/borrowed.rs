@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The only changes that a borrower may make to the journal's state other than by logging a record.
+//!
+//! Owns: the list of these exceptions. Must not know: what a ledger or a coordinator decides.
+//!
+//! A ledger folds its own outcomes as it decides them, and its queue logs them before the drain ends.
+//! Coordinators and routes keep volatile state next to their durable state.
+
+use crate::coordinator::Coordinator;
+use crate::format::v1::entry::{Record, put_bytes};
+use crate::journal::Journal;
+use crate::log::partition::RunRef;
+use crate::log::tail::{Tail, TailEntry};
+use crate::queue::QueueSettings;
+use crate::routing::Destination;
+use crate::state::queues::LiveQueue;
+use crate::state::routes::RouteChange;
+use model::{Lsn, PartitionId, ShardEpoch, TopicId};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// A read-only view of where a durable queue's records are.
+pub(crate) struct LoggedRecords<'a> {
+    pub entries: &'a VecDeque<TailEntry>,
+    pub runs: &'a [RunRef],
+    pub frames: &'a Tail,
+    /// The body of the open frame.
+    pub open: &'a [u8],
+}
+
+impl Journal {
+    /// A durable queue whose ledger is about to decide. A running checkpoint captures the queue first.
+    pub(crate) fn queue_for_change(&mut self, id: PartitionId) -> Option<&mut LiveQueue> {
+        self.state.queue_mut(id)?.queue.as_deref_mut()
+    }
+
+    /// Like `queue_for_change`, with the queue's records.
+    pub(crate) fn queue_with_records(&mut self, id: PartitionId) -> Option<(&mut LiveQueue, LoggedRecords<'_>)> {
+        let partition = self.state.queue_mut(id)?;
+        let records = LoggedRecords {
+            entries: &partition.tail,
+            runs: &partition.runs,
+            frames: &self.tail,
+            open: self.frame.body(),
+        };
+        Some((partition.queue.as_deref_mut()?, records))
+    }
+
+    /// A durable queue, for changes that no checkpoint holds: timers, turns, counters.
+    pub(crate) fn queue_uncaptured(&mut self, id: PartitionId) -> Option<&mut LiveQueue> {
+        self.state.partitions.get_mut(id)?.queue.as_deref_mut()
+    }
+
+    /// Notes that frame `lsn` holds the last of the outcomes that the queue's ledger has folded.
+    pub(crate) fn outcomes_logged(&mut self, lsn: Lsn, id: PartitionId) {
+        self.state.decided(lsn, id);
+    }
+
+    /// Lets queues with equal settings share one allocation.
+    pub(crate) fn intern_settings(&mut self, settings: Arc<QueueSettings>) -> Arc<QueueSettings> {
+        self.state.queues_alike.shared(settings)
+    }
+
+    /// A coordinator that is about to decide. The caller logs the notes of the decision.
+    pub(crate) fn coordinator(&mut self, which: u8) -> Option<&mut dyn Coordinator> {
+        Some(&mut *self.state.coordinators.get_mut(&which)?.machine)
+    }
+
+    pub(crate) fn set_shard_epochs(&mut self, epochs: Arc<[ShardEpoch]>) {
+        self.state.topics.catalog.set_shard_epochs(epochs);
+    }
+
+    /// Folds changes, and logs those that survive, in one frame. The last frame that changed what routes.
+    pub(crate) fn change_routes(&mut self, changes: Vec<RouteChange>) -> Lsn {
+        let is_logged = |change: &RouteChange| self.state.routes.is_logged(change);
+        let (logged, volatile): (Vec<_>, Vec<_>) = changes.into_iter().partition(is_logged);
+        volatile.iter().for_each(|change| self.state.change_routes(change));
+        if !logged.is_empty() {
+            self.log_group(logged.into_iter().map(Record::Route).collect());
+        }
+        self.state.routes.last_lsn
+    }
+
+    /// A queue goes, of which nothing is logged, or these records; or a topic with partitions, whose first is `id`: its bindings, and the topics that
+    /// go with their last one.
+    pub(crate) fn unbind_queue(&mut self, id: PartitionId, records: Vec<Record>) -> Lsn {
+        let along = self.state.routes.goes_along(Destination::Queue(id));
+        let along: Vec<RouteChange> = along.into_iter().map(RouteChange::Delete).collect();
+        if records.is_empty() {
+            self.state.queue_unbound(id);
+            return if along.is_empty() { Lsn(0) } else { self.change_routes(along) };
+        }
+        let bytes = records.iter().map(put_bytes).sum::<usize>()
+            + along.len() * put_bytes(&Record::Route(RouteChange::Delete(TopicId::NONE)));
+        self.begin_group(bytes);
+        let lsn = self.log_group(records);
+        if !along.is_empty() {
+            self.change_routes(along);
+        }
+        self.end_group();
+        lsn
+    }
+}

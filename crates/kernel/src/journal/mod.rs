@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The journal: a shard's log, the state folded from the log, and everything that waits for the log.
+//!
+//! Owns: state, memory tail, segments, the durable mark, the queue of effects. Must not know: the parts that borrow the
+//! journal (queues, producers, peers, coordinators, admission). The journal never calls them; it returns values.
+//!
+//! Every field is private to this folder. A borrower can do three things:
+//! - log a record, which also folds the record into the state (`frame.rs`);
+//! - send an answer or a delivery once a frame is durable (`release.rs`, `deliveries.rs`);
+//! - read the state and the stored records (`partitions.rs`, `cold.rs`).
+//!
+//! `borrowed.rs` lists the few pieces of state that a borrower may change in place.
+//!
+//! Invariants, asserted in every build:
+//!   1. No record is sent from beyond the durable mark.
+//!   2. No reply leaves before its frame is durable.
+//!   3. Frame numbers are dense.
+
+mod borrowed;
+mod cold;
+mod deliveries;
+mod frame;
+mod open;
+mod partitions;
+mod read_ahead;
+mod release;
+mod searches;
+pub(crate) mod spill;
+mod upkeep;
+mod watches;
+
+pub(crate) use borrowed::LoggedRecords;
+pub(crate) use cold::{Away, QueueIo, QueueRead};
+pub(crate) use deliveries::{RecordPlace, Where};
+pub use open::Loaded;
+pub(crate) use open::open;
+pub(crate) use upkeep::Alarm;
+
+use crate::config::ShardConfig;
+use crate::effect::Effect;
+use crate::figures::ShardFigures;
+use crate::log::tail::Tail;
+use crate::spill::segments::Segments;
+use crate::state::State;
+use crate::timer::Wheel;
+use model::media::WalDone;
+use model::{Now, PartitionId, ShardEpoch, ShardId};
+use std::collections::VecDeque;
+
+/// The durable half of a shard.
+pub(crate) struct Journal {
+    config: ShardConfig,
+    epoch: ShardEpoch,
+    state: State,
+    /// Closed frames that are not in a segment yet.
+    tail: Tail,
+    segments: Segments,
+    /// The body of the frame being filled; its number is `tail.next()`.
+    frame: frame::OpenFrame,
+    release: release::Release,
+    deliveries: deliveries::Deliveries,
+    watches: watches::Watches,
+    cold: cold::Cold,
+    searches: searches::Searches,
+    spill: spill::Spill,
+    merge: spill::merge::Merge,
+    compaction: spill::compaction::Compaction,
+    timers: Wheel<upkeep::Timer>,
+    upkeep: upkeep::Upkeep,
+    effects: VecDeque<Effect>,
+    /// Partitions that closed frames have dropped since the last `take_dropped`.
+    dropped: Vec<PartitionId>,
+    failed: bool,
+    /// The log's medium is full. The little room left in the log is kept for records that free space.
+    is_log_short: bool,
+    figures: ShardFigures,
+}
+
+impl Journal {
+    pub(crate) fn config(&self) -> &ShardConfig {
+        &self.config
+    }
+
+    pub(crate) fn epoch(&self) -> ShardEpoch {
+        self.epoch
+    }
+
+    /// The state after every record logged so far, durable or not.
+    pub(crate) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(crate) fn tail(&self) -> &Tail {
+        &self.tail
+    }
+
+    pub(crate) fn segments(&self) -> &Segments {
+        &self.segments
+    }
+
+    #[cfg(test)]
+    pub(crate) fn spill(&self) -> &spill::Spill {
+        &self.spill
+    }
+
+    /// The log has failed, so nothing may be decided any more.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed
+    }
+
+    pub(crate) fn is_cell(&self) -> bool {
+        self.config.shard == ShardId::META
+    }
+
+    /// Is there room for something small that is decided, not published?
+    pub(crate) fn has_room(&self) -> bool {
+        !self.is_log_short && self.tail_fill_bytes() < self.config.tail_bytes_max.max(1)
+    }
+
+    /// Whatever room the tail has: the log has none, or what would come would fill what comes back.
+    pub(crate) fn takes_no_publishes(&self) -> bool {
+        self.is_log_short || self.spill.reserve.is_in_use()
+    }
+
+    /// The medium has no space: for a spill, so that the tail stays full, or for the log itself, or for what is set aside.
+    pub(crate) fn is_storage_full(&self) -> bool {
+        self.spill.no_space() || self.takes_no_publishes()
+    }
+
+    /// Is there room for coordinators' notes and ledgers' outcomes? These small records get an extra eighth of the tail,
+    /// so that publishers cannot keep consumers from committing.
+    pub(crate) fn has_room_for_notes(&self) -> bool {
+        let bytes_max = self.config.tail_bytes_max;
+        !self.is_log_short && self.tail_fill_bytes() < bytes_max + bytes_max / 8
+    }
+
+    pub(crate) fn handle_wal(&mut self, done: WalDone) {
+        match done {
+            WalDone::Durable { through } => self.durable(through),
+            WalDone::Failed(error) => self.fail(error),
+            WalDone::Room { is_there } => self.is_log_short = !is_there,
+            WalDone::Lent { slots } => self.slots_lent(&slots),
+        }
+    }
+
+    /// Ends a drain: closes the open frame unless the log is busy, and starts a spill or merge that is due.
+    /// `is_room_wanted`: a command waits for room in the tail, so a spill is due however full the tail is.
+    pub(crate) fn finish(&mut self, now: Now, is_room_wanted: bool) {
+        self.begin_waiting_searches();
+        // A spill also trims the log, which gives a short log room.
+        let is_wanted = self.is_log_short || is_room_wanted;
+        // A cut is made at the last closed frame.
+        if !self.may_hold_frame() || self.spill_is_due(is_wanted) {
+            self.close_frame();
+        }
+        if !self.failed {
+            if self.frame.is_empty() && self.spill_start(is_wanted) {
+                self.spill_step();
+            }
+            self.merge_step(now);
+        }
+        self.set_settle_timer(now);
+    }
+
+    /// The partitions dropped since the last call.
+    pub(crate) fn take_dropped(&mut self) -> Vec<PartitionId> {
+        std::mem::take(&mut self.dropped)
+    }
+
+    pub(crate) fn poll_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    /// When the journal next has work, in monotonic microseconds.
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        let is_spilling = self.spill.is_under_way();
+        let wants_checkpoint = self.merge.is_ready() && !is_spilling;
+        let wants_slice = self.spill.wants_slice() || self.merge.wants_slice(is_spilling) || wants_checkpoint;
+        if wants_slice { Some(0) } else { self.timers.next_us() }
+    }
+
+    pub(crate) fn request_checkpoint(&mut self) {
+        self.spill.request();
+    }
+
+    /// Every frame is durable, and no read or spill is under way.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.frame.is_empty()
+            && self.release.is_idle()
+            && self.cold.is_idle()
+            && self.searches.is_idle()
+            && self.spill.is_idle()
+    }
+
+    pub(crate) fn figures(&self) -> ShardFigures {
+        ShardFigures {
+            partitions: self.state.partitions.len() as u64,
+            topics: self.state.topics.catalog.topic_count() as u64,
+            producers: self.state.producer_count,
+            tail_bytes: self.tail_bytes(),
+            tail_batches: self.tail.batches(),
+            segment_count: self.segments.count(),
+            segment_bytes: self.segments.bytes(),
+            lent_slots: self.segments.lent_slots(),
+            segment_live_bytes: self.segments.live_bytes(),
+            applied: self.state.applied,
+            durable: self.release.durable(),
+            spill_running: !self.spill.is_idle(),
+            reserve_in_use: self.spill.reserve.is_in_use(),
+            read_ahead_bytes: self.cold.ahead.bytes(),
+            ..self.figures
+        }
+    }
+}

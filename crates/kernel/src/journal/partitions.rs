@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Commands that concern one partition's stored records alone: read, locate, trim, describe.
+//!
+//! Owns: which frame each answer waits for. Must not know: the rules of each verb (`log/`), queues, other shards.
+
+use crate::auth::Action;
+use crate::command::{Ctx, Describe, Locate, LocateBy, Read, Trim};
+use crate::error::{DescribeError, LocateError, ReadError, TrimError};
+use crate::format::v1::entry::Record;
+use crate::journal::Journal;
+use crate::journal::searches::Search;
+use crate::log::{append, locate, producers, read, trim};
+use crate::reply::{Described, Located, Reply, Trimmed};
+use model::{Lsn, Now, Ticket};
+
+impl Journal {
+    pub(crate) fn read(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, read: Read) {
+        let Some(partition) = self.state.partitions.get(read.partition) else {
+            let reply = Reply::Read(Err(ReadError::NotFound));
+            return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
+        };
+        match read::plan(partition, &self.tail, &self.segments, self.epoch, ctx, &read) {
+            Ok(read::Source::Now(reply)) => self.answer_tail_read(ctx.holder, ticket, &read, reply),
+            Ok(read::Source::Blocks(range)) => self.read_blocks(now, ctx.holder, ticket, range, read),
+            Err(error) => self.reply_now(ctx.holder, ticket, Reply::Read(Err(error))),
+        }
+    }
+
+    pub(crate) fn locate(&mut self, ctx: &Ctx, ticket: Ticket, locate: &Locate) {
+        let Some(partition) = self.state.partitions.get(locate.partition) else {
+            let reply = Reply::Located(Err(LocateError::NotFound));
+            return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
+        };
+        let leader_epoch = partition.leader_epoch(self.epoch);
+        let refused = if !append::allowed(ctx, &partition.hosted, Action::Describe) {
+            Some(LocateError::Denied)
+        } else {
+            append::check_epoch(leader_epoch, locate.leader_epoch).err().map(LocateError::Epoch)
+        };
+        if let Some(error) = refused {
+            return self.reply_now(ctx.holder, ticket, Reply::Located(Err(error)));
+        }
+        if let LocateBy::EpochEnd(epoch) = locate.by {
+            let located = locate::epoch_end(partition, leader_epoch, epoch);
+            return self.reply_now(ctx.holder, ticket, Reply::Located(Ok(located)));
+        }
+        let offset = match locate.by {
+            LocateBy::Start => Some(partition.visible_start),
+            LocateBy::End => Some(read::end_of(partition, locate.isolation)),
+            LocateBy::Timestamp(_) | LocateBy::MaxTimestamp | LocateBy::EpochEnd(_) => None,
+        };
+        if offset.is_none()
+            && let Some(time) = locate::search(locate.by)
+        {
+            let search = Search { holder: ctx.holder, ticket, partition: locate.partition };
+            return self.begin_search(search, time);
+        }
+        let located = Located { offset, timestamp_ms: None, leader_epoch };
+        self.reply_now(ctx.holder, ticket, Reply::Located(Ok(located)));
+    }
+
+    pub(crate) fn trim(&mut self, ctx: &Ctx, ticket: Ticket, trim: &Trim) {
+        let Some(partition) = self.state.partitions.get(trim.partition) else {
+            let reply = Reply::Trimmed(Err(TrimError::NotFound));
+            return self.reply_after(self.state.placement_lsn, ctx.holder, ticket, reply);
+        };
+        let decided = if self.failed {
+            Err(TrimError::LogFailed)
+        } else if !append::allowed(ctx, &partition.hosted, Action::Delete) {
+            Err(TrimError::Denied)
+        } else {
+            trim::decide(partition, trim.before)
+        };
+        let (start, after) = (partition.start, partition.last_lsn);
+        match decided {
+            Err(error) => self.reply_now(ctx.holder, ticket, Reply::Trimmed(Err(error))),
+            Ok(before) if before <= start => {
+                self.reply_after(after, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start })));
+            }
+            Ok(before) => {
+                let lsn = self.log(Record::Trim { partition: trim.partition, before });
+                self.reply_after(lsn, ctx.holder, ticket, Reply::Trimmed(Ok(Trimmed { start: before })));
+            }
+        }
+    }
+
+    pub(crate) fn describe(&mut self, ctx: &Ctx, ticket: Ticket, describe: Describe) {
+        let (described, after) = match self.state.partitions.get(describe.partition) {
+            None => (Err(DescribeError::NotFound), self.state.placement_lsn),
+            Some(partition) if !append::allowed(ctx, &partition.hosted, Action::Describe) => {
+                (Err(DescribeError::Denied), Lsn(0))
+            }
+            Some(partition) => {
+                // As it is when its last change, which the answer waits for, is durable.
+                let described = Described {
+                    start: partition.start,
+                    high: partition.next,
+                    stored_bytes: trim::stored_bytes(partition, &self.segments),
+                    pinned_bytes: trim::pinned_bytes(partition, &self.segments),
+                    producers: producers::described(&partition.producers, describe.producers_max as usize),
+                };
+                (Ok(described), partition.last_lsn)
+            }
+        };
+        self.reply_after(after, ctx.holder, ticket, Reply::Described(described));
+    }
+}

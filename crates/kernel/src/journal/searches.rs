@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Searches by time, which scan batches off the shard.
+//!
+//! Owns: the searches under way and waiting. Must not know: how a batch is scanned (`log/scan.rs`), or on which thread.
+//!
+//! Bounds: `SEARCHES_MAX` searches run, each holding one block or batch, and `WAITING_MAX` wait.
+//! A further search gets the storage error, which clients retry.
+
+use crate::effect::Effect;
+use crate::error::LocateError;
+use crate::journal::Journal;
+use crate::log::locate::{Found, Time};
+use crate::log::scan::{Look, LookFor};
+use crate::reply::{Located, Reply};
+use crate::spill::Work;
+use model::media::MediaError;
+use model::{HolderId, Offset, PartitionId, Ticket};
+use std::collections::{BTreeMap, VecDeque};
+
+const SEARCHES_MAX: usize = 16;
+const WAITING_MAX: usize = 100_000;
+
+/// A search by time, and who asked.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Search {
+    pub holder: HolderId,
+    pub ticket: Ticket,
+    pub partition: PartitionId,
+}
+
+/// A scan under way. If the scan finds nothing, the search continues at `end`, or fails with `stopped`.
+#[derive(Debug)]
+struct Scanning {
+    search: Search,
+    end: Offset,
+    stopped: Option<MediaError>,
+}
+
+/// The searches that run or wait.
+#[derive(Debug, Default)]
+pub(super) struct Searches {
+    next: u64,
+    under_way: BTreeMap<u64, Scanning>,
+    running: usize,
+    waiting: VecDeque<(Search, Time)>,
+}
+
+impl Searches {
+    pub(super) fn is_idle(&self) -> bool {
+        self.under_way.is_empty() && self.waiting.is_empty()
+    }
+}
+
+impl Journal {
+    /// Continues the search whose scan has finished.
+    pub(crate) fn time_scanned(&mut self, number: u64, time: Time, found: Option<Found>, malformed: u64) {
+        let Some(Scanning { search, end, stopped }) = self.searches.under_way.remove(&number) else { return };
+        self.figures.malformed_batches += malformed;
+        match (found, stopped) {
+            (None, None) => self.search(search, time, end),
+            (None, Some(error)) => self.search_stopped(search, error),
+            (found, _) => self.answer_search(search, found),
+        }
+    }
+
+    /// Begins a search by time, or lets it wait for its turn.
+    pub(super) fn begin_search(&mut self, search: Search, time: Time) {
+        if self.searches.running < SEARCHES_MAX {
+            self.searches.running += 1;
+            self.search(search, time, Offset(0));
+        } else if self.searches.waiting.len() < WAITING_MAX {
+            self.searches.waiting.push_back((search, time));
+        } else {
+            self.reply_now(search.holder, search.ticket, Reply::Located(Err(LocateError::Storage)));
+        }
+    }
+
+    /// Some may have been answered since the last drain.
+    pub(super) fn begin_waiting_searches(&mut self) {
+        while self.searches.running < SEARCHES_MAX
+            && let Some((search, time)) = self.searches.waiting.pop_front()
+        {
+            self.begin_search(search, time);
+        }
+    }
+
+    /// Looks into batches that were found for a search.
+    pub(super) fn look_for_time(&mut self, search: Search, task: LookFor, end: Offset, stopped: Option<MediaError>) {
+        let number = self.searches.next;
+        self.searches.next += 1;
+        self.searches.under_way.insert(number, Scanning { search, end, stopped });
+        self.effects.push_back(Effect::Work(Work::Look(Look { number, task })));
+    }
+
+    pub(super) fn answer_search(&mut self, search: Search, found: Option<Found>) {
+        let current = self.state.partitions.get(search.partition).map(|partition| partition.leader_epoch(self.epoch));
+        let located = Located {
+            offset: found.map(|found| found.offset),
+            timestamp_ms: found.map(|found| found.timestamp_ms),
+            leader_epoch: found.map(|found| found.leader_epoch).or(current).unwrap_or_default(),
+        };
+        self.end_search(search, Ok(located));
+    }
+
+    /// What would have to be looked into next is damaged, or does not come.
+    pub(super) fn search_stopped(&mut self, search: Search, error: MediaError) {
+        let error = match error {
+            MediaError::Corrupt(corrupt) => {
+                self.figures.corrupt_reads += 1;
+                LocateError::Corrupt(corrupt)
+            }
+            _ => LocateError::Storage,
+        };
+        self.end_search(search, Err(error));
+    }
+
+    /// Answers a search that was begun.
+    pub(super) fn end_search(&mut self, search: Search, result: Result<Located, LocateError>) {
+        self.searches.running -= 1;
+        // That something is gone is told once it is gone for good.
+        let after = if result == Err(LocateError::NotFound) { self.state.placement_lsn } else { model::Lsn(0) };
+        self.reply_after(after, search.holder, search.ticket, Reply::Located(result));
+    }
+}

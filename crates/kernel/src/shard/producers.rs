@@ -1,0 +1,240 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Publishes to partitions, and the ids of their producers.
+//!
+//! Owns: leased producer ids, gaps that refusals leave in sequences, publishes whose keys are being checked.
+//! Must not know: admission, which a publish has passed before it comes here; the rules of an append (`log/append.rs`).
+//!
+//! Bounds: keys are checked for `KEYS_BYTES_MAX` of batches at a time, or for one batch. Further publishes must retry.
+
+use crate::auth::{self, Action, Resource, Verdict};
+use crate::catalog::meta::{PRODUCER_IDS_LEASED, ProducerIds};
+use crate::command::{Ctx, Publish};
+use crate::effect::Effect;
+use crate::error::{ProducerError, PublishError};
+use crate::format::v1::entry::Record;
+use crate::journal::Journal;
+use crate::log::append;
+use crate::log::producers::Gaps;
+use crate::log::scan::{Look, LookFor};
+use crate::reply::{ProducerReady, Published, Reply};
+use crate::shard::queues::Queues;
+use crate::spill::Work;
+use crate::state::State;
+use model::batch::Keys;
+use model::planted::{Bug, planted};
+use model::{Lsn, Now, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket};
+use std::collections::BTreeMap;
+
+/// Batches whose keys are looked for.
+const KEYS_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// When a publish that found no room there should come again.
+const RETRY_AFTER_MS: u32 = 100;
+
+/// A shard's volatile knowledge of producers.
+#[derive(Debug)]
+pub(super) struct Producers {
+    ids: ProducerIds,
+    gaps: Gaps,
+    /// Publishes whose keys are being checked off the shard, by the number of the scan.
+    scanning: BTreeMap<u64, (Ctx, Ticket, Publish)>,
+    scanning_bytes: usize,
+    scan_next: u64,
+    duplicate_count: u64,
+}
+
+/// The producers with a borrowed journal, and with the queues that a publish may feed.
+pub(super) struct ProducerOps<'a> {
+    producers: &'a mut Producers,
+    journal: &'a mut Journal,
+    queues: &'a mut Queues,
+}
+
+impl Producers {
+    pub(super) fn new(state: &State) -> Producers {
+        Producers {
+            ids: ProducerIds::after(state.producer_next),
+            gaps: Gaps::default(),
+            scanning: BTreeMap::new(),
+            scanning_bytes: 0,
+            scan_next: 0,
+            duplicate_count: 0,
+        }
+    }
+
+    pub(super) fn with<'a>(&'a mut self, journal: &'a mut Journal, queues: &'a mut Queues) -> ProducerOps<'a> {
+        ProducerOps { producers: self, journal, queues }
+    }
+
+    /// Remembers a refusal that the producer will retry, so that its later batches cannot overtake this batch.
+    pub(super) fn note_refusal(&mut self, state: &State, publish: &Publish) {
+        self.gaps.refused(publish.partition, state.partitions.get(publish.partition), publish.batch.header());
+    }
+
+    pub(super) fn forget_partitions(&mut self, partitions: &[PartitionId]) {
+        partitions.iter().for_each(|id| self.gaps.forget(*id));
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.scanning.is_empty()
+    }
+
+    pub(super) fn duplicate_count(&self) -> u64 {
+        self.duplicate_count
+    }
+
+    #[cfg(test)]
+    pub(super) fn gaps(&self) -> &Gaps {
+        &self.gaps
+    }
+}
+
+impl ProducerOps<'_> {
+    pub(super) fn publish(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: &Publish) {
+        let Some(partition) = self.journal.state().partitions.get(publish.partition) else {
+            // With one shard, what is not here is nowhere. With more, its owner may hear of it only now.
+            if self.journal.config().shard_count > 1 {
+                self.producers.gaps.refused(publish.partition, None, publish.batch.header());
+            }
+            let reply = Reply::Published(Err(PublishError::NotFound));
+            return self.journal.reply_after(self.journal.state().placement_lsn, ctx.holder, ticket, reply);
+        };
+        let (start, visible_start) = (partition.start, partition.visible_start);
+        // What refuses may be the settings, which came with the placement.
+        let last_lsn = partition.last_lsn.max(self.journal.state().placement_lsn);
+        let mut decision = append::decide(partition, self.journal.epoch(), ctx, publish);
+        if matches!(decision, append::Decision::Append(..))
+            && let Some(expected) = self.producers.gaps.expected(partition, publish.batch.header())
+        {
+            decision = append::Decision::Refuse(PublishError::OutOfSequence { expected });
+        }
+        match decision {
+            append::Decision::Append(base_offset, leader_epoch) => {
+                let lsn = self.queues.with(self.journal).append_and_feed(now, publish, (base_offset, leader_epoch));
+                let after = if planted(Bug::AckBeforeDurable) { Lsn(0) } else { lsn };
+                let published = Published { base_offset, start, duplicate: false };
+                self.journal.published_after(after, ctx.holder, ticket, published);
+            }
+            append::Decision::Repeat(base_offset) => {
+                // The first copy may not be durable yet; then it still stands in the tail.
+                let original = partition.tail.get(partition.tail_index(base_offset));
+                let after = match original {
+                    Some(entry) if base_offset >= partition.high => self.journal.tail().lsn(entry),
+                    _ => Lsn(0),
+                };
+                self.producers.duplicate_count += 1;
+                // Nothing is waited for that moved the start since.
+                let published = Published { base_offset, start: visible_start, duplicate: true };
+                self.journal.published_after(after, ctx.holder, ticket, published);
+            }
+            append::Decision::Refuse(error) => {
+                if error == PublishError::KeysUnknown {
+                    // It will come again, before later ones of its producer.
+                    self.producers.gaps.refused(publish.partition, Some(partition), publish.batch.header());
+                }
+                self.journal.reply_after(last_lsn, ctx.holder, ticket, Reply::Published(Err(error)));
+            }
+        }
+    }
+
+    /// Answers a publish that is in the log already, or that is refused here whatever its head thinks of it. Appends nothing.
+    pub(super) fn publish_stored(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: &Publish) {
+        use append::Decision::{Append, Refuse};
+        if self.journal.has_failed() {
+            return self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(PublishError::LogFailed)));
+        }
+        let partition = self.journal.state().partitions.get(publish.partition);
+        let decision = partition.map(|partition| append::decide(partition, self.journal.epoch(), ctx, publish));
+        let after = partition.map_or(Lsn(0), |partition| partition.last_lsn).max(self.journal.state().placement_lsn);
+        match decision {
+            Some(Append(..) | Refuse(PublishError::OutOfSequence { .. } | PublishError::KeysUnknown)) => {
+                self.journal.reply_after(after, ctx.holder, ticket, Reply::Published(Err(PublishError::NotStored)));
+            }
+            _ => self.publish(now, ctx, ticket, publish),
+        }
+    }
+
+    pub(super) fn init_producer(&mut self, ctx: &Ctx, ticket: Ticket) {
+        let allowed = auth::decide(&ctx.principal, ctx.namespace, Resource::Node, Action::Write) == Verdict::Allow;
+        let refused = if !allowed {
+            Some(ProducerError::Denied)
+        } else if self.journal.config().shard != ShardId::META {
+            Some(ProducerError::NotOwner)
+        } else if self.journal.has_failed() {
+            Some(ProducerError::LogFailed)
+        } else {
+            None
+        };
+        if let Some(error) = refused {
+            return self.journal.reply_now(ctx.holder, ticket, Reply::Producer(Err(error)));
+        }
+        let id = match self.producers.ids.take() {
+            Some(id) => id,
+            None => {
+                if !self.journal.has_room() {
+                    let error = match self.journal.is_storage_full() {
+                        true => ProducerError::StorageFull,
+                        false => ProducerError::Overloaded { retry_after_ms: crate::quota::DELAY_MS_MAX as u32 },
+                    };
+                    return self.journal.reply_now(ctx.holder, ticket, Reply::Producer(Err(error)));
+                }
+                let id = self.journal.state().producer_next;
+                self.journal.log(Record::ProducerIds { next: id + PRODUCER_IDS_LEASED });
+                self.producers.ids = ProducerIds::after(id);
+                self.producers.ids.leased(self.journal.state().producer_next);
+                self.producers.ids.take().unwrap_or(id)
+            }
+        };
+        let ready = ProducerReady { id: ProducerId(id as i64), epoch: ProducerEpoch(0) };
+        self.journal.reply_after(self.journal.state().producer_ids_lsn, ctx.holder, ticket, Reply::Producer(Ok(ready)));
+    }
+
+    /// Starts a scan for records without a key. Returns the publish if its answer does not depend on the keys.
+    pub(super) fn check_keys(&mut self, ctx: &Ctx, ticket: Ticket, publish: Publish) -> Option<Publish> {
+        let partition = self.journal.state().partitions.get(publish.partition);
+        let decision = partition.map(|partition| append::decide(partition, self.journal.epoch(), ctx, &publish));
+        if decision != Some(append::Decision::Refuse(PublishError::KeysUnknown)) {
+            return Some(publish);
+        }
+        let producers = &mut *self.producers;
+        let bytes = producers.scanning_bytes + publish.batch.bytes().len();
+        if producers.scanning_bytes > 0 && bytes > KEYS_BYTES_MAX {
+            producers.note_refusal(self.journal.state(), &publish);
+            let error = PublishError::Overloaded { retry_after_ms: RETRY_AFTER_MS };
+            self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
+            return None;
+        }
+        let scan = Look { number: producers.scan_next, task: LookFor::Keys(publish.batch.clone()) };
+        producers.scan_next += 1;
+        producers.scanning_bytes = bytes;
+        producers.scanning.insert(scan.number, (ctx.clone(), ticket, publish));
+        self.journal.emit_after(Lsn(0), Effect::Work(Work::Look(scan)));
+        None
+    }
+
+    /// Ends a scan for keys. Returns the publish if every record has a key, and refuses the publish otherwise.
+    pub(super) fn keys_scanned(&mut self, number: u64, keys: Keys) -> Option<(Ctx, Ticket, Publish)> {
+        let (ctx, ticket, publish) = self.producers.scanning.remove(&number)?;
+        self.producers.scanning_bytes -= publish.batch.bytes().len();
+        let error = match keys {
+            Keys::All => return Some((ctx, ticket, Publish { has_keys: true, ..publish })),
+            Keys::Missing { offset_delta } => PublishError::KeyMissing { record: offset_delta },
+            Keys::Malformed => PublishError::Malformed,
+        };
+        self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
+        None
+    }
+}
+
+/// Its answer is known whatever the tail has room for: it stands in the log already, or is refused for its size. A repeat that
+/// was made to wait while later batches got in would leave its window, and its offset be forgotten.
+pub(super) fn needs_no_room(journal: &Journal, ctx: &Ctx, publish: &Publish) -> bool {
+    let partition = journal.state().partitions.get(publish.partition);
+    partition.is_some_and(|partition| {
+        matches!(
+            append::decide(partition, journal.epoch(), ctx, publish),
+            append::Decision::Repeat(_)
+                | append::Decision::Refuse(PublishError::TooLarge { .. } | PublishError::DuplicateForgotten)
+        )
+    })
+}

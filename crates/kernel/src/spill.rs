@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Segments and checkpoints as whole blobs: building, loading and accounting.
+//!
+//! Owns: pure computations and indexes. Must not know: when a spill, merge or compaction runs (`journal/spill/`).
+
+pub mod checkpoint;
+mod packing;
+pub mod read_blob;
+pub mod segment_index;
+pub mod segments;
+mod sharing;
+#[cfg(test)]
+mod test_blobs;
+pub mod work;
+
+pub use work::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone};
