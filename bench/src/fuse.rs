@@ -14,9 +14,9 @@
 pub mod files;
 mod wire;
 
+use checker::rng::Rng;
 use files::{Call, Errno, Files, Place};
 use rustix::mount::{MountFlags, UnmountFlags};
-use sim::rng::Rng;
 use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The kill loop: `kill -9` under load, start again, and look for anything that was acknowledged or seen and is not there.
 //!
-//! Owns: the rounds, the moments of the kills, the verdict. The rules about records and commits are the checker's (`sim::checker`),
+//! Owns: the rounds, the moments of the kills, the verdict. The rules about records and commits are the checker's (`checker`),
 //! shared with the simulator; those about topics, settings and groups are the keepers' (`keep.rs`).
 //! Must not know: how the broker keeps its promises.
 //!
@@ -30,13 +30,13 @@ use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
 use crate::process;
 use crate::wire::{self, Code, Connection, WireError, now_ms};
 use bytes::Bytes;
+use checker::Report;
+use checker::history::{Event, History};
+use checker::rng::Rng;
+use checker::value;
 use keep::channel;
 use model::batch::{self, NewRecord, Numbering};
 use shared::Shared;
-use sim::checker::{self, Report};
-use sim::history::{Event, History};
-use sim::rng::Rng;
-use sim::value;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;

@@ -2,7 +2,7 @@
 //! Power cuts: the real broker in a machine that loses its power under load, and a look for anything that was acknowledged or seen
 //! and is not there.
 //!
-//! Owns: the cuts, their moments, the verdict. Load and rules are the kill loop's (`kill::load`, `sim::checker`).
+//! Owns: the cuts, their moments, the verdict. Load and rules are the kill loop's (`kill::load`, `checker`).
 //! Must not know: how the broker keeps its promises.
 //!
 //! One cut: the machine boots, its file system replays its journal, the broker starts and answers; clients that live through all
@@ -22,11 +22,11 @@ use crate::kill::load;
 use crate::kill::shared::{PARTITIONS, Shared, TOPIC};
 use crate::kill::verdict::{Findings, Tally, percentile, show, tell};
 use crate::wire::{Code, Connection, LATEST, WireError};
+use checker::Report;
+use checker::history::{Event, History};
+use checker::rng::Rng;
 use drive::{Aim, Cut, Pace};
 use guest::{Guest, GuestPlan};
-use sim::checker::{self, Report};
-use sim::history::{Event, History};
-use sim::rng::Rng;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

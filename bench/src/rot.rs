@@ -15,9 +15,9 @@ mod directory;
 mod reading;
 
 use crate::broker::{Broker, BrokerPlan};
+use checker::rng::Rng;
 use damage::Damage;
 use directory::Written;
-use sim::rng::Rng;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

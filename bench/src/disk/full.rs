@@ -16,9 +16,8 @@ use crate::kill::verdict::tell;
 use crate::process;
 use crate::wire::{Code, Connection, WireError, now_ms};
 use bytes::Bytes;
+use checker::history::{Event, History};
 use model::batch::{self, NewRecord, Numbering};
-use sim::checker;
-use sim::history::{Event, History};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -76,7 +75,7 @@ impl Filler {
             Err(error) => return Err(format!("topic {topic}: {error}")),
         }
         // Bytes that nothing makes smaller.
-        let mut rng = sim::rng::Rng::new(7);
+        let mut rng = checker::rng::Rng::new(7);
         let value: Vec<u8> = (0..BATCH_BYTES / 8).flat_map(|_| rng.bits().to_le_bytes()).collect();
         let record = NewRecord { value: Some(value.into()), timestamp_ms: now_ms(), ..NewRecord::default() };
         let batch = batch::build(&[record], Numbering::NONE).bytes().clone();

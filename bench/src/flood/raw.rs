@@ -5,8 +5,8 @@
 
 use crate::kill::shared::Doors;
 use crate::wire::codec::Encoder;
+use checker::rng::Rng;
 use rustix::net::{AddressFamily, SocketType, sockopt};
-use sim::rng::Rng;
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};

@@ -9,7 +9,7 @@
 //! - After a failed sync some pages are durable; the others read well and are *lost*: a later sync does not cover them until they are
 //!   written again. That is what Linux does after a failed write-back.
 
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::collections::BTreeMap;
 
 /// All bytes of all files together; beyond, there is no space.

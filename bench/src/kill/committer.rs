@@ -8,8 +8,8 @@
 use super::shared::{PARTITIONS, Shared, TOPIC};
 use crate::wire::groups::Membership;
 use crate::wire::{Code, Connection, WireError};
-use sim::history::{Event, Op};
-use sim::rng::Rng;
+use checker::history::{Event, Op};
+use checker::rng::Rng;
 use std::time::{Duration, Instant};
 
 const SESSION_MS: i32 = 15_000;

@@ -22,7 +22,7 @@ pub mod writer;
 use super::shared::Shared;
 use crate::wire::{self, Code, Connection, FetchBounds, WireError};
 use bytes::Bytes;
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::fmt;
 use std::thread::Scope;
 use std::time::Duration;

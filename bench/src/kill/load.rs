@@ -11,8 +11,8 @@ use super::sender::{self, SenderPlan};
 use super::shared::{PARTITIONS, Shared, TOPIC};
 use crate::broker::Broker;
 use crate::wire::{Code, Connection, LATEST, WireError};
-use sim::rng::Rng;
-use sim::value;
+use checker::rng::Rng;
+use checker::value;
 use std::thread::Scope;
 use std::time::Duration;
 

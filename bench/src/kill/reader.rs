@@ -3,10 +3,10 @@
 
 use super::shared::{PARTITIONS, Shared, TOPIC};
 use crate::wire::{self, Api, Code, Connection, EARLIEST, FetchBounds, FetchSession, Fetched, WireError};
-use sim::checker::NOT_A_VALUE;
-use sim::history::{Event, Op};
-use sim::rng::Rng;
-use sim::value;
+use checker::NOT_A_VALUE;
+use checker::history::{Event, Op};
+use checker::rng::Rng;
+use checker::value;
 
 /// Nobody waits long: the moment of the fault matters.
 const BOUNDS: FetchBounds =

@@ -10,12 +10,12 @@
 use super::shared::{PARTITIONS, Shared, TOPIC};
 use crate::wire::{Code, Connection, Produced, WireError, now_ms};
 use bytes::Bytes;
+use checker::history::{Event, Op, Producer};
+use checker::rng::Rng;
+use checker::value;
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
 use model::{ProducerEpoch, ProducerId};
-use sim::history::{Event, Op, Producer};
-use sim::rng::Rng;
-use sim::value;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use super::verdict::Findings;
 use crate::amqp::connection as amqp;
 use crate::broker::Broker;
 use crate::wire::Connection;
-use sim::history::{Event, History, Op};
+use checker::history::{Event, History, Op};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

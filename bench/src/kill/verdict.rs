@@ -3,7 +3,7 @@
 //!
 //! Owns: what counts as clean, how much is shown. Must not know: how the load was made, what took the broker down.
 
-use sim::checker::Report;
+use checker::Report;
 use std::fmt;
 
 /// Violations and findings that are shown; the evidence has all of them.

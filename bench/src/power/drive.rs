@@ -16,7 +16,7 @@
 //!
 //! Source: the NBD protocol document, fixed newstyle handshake, `NBD_OPT_GO`, simple replies. One client; only flushes are answered late.
 
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::fs::{File, OpenOptions};

@@ -9,7 +9,7 @@
 use super::drive::{Aim, Cut, Drive, Pace, Trigger};
 use crate::kill::shared::Doors;
 use crate::process;
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -3,7 +3,7 @@
 //!
 //! Owns: the choice, and the file's bytes before and after. Must not know: layouts.
 
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::fmt;
 use std::fs;
 use std::io;

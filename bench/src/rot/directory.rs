@@ -8,9 +8,9 @@
 use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
 use crate::wire::{Code, Connection, now_ms};
 use bytes::Bytes;
+use checker::rng::Rng;
+use checker::value;
 use model::batch::{self, NewRecord, Numbering};
-use sim::rng::Rng;
-use sim::value;
 use std::path::Path;
 use std::time::Duration;
 

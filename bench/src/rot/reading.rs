@@ -5,7 +5,7 @@
 
 use super::directory::{Record, Written};
 use crate::wire::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError};
-use sim::value;
+use checker::value;
 use std::net::SocketAddr;
 use std::time::Duration;
 

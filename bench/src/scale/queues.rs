@@ -170,7 +170,7 @@ fn publish_delayed(mut publisher: Connection, count: u64, first_ms: i64) -> Resu
     publisher.call(frames::CONFIRM_SELECT, &Arguments::default().u8(0), frames::CONFIRM_SELECT_OK)?;
     let mut sockets = Sockets::new(vec![publisher])?;
     let mut unconfirmed = Unconfirmed::default();
-    let mut rng = sim::rng::Rng::new(9);
+    let mut rng = checker::rng::Rng::new(9);
     let mut body = [0; BODY_BYTES];
     let mut sent = 0;
     while sent < count || unconfirmed.count() > 0 {

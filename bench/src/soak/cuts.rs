@@ -6,7 +6,7 @@
 //!
 //! Each connection has two threads, one a direction; both end with it. At most [`CONNECTIONS_MAX`] at once: more are closed at once.
 
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

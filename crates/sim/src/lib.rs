@@ -10,18 +10,16 @@
 //! checker. More: `docs/internals/simulation.md`.
 
 pub mod actors;
-pub mod checker;
 pub mod clock;
 pub mod disk;
 pub mod guard;
-pub mod history;
 pub mod network;
 pub mod process;
 pub mod records;
-pub mod rng;
 pub mod scenarios;
 pub mod service;
 pub mod shrink;
 pub mod sometimes;
-pub mod value;
 pub mod world;
+
+pub use ::checker::{self, history, rng, value};

@@ -23,9 +23,8 @@ const BUILDERS: [(&str, &[&str]); 3] = [("podman", &["info"]), ("docker", &["inf
 
 /// The step of `cargo xtask test`.
 pub fn step(workspace: &Workspace, report: &mut Report) {
-    let kept = process::keep(&mut workspace.cargo(programs::BROKER_BUILD), &workspace.log("deploy build"), |_| {});
-    if !kept.ok {
-        return report.fail("broker build", &kept.output);
+    if let Err(why) = programs::BROKER.ensure(workspace) {
+        return report.fail("broker build", &why);
     }
     unit(workspace, report);
     report.check("container toolchain", toolchain(workspace));

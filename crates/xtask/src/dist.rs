@@ -60,7 +60,7 @@ fn count(workspace: &Workspace, folder: &Path, counts: &Path) -> Result<bool, St
     let merge = profdata(workspace)?;
     let written = folder.join("counted");
     let Some(broker) = cargo_build(workspace, folder, "-Cprofile-generate=", &written)? else { return Ok(false) };
-    if !process::pass_through(&mut workspace.cargo(programs::BENCH_BUILD))? {
+    if !process::pass_through(&mut programs::BENCH.command(workspace))? {
         return Ok(false);
     }
     // Of earlier ones.

@@ -17,9 +17,9 @@ const SECONDS_DEFAULT: u64 = 60;
 const SECONDS_IN_TEST: u64 = 10;
 
 /// The step of `cargo xtask test`.
-pub fn step(workspace: &Workspace, report: &mut Report) {
+pub fn step(workspace: &Workspace, seed: u64, report: &mut Report) {
     match workspace.read("fuzz/Cargo.toml") {
-        Ok(manifest) => run(workspace, SECONDS_IN_TEST, &names(&manifest), report),
+        Ok(manifest) => run(workspace, SECONDS_IN_TEST, Some(seed), &names(&manifest), report),
         Err(why) => report.fail("fuzz", &why),
     }
 }
@@ -45,10 +45,10 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         targets = known;
     }
     programs::install(workspace, "cargo-fuzz")?;
-    crate::counted(|report| run(workspace, seconds, &targets, report))
+    crate::counted(|report| run(workspace, seconds, None, &targets, report))
 }
 
-fn run(workspace: &Workspace, seconds: u64, targets: &[String], report: &mut Report) {
+fn run(workspace: &Workspace, seconds: u64, seed: Option<u64>, targets: &[String], report: &mut Report) {
     let missing = missing_tool(workspace);
     for target in targets {
         let name = format!("fuzz {target}");
@@ -67,6 +67,7 @@ fn run(workspace: &Workspace, seconds: u64, targets: &[String], report: &mut Rep
         command
             .args(["+nightly", "fuzz", "run", target, &found, &format!("fuzz/corpus/seeds/{target}"), "--"])
             .args([format!("-max_total_time={seconds}"), "-rss_limit_mb=2048".to_string(), "-timeout=20".to_string()])
+            .args(seed.map(|seed| format!("-seed={seed}")))
             .env_remove("RUSTUP_TOOLCHAIN")
             .env_remove("CARGO")
             .current_dir(&workspace.root);

@@ -27,7 +27,9 @@ use workspace::Workspace;
 const USAGE: &str = "\
 cargo xtask COMMAND
 
-  test [--list] [--only STEP]...      every check there is; the last line counts them
+  test [--list] [--seed N] [--only STEP]...
+                                      run every check; the last line counts the results
+  test --quick                        format, tidy, and the lints and tests of the changed crates
   tidy                                the repository's own rules
   dist [--fresh]                      the broker as it is installed, built for what it does under load: target/profiled/polylog
   sim [ARGS]                          the simulator (cargo xtask sim --help)

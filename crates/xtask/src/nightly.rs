@@ -16,7 +16,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// All of it, over all starts of one night.
 const MINUTES_MAX: u64 = 240;
@@ -137,8 +137,9 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
         if spent_s + step.minutes_max * 60 > MINUTES_MAX * 60 {
             continue;
         }
-        println!("nightly: cargo xtask {command}");
-        let outcome = run(workspace, &itself, command, step.minutes_max);
+        let seeded = with_seed(command, UNIX_EPOCH.elapsed().map_err(|why| why.to_string())?.as_millis());
+        println!("nightly: cargo xtask {seeded}");
+        let outcome = run(workspace, &itself, &seeded, step.minutes_max);
         println!("    {}, {} s: {}", if outcome.passed { "passed" } else { "FAILED" }, outcome.seconds, outcome.said);
         let place = place(&folder, command);
         fs::write(&place, outcome.to_text()).map_err(|why| format!("{}: {why}", place.display()))?;
@@ -148,6 +149,15 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     write_report(&folder, &commit, &commands, &ended)?;
     println!("report: {}", folder.join("report.md").display());
     Ok(ended.iter().all(|ended| ended.as_ref().is_some_and(|ended| ended.passed)))
+}
+
+/// Gives a new seed to a command whose default seed is fixed. The torture rigs and the fuzzer pick their own seeds.
+fn with_seed(command: &str, seed: u128) -> String {
+    match command {
+        "test" => format!("test --seed {seed}"),
+        _ if command.contains("--seeds") => format!("{command} --from {seed}"),
+        _ => command.to_owned(),
+    }
 }
 
 /// Of a tree with changes that are not committed no report is made: nobody could say later what it speaks of.
@@ -206,6 +216,12 @@ fn report(commit: &str, commands: &[String], ended: &[Option<Ended>]) -> String 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_night_uses_new_seeds() {
+        let seeded = ["test", "sim rot --seeds 5", "sim --planted"].map(|command| with_seed(command, 7));
+        assert_eq!(seeded, ["test --seed 7", "sim rot --seeds 5 --from 7", "sim --planted"]);
+    }
 
     #[test]
     fn a_night_is_long_enough_for_every_step() {

@@ -88,6 +88,15 @@ pub fn answer(command: &mut Command) -> Result<String, String> {
     }
 }
 
+/// Gives the lowest priority to the calling thread and to the programs that the thread starts.
+///
+/// # Errors
+/// `/proc` or `renice` is missing.
+pub fn lower_thread_priority() -> Result<(), String> {
+    let thread = std::fs::read_link("/proc/thread-self").map_err(|why| why.to_string())?;
+    answer(Command::new("renice").args(["19", "-p"]).args(thread.file_name())).map(drop)
+}
+
 /// Where a program of that name stands in `PATH`.
 pub fn which(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;

@@ -1,22 +1,56 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Builds and runs the project's own programs: the broker, the simulator, the load and kill programs; installs the tools of cargo that a
-//! machine may lack.
+//! Builds and runs the project's programs (broker, simulator, load generator) and installs missing cargo tools.
 //!
-//! Few builds: the broker and `polylog-bench` in profile `release`, the simulator in profile `sim`; the broker that is measured is the one that is installed
-//! (`dist`). The environment that cargo looks at is never changed between the others, so nothing is compiled twice for that reason.
+//! All three programs use the `release` profile, so their libraries compile once. Benchmarks use `dist.rs` instead.
 
 use crate::dist;
 use crate::process;
 use crate::workspace::Workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
-/// The real broker, as a user would build it.
-pub const BROKER_BUILD: &[&str] = &["build", "--release", "--locked", "--package", "node"];
-/// Load generator and kill loop.
-pub const BENCH_BUILD: &[&str] = &["build", "--release", "--locked", "--package", "bench"];
-/// The simulator, with assertions and with the bugs that it can switch on.
-pub const SIM_BUILD: &[&str] = &["build", "--profile", "sim", "--locked", "--package", "sim", "--features", "planted"];
+/// A cargo build that runs at most once in this process.
+///
+/// Even a build with nothing to do takes cargo's directory lock, and would wait for the other test lane's compiler.
+pub struct Build {
+    name: &'static str,
+    arguments: &'static str,
+    outcome: OnceLock<Result<(), String>>,
+}
+
+/// The broker as a user builds it.
+pub static BROKER: Build = Build::new("broker", "build --release --package node");
+/// The load generator and the torture rigs.
+pub static BENCH: Build = Build::new("bench", "build --release --package bench");
+/// The simulator with its planted bugs. Debug assertions are on in our crates only, so libraries need no rebuild.
+pub static SIM: Build = Build::new(
+    "sim",
+    "build --release --package sim --features planted \
+     --config profile.release.debug-assertions=true --config profile.release.package.'*'.debug-assertions=false",
+);
+/// The test programs and the debug broker.
+pub static TESTS: Build = Build::new("tests", "test --workspace --no-run");
+
+impl Build {
+    const fn new(name: &'static str, arguments: &'static str) -> Build {
+        Build { name, arguments, outcome: OnceLock::new() }
+    }
+
+    /// The cargo command of this build.
+    pub fn command(&self, workspace: &Workspace) -> Command {
+        workspace.cargo(&self.arguments.split(' ').chain(["--locked"]).collect::<Vec<_>>())
+    }
+
+    /// Builds quietly, or waits for the lane that is building already.
+    ///
+    /// # Errors
+    /// Cargo's output.
+    pub fn ensure(&self, workspace: &Workspace) -> Result<(), String> {
+        let log = workspace.log(&format!("{} build", self.name));
+        self.outcome.get_or_init(|| process::keep(&mut self.command(workspace), &log, |_| {}).into_check()).clone()
+    }
+}
 
 /// Where the broker is once built.
 pub fn broker(workspace: &Workspace) -> PathBuf {
@@ -30,12 +64,12 @@ pub fn bench_program(workspace: &Workspace) -> PathBuf {
 
 /// Where the simulator is once built.
 pub fn sim_program(workspace: &Workspace) -> PathBuf {
-    workspace.program("sim", "polylog-sim")
+    workspace.program("release", "polylog-sim")
 }
 
 /// `cargo xtask sim ARGS`.
 pub fn sim(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    if !process::pass_through(&mut workspace.cargo(SIM_BUILD))? {
+    if !process::pass_through(&mut SIM.command(workspace))? {
         return Ok(false);
     }
     process::pass_through(Command::new(sim_program(workspace)).args(arguments).current_dir(&workspace.root))
@@ -63,7 +97,7 @@ fn with_bench(
     arguments: &[String],
     broker: impl FnOnce() -> Result<Option<PathBuf>, String>,
 ) -> Result<bool, String> {
-    if !process::pass_through(&mut workspace.cargo(BENCH_BUILD))? {
+    if !process::pass_through(&mut BENCH.command(workspace))? {
         return Ok(false);
     }
     let Some(broker) = broker()? else { return Ok(false) };
@@ -88,12 +122,12 @@ pub fn bench_command(workspace: &Workspace, broker: &Path, arguments: &[String])
 }
 
 fn clean_broker(workspace: &Workspace) -> Result<Option<PathBuf>, String> {
-    Ok(process::pass_through(&mut workspace.cargo(BROKER_BUILD))?.then(|| broker(workspace)))
+    Ok(process::pass_through(&mut BROKER.command(workspace))?.then(|| broker(workspace)))
 }
 
 fn planted_broker(workspace: &Workspace) -> Result<Option<PathBuf>, String> {
     let target = workspace.target.join("planted");
-    let mut build = workspace.cargo(BROKER_BUILD);
+    let mut build = BROKER.command(workspace);
     build.args(["--features", "planted", "--target-dir"]).arg(&target);
     Ok(process::pass_through(&mut build)?.then(|| target.join("release").join("polylog")))
 }

@@ -225,15 +225,9 @@ fn namespaces() -> Result<Command, String> {
 }
 
 fn run_in_namespaces(workspace: &Workspace, command: &mut Command, page: &str, report: &mut Report) {
-    // Built outside: a fresh network namespace reaches no registry. Only README.md speaks of more than the broker.
-    let builds = [("broker", programs::BROKER_BUILD), ("bench", programs::BENCH_BUILD), ("sim", programs::SIM_BUILD)];
-    let needed = if page == PAGE { builds.len() } else { 1 };
-    for (name, build) in builds.into_iter().take(needed) {
-        let name = format!("{name} build");
-        let build = process::keep(&mut workspace.cargo(build), &workspace.log(&name), |_| {});
-        if !build.ok {
-            return report.fail(&format!("readme: {name}"), &build.output);
-        }
+    // A fresh network namespace reaches no registry, so the build runs outside.
+    if let Err(why) = programs::BROKER.ensure(workspace) {
+        return report.fail("readme: broker build", &why);
     }
     let this = match std::env::current_exe() {
         Ok(this) => this,

@@ -1,93 +1,182 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `cargo xtask test`: every check there is, one step after another, one line a step, and a last line that counts.
+//! `cargo xtask test`: runs every check, prints one line for each step, and counts the results in its last line.
 //!
-//! Ordered from the quick to the slow, so that a slip is told in seconds. A step that fails does not stop the next: one run tells all.
+//! Steps run in two lanes. Tests against a real broker mostly wait, so the compiler and the simulator use the idle
+//! processors at the lowest priority. A failed step does not stop the others.
+//!
+//! Random input comes from one fixed seed, so a commit that passed once passes again. `nightly.rs` picks new seeds.
 
 use crate::process;
 use crate::programs;
 use crate::report::Report;
 use crate::workspace::Workspace;
 use crate::{conformance, deploy, fuzz, readme, tidy};
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Instant;
+
+const SEED_DEFAULT: u64 = 1;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    /// Takes seconds, and runs before the two other lanes.
+    First,
+    /// Has deadlines in real time.
+    Foreground,
+    /// Needs processor time only, and yields to the foreground.
+    Background,
+}
 
 struct Step {
     name: &'static str,
     about: &'static str,
-    run: fn(&Workspace, &mut Report),
+    lane: Lane,
+    run: fn(&Run, &mut Report),
+}
+
+/// The input of every step.
+struct Run<'a> {
+    workspace: &'a Workspace,
+    seed: u64,
+    /// Cargo's arguments that select the crates for clippy and the unit tests.
+    packages: Vec<String>,
 }
 
 const STEPS: &[Step] = &[
-    Step { name: "format", about: "cargo fmt --check", run: format },
-    Step { name: "tidy", about: "the repository's own rules", run: |workspace, report| tidy::run(workspace, report) },
-    Step { name: "clippy", about: "no warning in any target", run: clippy },
-    Step { name: "unit", about: "cargo test: unit, property, contract, script and node tests", run: unit },
-    Step { name: "sim", about: "simulator seeds with one shard and two, planted bugs found", run: sim },
-    Step { name: "conformance", about: "real clients and bad input against the real broker", run: conformance::step },
+    Step { name: "format", about: "cargo fmt --check", lane: Lane::First, run: format },
+    Step {
+        name: "tidy",
+        about: "the repository's own rules",
+        lane: Lane::First,
+        run: |run, report| tidy::run(run.workspace, report),
+    },
+    Step { name: "build", about: "the programs that later steps need", lane: Lane::Background, run: build },
+    Step { name: "clippy", about: "no warning in any target", lane: Lane::Background, run: clippy },
+    Step { name: "sim", about: "simulator seeds and planted bugs", lane: Lane::Background, run: sim },
+    Step {
+        name: "conformance",
+        about: "real clients and bad input against the real broker",
+        lane: Lane::Foreground,
+        run: |run, report| conformance::step(run.workspace, report),
+    },
     Step {
         name: "deploy",
-        about: "the systemd unit and the container image, by the tools that use them",
-        run: deploy::step,
+        about: "the systemd unit and the container image, checked by their own tools",
+        lane: Lane::Foreground,
+        run: |run, report| deploy::step(run.workspace, report),
     },
-    Step { name: "torture", about: "kill -9 under load, and damage at rest, a few rounds each", run: torture },
     Step {
         name: "readme",
-        about: "the blocks of README.md and docs/user/, as a user would run them",
-        run: readme::step,
+        about: "the shell blocks of README.md and docs/user/",
+        lane: Lane::Foreground,
+        run: |run, report| readme::step(run.workspace, report),
     },
-    Step { name: "fuzz", about: "each fuzz target for a moment, where the tools are", run: fuzz::step },
+    Step { name: "unit", about: "unit, property, script and node tests", lane: Lane::Foreground, run: unit },
+    Step { name: "torture", about: "kill -9 under load, and damage at rest", lane: Lane::Foreground, run: torture },
+    Step {
+        name: "fuzz",
+        about: "a short run of each fuzz target, where cargo-fuzz is installed",
+        lane: Lane::Foreground,
+        run: |run, report| fuzz::step(run.workspace, run.seed, report),
+    },
 ];
 
-/// See the module.
+const QUICK_STEPS: [&str; 4] = ["format", "tidy", "clippy", "unit"];
+
+/// Runs the steps that `arguments` select, and returns whether all passed.
+///
+/// # Errors
+/// An argument is unknown, or git cannot list the changes for `--quick`.
 pub fn run(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
+    let mut run = Run { workspace, seed: SEED_DEFAULT, packages: vec!["--workspace".to_owned()] };
     let mut only = Vec::new();
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
         match word.as_str() {
             "--list" => {
-                for step in STEPS {
-                    println!("{:12} {}", step.name, step.about);
-                }
+                STEPS.iter().for_each(|step| println!("{:12} {}", step.name, step.about));
                 return Ok(true);
             }
             "--only" => {
-                let name = words.next().ok_or("--only needs a step (--list tells them)")?;
-                if !STEPS.iter().any(|step| step.name == name) {
-                    return Err(format!("no step is called {name:?} (--list tells them)"));
-                }
-                only.push(name.clone());
+                let step = words.next().and_then(|name| STEPS.iter().find(|step| step.name == name));
+                only.push(step.ok_or("--only needs one of the steps that --list prints")?.name);
             }
-            other => return Err(format!("what is {other:?}? (--list, --only STEP)")),
+            "--quick" => {
+                only.extend(QUICK_STEPS);
+                run.packages = packages_of(&changed_files(workspace)?);
+                println!("quick: {}", run.packages.join(" "));
+            }
+            "--seed" => run.seed = words.next().and_then(|word| word.parse().ok()).ok_or("--seed needs a number")?,
+            other => return Err(format!("unknown argument {other:?} (--list, --only STEP, --quick, --seed N)")),
         }
     }
     let began = Instant::now();
-    let mut whole = Report::default();
-    for step in STEPS.iter().filter(|step| only.is_empty() || only.iter().any(|name| name == step.name)) {
-        let step_began = Instant::now();
-        let mut report = Report::default();
-        (step.run)(workspace, &mut report);
-        let seconds = step_began.elapsed().as_secs_f64();
-        println!("{:12} {}, {seconds:.1} s: {}", step.name, report.last_line(), step.about);
-        whole.absorb(report);
-    }
-    println!("\nall steps: {:.1} s", began.elapsed().as_secs_f64());
+    let mut whole = run_lane(&run, Lane::First, &only);
+    std::thread::scope(|scope| {
+        let background = scope.spawn(|| {
+            if let Err(why) = process::lower_thread_priority() {
+                println!("the background lane keeps the normal priority: {why}");
+            }
+            run_lane(&run, Lane::Background, &only)
+        });
+        whole.absorb(run_lane(&run, Lane::Foreground, &only));
+        whole.absorb(background.join().expect("a step panicked"));
+    });
+    println!("\nall steps: {:.1} s, seed {}", began.elapsed().as_secs_f64(), run.seed);
     print!("{}", whole.recapitulation());
     println!("{}", whole.last_line());
     Ok(whole.clean())
 }
 
-fn format(workspace: &Workspace, report: &mut Report) {
+fn run_lane(run: &Run, lane: Lane, only: &[&str]) -> Report {
+    let mut whole = Report::default();
+    for step in STEPS.iter().filter(|step| step.lane == lane && (only.is_empty() || only.contains(&step.name))) {
+        let began = Instant::now();
+        let mut report = Report::default();
+        (step.run)(run, &mut report);
+        println!("{:12} {}, {:.1} s: {}", step.name, report.last_line(), began.elapsed().as_secs_f64(), step.about);
+        whole.absorb(report);
+    }
+    whole
+}
+
+/// The uncommitted files, one a line. In a clean tree, the files of the last commit.
+fn changed_files(workspace: &Workspace) -> Result<String, String> {
+    let git = |words: &str| process::answer(Command::new("git").args(words.split(' ')).current_dir(&workspace.root));
+    let uncommitted = git("diff --name-only --diff-filter=d HEAD")? + &git("ls-files --others --exclude-standard")?;
+    if uncommitted.is_empty() { git("show --name-only --diff-filter=d --format=") } else { Ok(uncommitted) }
+}
+
+/// Cargo's arguments for the crates that contain `files`. A change outside every crate selects the whole workspace.
+fn packages_of(files: &str) -> Vec<String> {
+    let package = |file: &str| match file.split('/').collect::<Vec<_>>()[..] {
+        ["crates", name, _, ..] | [name @ "bench", ..] => Some(format!("--package={name}")),
+        _ => None,
+    };
+    let packages: BTreeSet<String> = files.lines().filter_map(package).collect();
+    if packages.is_empty() { vec!["--workspace".to_owned()] } else { packages.into_iter().collect() }
+}
+
+fn format(Run { workspace, .. }: &Run, report: &mut Report) {
     let kept = process::keep(&mut workspace.cargo(&["fmt", "--all", "--check"]), &workspace.log("format"), |_| {});
     report.check("format", kept.into_check());
 }
 
-fn clippy(workspace: &Workspace, report: &mut Report) {
-    let mut command = workspace.cargo(&["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"]);
+fn build(run: &Run, report: &mut Report) {
+    for build in [&programs::TESTS, &programs::BENCH] {
+        report.check("build", build.ensure(run.workspace));
+    }
+}
+
+fn clippy(Run { workspace, packages, .. }: &Run, report: &mut Report) {
+    let mut command = workspace.cargo(&["clippy", "--all-targets", "--locked"]);
+    command.args(packages).args(["--", "-D", "warnings"]);
     report.check("clippy", process::keep(&mut command, &workspace.log("clippy"), |_| {}).into_check());
 }
 
-fn unit(workspace: &Workspace, report: &mut Report) {
-    let mut command = workspace.cargo(&["test", "--workspace", "--locked", "--no-fail-fast"]);
+fn unit(Run { workspace, seed, packages }: &Run, report: &mut Report) {
+    let mut command = workspace.cargo(&["test", "--locked", "--no-fail-fast"]);
+    command.args(packages).env("PROPTEST_RNG_SEED", seed.to_string());
     let kept = process::keep(&mut command, &workspace.log("unit"), |_| {});
     count_tests(&kept.output, report);
     if !kept.ok && report.clean() {
@@ -138,37 +227,37 @@ fn failure_text(output: &str) -> String {
     text
 }
 
-/// Seeds of a run inside `cargo xtask test`: some seconds each. `cargo xtask sim --seeds 100000` is for a longer look.
-const SIM_RUNS: &[(&str, &[&str])] = &[
-    ("sim kernel, 1 shard", &["kernel", "--seeds", "3000", "--shards", "1"]),
-    ("sim kernel, 2 shards", &["kernel", "--seeds", "3000", "--shards", "2"]),
-    ("sim kafka, 1 shard", &["kafka", "--seeds", "300", "--shards", "1"]),
-    ("sim kafka, 2 shards", &["kafka", "--seeds", "300", "--shards", "2"]),
-    ("sim groups, 1 shard", &["groups", "--seeds", "500", "--shards", "1"]),
-    ("sim groups, 2 shards", &["groups", "--seeds", "300", "--shards", "2"]),
-    ("sim compaction, 1 shard", &["compaction", "--seeds", "500", "--shards", "1"]),
-    ("sim compaction, 2 shards", &["compaction", "--seeds", "300", "--shards", "2"]),
-    ("sim queues, 1 shard", &["queues", "--seeds", "500", "--shards", "1"]),
-    ("sim queues, 2 shards", &["queues", "--seeds", "300", "--shards", "2"]),
-    ("sim amqp, 1 shard", &["amqp", "--seeds", "80", "--shards", "1"]),
-    ("sim amqp, 2 shards", &["amqp", "--seeds", "80", "--shards", "2"]),
-    ("sim rot, 1 shard", &["rot", "--seeds", "2000", "--shards", "1"]),
-    ("sim rot, 2 shards", &["rot", "--seeds", "2000", "--shards", "2"]),
-    ("sim meta, 1 shard: the same seed twice gives the same trace", &["meta", "--seeds", "30", "--shards", "1"]),
-    ("sim meta, 2 shards: the same", &["meta", "--seeds", "30", "--shards", "2"]),
-    ("sim: planted bugs are found", &["--planted", "--once"]),
-];
+/// Seeds of a scenario with one shard and with two: some seconds each.
+fn seed_counts(scenario: &str) -> [u32; 2] {
+    match scenario {
+        "kernel" => [3000, 3000],
+        "rot" => [2000, 2000],
+        "groups" | "compaction" | "queues" => [500, 300],
+        "kafka" => [300, 300],
+        "meta" => [30, 30],
+        _ => [80, 80],
+    }
+}
 
-fn sim(workspace: &Workspace, report: &mut Report) {
-    let kept = process::keep(&mut workspace.cargo(programs::SIM_BUILD), &workspace.log("sim build"), |_| {});
-    if !kept.ok {
-        return report.fail("sim build", &kept.output);
+fn sim(Run { workspace, seed, .. }: &Run, report: &mut Report) {
+    let program = || Command::new(programs::sim_program(workspace));
+    let scenarios = match programs::SIM.ensure(workspace).and_then(|()| process::answer(program().arg("--list"))) {
+        Ok(scenarios) => scenarios,
+        Err(why) => return report.fail("sim build", &why),
+    };
+    let mut check = |arguments: &str| {
+        let name = format!("sim {arguments}");
+        report.check(
+            &name,
+            process::keep(program().args(arguments.split(' ')), &workspace.log(&name), |_| {}).into_check(),
+        );
+    };
+    for scenario in scenarios.trim().split(", ") {
+        for (shards, seeds) in (1..).zip(seed_counts(scenario)) {
+            check(&format!("{scenario} --shards {shards} --seeds {seeds} --from {seed}"));
+        }
     }
-    for (name, arguments) in SIM_RUNS {
-        let mut command = Command::new(programs::sim_program(workspace));
-        command.args(*arguments).current_dir(&workspace.root);
-        report.check(name, process::keep(&mut command, &workspace.log(name), |_| {}).into_check());
-    }
+    check("--planted --once");
 }
 
 /// Rounds inside `cargo xtask test`.
@@ -176,18 +265,16 @@ const TORTURE_ROUNDS: &str = "10";
 /// Pieces of damage at rest in the torture step.
 const TORTURE_PIECES: &str = "60";
 
-fn torture(workspace: &Workspace, report: &mut Report) {
-    for (name, build) in [("broker build", programs::BROKER_BUILD), ("bench build", programs::BENCH_BUILD)] {
-        let kept = process::keep(&mut workspace.cargo(build), &workspace.log(name), |_| {});
-        if !kept.ok {
-            return report.fail(name, &kept.output);
-        }
+fn torture(Run { workspace, seed, .. }: &Run, report: &mut Report) {
+    if let Err(why) = programs::BROKER.ensure(workspace).and_then(|()| programs::BENCH.ensure(workspace)) {
+        return report.fail("torture build", &why);
     }
     let rigs =
         [("torture kill", ["kill", "--rounds", TORTURE_ROUNDS]), ("torture rot", ["rot", "--count", TORTURE_PIECES])];
     for (name, arguments) in rigs {
         let arguments = arguments.map(str::to_string);
         let mut command = programs::bench_command(workspace, &programs::broker(workspace), &arguments);
+        command.arg(format!("--seed={seed}"));
         report.check(name, process::keep(&mut command, &workspace.log(name), |_| {}).into_check());
     }
 }
@@ -224,6 +311,13 @@ test result: ok. 40 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fin
         assert_eq!(report.skipped, [("a::c".to_string(), "needs a disk of its own".to_string())]);
         assert!(failure_text(OUTPUT).contains("left is not right"));
         assert!(!failure_text(OUTPUT).contains("running 40"));
+    }
+
+    #[test]
+    fn a_quick_run_selects_the_changed_crates() {
+        let files = "crates/ops/src/a.rs\ncrates/ops/Cargo.toml\nbench/src/main.rs\nREADME.md\n";
+        assert_eq!(packages_of(files), ["--package=bench", "--package=ops"]);
+        assert_eq!(packages_of("Cargo.lock\n"), ["--workspace"]);
     }
 
     #[test]

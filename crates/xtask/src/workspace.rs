@@ -44,7 +44,7 @@ impl Workspace {
         self.scratch.join(format!("{}.log", name.replace([' ', '/'], "-")))
     }
 
-    /// A program of ours built in a profile (`release`, `sim`).
+    /// A program of ours built in a profile (`release`, `debug`).
     pub fn program(&self, profile: &str, name: &str) -> PathBuf {
         self.target.join(profile).join(name)
     }

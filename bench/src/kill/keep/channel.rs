@@ -8,7 +8,7 @@ use super::super::shared::Shared;
 use super::{Fault, Link};
 use crate::amqp::connection::{Connection, LinkError};
 use crate::amqp::frames::{self, Arguments, Frame, Method, Properties};
-use sim::value;
+use checker::value;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const NOT_FOUND: u16 = 404;

@@ -9,7 +9,7 @@ use super::super::shared::{PARTITIONS, Shared, TOPIC};
 use super::{Keeper, Told, told};
 use crate::wire::groups::Membership;
 use crate::wire::{Code, Connection, WireError};
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

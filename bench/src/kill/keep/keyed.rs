@@ -13,9 +13,9 @@ use super::writer::{CODECS, Writer};
 use super::{Keeper, Read, read};
 use crate::wire::{Connection, LATEST, Produced, WireError, now_ms};
 use bytes::Bytes;
+use checker::rng::Rng;
+use checker::value;
 use model::batch::NewRecord;
-use sim::rng::Rng;
-use sim::value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -10,7 +10,7 @@ use super::Keeper;
 use super::channel::{Channel, Message, queue_arguments, tagged};
 use crate::amqp::connection::LinkError;
 use crate::amqp::frames::{self, Arguments};
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -10,7 +10,7 @@ use super::Keeper;
 use super::channel::{Channel, exchange_arguments, messages_in, queue_arguments};
 use crate::amqp::connection::LinkError;
 use crate::amqp::frames::{self, Arguments};
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::collections::BTreeSet;
 
 const KINDS: [&str; 4] = ["direct", "fanout", "topic", "direct"];
@@ -296,7 +296,7 @@ impl Keeper for Routes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sim::history::History;
+    use checker::history::History;
     use std::time::Instant;
 
     #[test]

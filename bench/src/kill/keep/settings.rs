@@ -8,7 +8,7 @@ use super::super::shared::{Shared, TOPIC};
 use super::{Keeper, Told, told};
 use crate::wire::admin::{Change, DescribedCluster, Resource};
 use crate::wire::{Code, Connection, WireError};
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::collections::BTreeMap;
 
 /// Resource, its setting, and the values that it takes. None of them changes what the others of a rig see.

@@ -10,9 +10,9 @@ use super::writer::{CODECS, Writer};
 use super::{Keeper, read};
 use crate::wire::{Connection, EARLIEST, LATEST, MAX_TIMESTAMP, Produced, WireError, now_ms};
 use bytes::Bytes;
+use checker::rng::Rng;
+use checker::value;
 use model::batch::NewRecord;
-use sim::rng::Rng;
-use sim::value;
 
 /// So many of the last batches are read again in a look, and as many from a place that moves on.
 const BATCHES_READ: usize = 40;

@@ -11,7 +11,7 @@ use super::channel::{Channel, queue_arguments};
 use crate::amqp::connection::LinkError;
 use crate::amqp::frames::{self, Arguments};
 use crate::wire::now_ms;
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

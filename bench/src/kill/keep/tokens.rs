@@ -9,7 +9,7 @@ use super::Keeper;
 use super::channel::{Channel, messages_in, queue_arguments};
 use crate::amqp::connection::LinkError;
 use crate::amqp::frames::{self, Arguments};
-use sim::rng::Rng;
+use checker::rng::Rng;
 use std::array;
 
 const QUEUES: usize = 3;

@@ -11,10 +11,10 @@ use super::{Keeper, Read, Told, read, told, writer};
 use crate::wire::admin::{Change, Resource};
 use crate::wire::{Code, Connection, EARLIEST, LATEST, TopicUuid, WireError, now_ms};
 use bytes::Bytes;
+use checker::rng::Rng;
+use checker::value;
 use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
-use sim::rng::Rng;
-use sim::value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOPICS: usize = 5;

@@ -48,9 +48,13 @@ impl Arguments {
 }
 
 const USAGE: &str = "usage: polylog-sim [SCENARIO] [--seed N | --seeds N] [--shards 1|2] [--from N] [--jobs N] [--keep LIST] \
-                     [--trace] [--all] [--clients-alone] [--require-sometimes] [--planted [NAME]] [--once]";
+                     [--trace] [--all] [--clients-alone] [--require-sometimes] [--planted [NAME]] [--once] [--list]";
 
 fn main() -> ExitCode {
+    if std::env::args().skip(1).eq(["--list"]) {
+        println!("{}", names());
+        return ExitCode::SUCCESS;
+    }
     let arguments = match parse(std::env::args().skip(1)) {
         Ok(arguments) => arguments,
         Err(wrong) => {

@@ -4,6 +4,7 @@
 //! A client whose toolchain is not here is skipped with that reason; a client that is here and cannot be built is a failure.
 
 use super::Place;
+use super::suite::Client;
 use crate::process;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,6 +19,24 @@ pub enum Missing {
     Broken(String),
 }
 
+/// Installs one client of a `suite.json`. Python pins are named without their `.txt`.
+pub fn client(place: &Place, client: &Client) -> Found {
+    let environment = |pins: &str| python(place, pins).map_err(Missing::Broken);
+    match client.install.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["system", package] => system_program(&client.name, package),
+        ["java", folder, ref sources @ ..] => java(place, folder, &client.name, sources),
+        ["go", package] => go(place, package),
+        ["go-tests", module, tag] => go_tests(place, module, tag),
+        ["node"] => node(place),
+        ["rust", program] => rust(place, program),
+        ["python", pins] => environment(pins),
+        ["python-source", pins, package, folder] => {
+            source_distribution(place, &environment(pins)?, &format!("{pins}.txt"), package, folder)
+        }
+        _ => Err(Missing::Broken(format!("unknown installer {:?}", client.install))),
+    }
+}
+
 fn needs(tools: &[&str]) -> Result<(), Missing> {
     match tools.iter().find(|tool| process::which(tool).is_none()) {
         Some(tool) => Err(Missing::Absent(format!("there is no {tool}"))),
@@ -29,8 +48,8 @@ fn needs(tools: &[&str]) -> Result<(), Missing> {
 ///
 /// # Errors
 /// What pip or the file system said.
-pub fn python(place: &Place, pins: &str, name: &str) -> Result<PathBuf, String> {
-    let pins = place.source.join(pins);
+pub fn python(place: &Place, name: &str) -> Result<PathBuf, String> {
+    let pins = place.source.join(format!("{name}.txt"));
     let wanted = std::fs::read_to_string(&pins).map_err(|why| format!("{}: {why}", pins.display()))?;
     let folder = place.built.join(name);
     let stamp = folder.join("installed.txt");
@@ -50,7 +69,7 @@ pub fn python(place: &Place, pins: &str, name: &str) -> Result<PathBuf, String> 
 ///
 /// # Errors
 /// It is not pinned, or what pip said.
-pub fn source_distribution(place: &Place, python: &Path, pins: &str, package: &str, inside: &str) -> Found {
+fn source_distribution(place: &Place, python: &Path, pins: &str, package: &str, inside: &str) -> Found {
     let pins = place.source.join(pins);
     let text = std::fs::read_to_string(&pins).map_err(|why| Missing::Broken(format!("{}: {why}", pins.display())))?;
     let pin = text.lines().find(|line| line.split("==").next() == Some(package));
@@ -81,7 +100,7 @@ pub fn source_distribution(place: &Place, python: &Path, pins: &str, package: &s
 ///
 /// # Errors
 /// What Maven or the compiler said.
-pub fn java(place: &Place, from: &str, name: &str, sources: &[&str]) -> Found {
+fn java(place: &Place, from: &str, name: &str, sources: &[&str]) -> Found {
     needs(&["javac", "mvn"])?;
     let folder = place.built.join(name);
     let log = place.log(name);
@@ -107,7 +126,7 @@ pub fn java(place: &Place, from: &str, name: &str, sources: &[&str]) -> Found {
 ///
 /// # Errors
 /// What the compiler said.
-pub fn go(place: &Place, package: &str) -> Found {
+fn go(place: &Place, package: &str) -> Found {
     needs(&["go"])?;
     let program = place.built.join(format!("{package}-client"));
     let mut build = Command::new("go");
@@ -121,7 +140,7 @@ pub fn go(place: &Place, package: &str) -> Found {
 ///
 /// # Errors
 /// What the compiler said.
-pub fn rust(place: &Place, program: &str) -> Found {
+fn rust(place: &Place, program: &str) -> Found {
     let target = place.built.join("rust");
     let mut build = place.workspace.cargo(&["build", "--locked", "--manifest-path"]);
     build.arg(place.source.join("rust").join("Cargo.toml")).arg("--target-dir").arg(&target);
@@ -133,7 +152,7 @@ pub fn rust(place: &Place, program: &str) -> Found {
 ///
 /// # Errors
 /// What the compiler said.
-pub fn go_tests(place: &Place, module: &str, tag: &str) -> Found {
+fn go_tests(place: &Place, module: &str, tag: &str) -> Found {
     needs(&["go"])?;
     let name = module.rsplit('/').next().unwrap_or(module);
     let program = place.built.join(format!("{name}-tests"));
@@ -150,7 +169,7 @@ pub fn go_tests(place: &Place, module: &str, tag: &str) -> Found {
 ///
 /// # Errors
 /// What npm said.
-pub fn node(place: &Place) -> Found {
+fn node(place: &Place) -> Found {
     needs(&["node", "npm"])?;
     let source = place.source.join("node");
     let folder = place.built.join("node");

@@ -8,37 +8,22 @@
 //! the page.
 
 mod install;
+mod suite;
 
 use crate::process;
 use crate::programs;
 use crate::report::Report;
 use crate::workspace::Workspace;
-use install::{Found, go, go_tests, java, node, python, rust, source_distribution};
 pub use install::{Missing, system_program};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-struct Suite {
-    /// Its folder in `conformance/`, and its page in `docs/compat/`.
-    name: &'static str,
-    /// In `docs/compat/`: what the peer did with the same cases, from the last `--peer --write-page`.
-    peer: &'static str,
-    /// Installs the clients: name -> program. Called with the interpreter that has the Python clients, and whether little time is given.
-    clients: fn(&Place, &Path, bool) -> Vec<(&'static str, Found)>,
-    /// Its run as a step of all tests is a part of the whole (`run.py --quick`).
-    long: bool,
-}
-
-const SUITES: &[Suite] = &[
-    Suite { name: "kafka", peer: "apache-kafka.jsonl", clients: kafka_clients, long: false },
-    Suite { name: "amqp", peer: "rabbitmq.jsonl", clients: amqp_clients, long: true },
-];
+use suite::Suite;
 
 /// Where a suite is, and where what belongs to it is built.
 pub struct Place<'a> {
     workspace: &'a Workspace,
-    name: &'static str,
+    name: &'a str,
     source: PathBuf,
     built: PathBuf,
 }
@@ -57,48 +42,18 @@ impl Place<'_> {
     }
 }
 
-fn kafka_clients(place: &Place, python: &Path, _quick: bool) -> Vec<(&'static str, Found)> {
-    vec![
-        ("kcat", system_program("kcat", "kcat")),
-        ("java", java(place, "java", "java", &["ApiCases.java", "Client.java", "Member.java"])),
-        ("franz-go", go(place, "franz")),
-        ("sarama", go(place, "sarama")),
-        ("kafka-go", go(place, "segmentio")),
-        ("kafkajs", node(place)),
-        ("apache-kafka", java(place, "java/apache", "apache-kafka", &["Tools.java"])),
-        ("kafka-python-tests", source_distribution(place, python, "requirements.txt", "kafka-python", "test")),
-    ]
-}
-
-fn amqp_clients(place: &Place, _python: &Path, quick: bool) -> Vec<(&'static str, Found)> {
-    let mut clients = vec![("amqp091-go", go(place, "amqp091")), ("amqplib", node(place))];
-    if quick {
-        return clients;
-    }
-    clients.push(("java", java(place, "java", "java", &["Client.java"])));
-    clients.push(("perf-test", java(place, "java/perf-test", "perf-test", &[])));
-    clients.push(("lapin", rust(place, "lapin-client")));
-    clients.push(("amqp091-go-tests", go_tests(place, "github.com/rabbitmq/amqp091-go", "integration")));
-    match python(place, "applications.txt", "applications") {
-        Ok(inside) => {
-            for (name, package, folder) in [
-                ("py-amqp-tests", "amqp", "t/integration"),
-                ("kombu-tests", "kombu", "t/integration"),
-                ("amqpstorm-tests", "amqpstorm", "amqpstorm/tests/functional"),
-            ] {
-                clients.push((name, source_distribution(place, &inside, "applications.txt", package, folder)));
-            }
-            clients.push(("applications", Ok(inside)));
-        }
-        Err(why) => clients.push(("applications", Err(Missing::Broken(why)))),
-    }
-    clients
-}
-
 /// The step of `cargo xtask test`.
 pub fn step(workspace: &Workspace, report: &mut Report) {
-    for suite in SUITES {
-        run(workspace, suite, &Options { quick: suite.long, ..Options::default() }, report);
+    match suite::all(workspace) {
+        Ok(suites) => {
+            for suite in &suites {
+                // A suite's page is compared only when that suite skipped nothing, so each suite counts alone.
+                let mut own = Report::default();
+                run(workspace, suite, &Options { quick: suite.long, ..Options::default() }, &mut own);
+                report.absorb(own);
+            }
+        }
+        Err(why) => report.fail("conformance", &why),
     }
 }
 
@@ -116,6 +71,7 @@ struct Options {
 /// `cargo xtask conformance`.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let mut options = Options { shown: true, ..Options::default() };
+    let suites = suite::all(workspace)?;
     let mut named = Vec::new();
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
@@ -126,17 +82,18 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
             "--quick" => options.quick = true,
             "--rounds" => options.rounds = Some(words.next().ok_or("--rounds needs a number")?.clone()),
             "--only" => options.only = Some(words.next().ok_or("--only needs a part of a case's name")?.clone()),
-            other => match SUITES.iter().find(|suite| suite.name == other) {
+            other => match suites.iter().find(|suite| suite.name == other) {
                 Some(suite) => named.push(suite),
                 None => {
-                    let known = "kafka, amqp, --list, --only TEXT, --peer, --quick, --rounds N, --write-page";
+                    let known =
+                        "a folder of conformance/, --list, --only TEXT, --peer, --quick, --rounds N, --write-page";
                     return Err(format!("what is {other:?}? ({known})"));
                 }
             },
         }
     }
     if named.is_empty() {
-        named.extend(SUITES);
+        named.extend(&suites);
     }
     crate::counted(|report| named.iter().for_each(|suite| run(workspace, suite, &options, report)))
 }
@@ -145,9 +102,9 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
     let step = format!("conformance {}", suite.name);
     let place = Place {
         workspace,
-        name: suite.name,
-        source: workspace.root.join("conformance").join(suite.name),
-        built: workspace.target.join("conformance").join(suite.name),
+        name: &suite.name,
+        source: workspace.root.join("conformance").join(&suite.name),
+        built: workspace.target.join("conformance").join(&suite.name),
     };
     if let Err(why) = std::fs::create_dir_all(&place.built) {
         return report.fail(&step, &format!("{}: {why}", place.built.display()));
@@ -155,22 +112,26 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
     if process::which("python3").is_none() {
         return report.skip(&step, "there is no python3");
     }
-    let python = match install::python(&place, "requirements.txt", "python") {
+    let has_pins = place.source.join("requirements.txt").exists();
+    let python = if has_pins { install::python(&place, "requirements") } else { Ok("python3".into()) };
+    let python = match python {
         Ok(python) => python,
         Err(why) => return report.fail(&format!("{step}: python clients"), &why),
     };
-    if !options.peer {
-        let build = process::keep(&mut workspace.cargo(programs::BROKER_BUILD), &workspace.log("broker build"), |_| {});
-        if !build.ok {
-            return report.fail(&format!("{step}: broker build"), &build.output);
-        }
+    let (build, profile) =
+        if suite.debug_broker { (&programs::TESTS, "debug") } else { (&programs::BROKER, "release") };
+    if !options.peer
+        && let Err(why) = build.ensure(workspace)
+    {
+        return report.fail(&format!("{step}: broker build"), &why);
     }
     let results = place.built.join(if options.peer { "peer.jsonl" } else { "results.jsonl" });
     let mut command = place.script(&python, "run.py");
-    command.arg("--polylog").arg(programs::broker(workspace)).arg("--results").arg(&results);
+    command.arg("--polylog").arg(workspace.program(profile, "polylog")).arg("--results").arg(&results);
     command.arg("--scratch").arg(place.built.join(if options.peer { "peer-scratch" } else { "scratch" }));
-    for (name, found) in (suite.clients)(&place, &python, options.quick) {
-        match found {
+    for client in suite.clients.iter().filter(|client| !(client.nightly && options.quick)) {
+        let name = &client.name;
+        match install::client(&place, client) {
             Ok(program) => command.arg("--with").arg(format!("{name}={}", program.display())),
             Err(Missing::Absent(reason)) => command.arg("--without").arg(format!("{name}={reason}")),
             Err(Missing::Broken(why)) => {
@@ -214,18 +175,19 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
     } else if before == report.passed + report.failed.len() {
         report.fail(&step, "no case was run");
     }
+    let Some(peer) = &suite.peer else { return };
     if options.peer {
         if options.write_page {
-            report.check(suite.peer, keep_peer(&place, suite, options, &results));
+            report.check(peer, keep_peer(&place, peer, options, &results));
         }
     } else if options.only.is_none() && !options.quick {
-        page(&place, suite, options, &results, report);
+        page(&place, peer, options, &results, report);
     }
 }
 
 /// What the peer did, reduced to what the page shows. A run of some cases only changes those.
-fn keep_peer(place: &Place, suite: &Suite, options: &Options, results: &Path) -> Result<(), String> {
-    let kept = compat(place.workspace, suite.peer);
+fn keep_peer(place: &Place, peer: &str, options: &Options, results: &Path) -> Result<(), String> {
+    let kept = compat(place.workspace, peer);
     let mut command = place.script(Path::new("python3"), "../peer_results.py");
     command.arg(results);
     if options.only.is_some() && kept.exists() {
@@ -262,11 +224,11 @@ fn count(results: &str, report: &mut Report) {
 }
 
 /// The page says what the results say. With a client missing, or a case failed, there is nothing to compare it with.
-fn page(place: &Place, suite: &Suite, options: &Options, results: &Path, report: &mut Report) {
-    let page = compat(place.workspace, &format!("{}.md", suite.name));
-    let name = format!("docs/compat/{}.md says what was seen", suite.name);
+fn page(place: &Place, peer: &str, options: &Options, results: &Path, report: &mut Report) {
+    let page = compat(place.workspace, &format!("{}.md", place.name));
+    let name = format!("docs/compat/{}.md says what was seen", place.name);
     let mut command = place.script(Path::new("python3"), "page.py");
-    command.arg(results).arg(compat(place.workspace, suite.peer));
+    command.arg(results).arg(compat(place.workspace, peer));
     let made = match process::answer(&mut command) {
         Ok(made) => made,
         Err(why) => return report.fail(&name, &why),
@@ -280,7 +242,7 @@ fn page(place: &Place, suite: &Suite, options: &Options, results: &Path, report:
     }
     let outcome = std::fs::read_to_string(&page).map_err(|why| format!("{}: {why}", page.display()));
     let outcome = outcome.and_then(|committed| {
-        let how = format!("run cargo xtask conformance {} --write-page", suite.name);
+        let how = format!("run cargo xtask conformance {} --write-page", place.name);
         if committed == made { Ok(()) } else { Err(how) }
     });
     report.check(&name, outcome);

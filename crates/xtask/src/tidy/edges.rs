@@ -14,8 +14,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("head", &["model", "kernel", "contract"]),
     ("ops", &["model", "kernel", "contract"]),
     ("node", &["model", "media", "kernel", "contract", "head", "ops"]),
-    ("sim", &["model", "media", "kernel", "contract", "head", "ops"]),
-    ("bench", &["model", "sim"]),
+    ("sim", &["checker", "model", "media", "kernel", "contract", "head", "ops"]),
+    ("checker", &["model"]),
+    ("bench", &["model", "checker"]),
     ("xtask", &[]),
 ];
 

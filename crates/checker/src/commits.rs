@@ -231,8 +231,8 @@ impl Commits {
 
 #[cfg(test)]
 mod tests {
-    use crate::checker::{Report, Rule, check};
     use crate::history::History;
+    use crate::{Report, Rule, check};
 
     fn judge(lines: &str) -> Report {
         let text = format!("polylog-history 1\n{lines}");

@@ -7,7 +7,10 @@
 //! What "readable" means: it was read again after `drain`. So a history without a full final read shows acknowledged records as lost.
 
 mod commits;
+pub mod history;
 pub mod linear;
+pub mod rng;
+pub mod value;
 
 use crate::history::{Event, History, Op};
 use commits::Commits;
