@@ -4,6 +4,7 @@
 //! A check is a pure function from what was read (manifests as cargo sees them, file names, texts) to a list of findings, one line
 //! each; its tests give it made-up input on which it must speak. There are no exception lists: a rule that needs one is wrong.
 
+mod circles;
 mod edges;
 mod fence;
 mod licences;
@@ -35,6 +36,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("edges between crates", |workspace, _| edges::between_crates(&workspace.metadata)),
     ("what kernel and heads can reach", |workspace, _| edges::reach(&workspace.metadata)),
     ("fence around kernel and heads", |_, texts| Ok(fence::check(texts))),
+    ("import circles in the kernel", |_, texts| Ok(circles::check(texts))),
     ("clippy fences stand", |_, texts| Ok(fence::clippy_files(texts))),
     ("no protocol in the kernel", |_, texts| Ok(neutral::check(texts))),
     ("words in names", |_, texts| Ok(names::check(texts))),

@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Import circles in the kernel: sets of files in which every file depends on every other, directly or not.
+//!
+//! A file depends on the file that defines an item which it names, in a `use` or in a path. Re-exports are followed to
+//! the definition, so a `pub use` hides nothing. Tests, `mod` lines and re-exports that a file does not use itself are
+//! no dependencies. A method call names no file and is not seen.
+
+use super::source::{code_only, without_tests};
+use super::{Findings, Text};
+use std::collections::{BTreeMap, BTreeSet};
+
+const ROOT: &str = "crates/kernel/src/";
+/// The size of the largest circle. Lower this number when the circle shrinks.
+const CIRCLE_FILES_MAX: usize = 13;
+/// Resolution follows this many re-exports. Only code that does not compile has an endless chain.
+const HOPS_MAX: usize = 16;
+
+type Path<'a> = Vec<&'a str>;
+type Modules<'a> = BTreeMap<Path<'a>, Module<'a>>;
+
+#[derive(Default)]
+struct Module<'a> {
+    file: &'a str,
+    /// The names that `use` brings into scope; a glob is named `*`.
+    imports: Vec<(&'a str, Path<'a>)>,
+    /// The paths that the file depends on, as written.
+    paths: Vec<Path<'a>>,
+}
+
+/// Prints the largest circle, and fails if the circle has grown.
+pub fn check(texts: &[Text]) -> Findings {
+    let circle = largest(texts);
+    println!("tidy: the kernel's largest import circle has {} files: {}", circle.len(), circle.join(" "));
+    if circle.len() <= CIRCLE_FILES_MAX {
+        return Vec::new();
+    }
+    vec![format!("{} files import each other, at most {CIRCLE_FILES_MAX} may: {}", circle.len(), circle.join(" "))]
+}
+
+fn largest(texts: &[Text]) -> Vec<String> {
+    let sources: Vec<(&str, String)> = texts
+        .iter()
+        .filter_map(|text| Some((text.path.strip_prefix(ROOT)?, &text.text)))
+        .filter(|(file, _)| file.ends_with(".rs") && !module_path(file).contains(&"tests"))
+        .map(|(file, text)| (file, without_tests(&code_only(text))))
+        .collect();
+    let modules: Modules<'_> = sources.iter().map(|(file, code)| (module_path(file), parse(file, code))).collect();
+    let mut edges = BTreeMap::new();
+    for (from, module) in &modules {
+        let targets = module.paths.iter().flat_map(|path| resolve(&modules, from.clone(), path, HOPS_MAX));
+        edges.insert(module.file, targets.collect());
+    }
+    let reach: BTreeMap<_, _> = edges.keys().map(|file| (*file, reachable(&edges, file))).collect();
+    let circles = reach.iter().map(|(file, reached)| {
+        reached.iter().filter(|other| reach[*other].contains(file)).map(ToString::to_string).collect::<Vec<_>>()
+    });
+    circles.filter(|circle| circle.len() > 1).max_by_key(Vec::len).unwrap_or_default()
+}
+
+fn reachable<'a>(edges: &BTreeMap<&'a str, BTreeSet<&'a str>>, from: &'a str) -> BTreeSet<&'a str> {
+    let (mut reached, mut next) = (BTreeSet::new(), vec![from]);
+    while let Some(file) = next.pop() {
+        next.extend(edges[file].iter().filter(|target| reached.insert(**target)));
+    }
+    reached
+}
+
+fn module_path(file: &str) -> Path<'_> {
+    file.trim_end_matches(".rs").split('/').filter(|part| !matches!(*part, "mod" | "lib")).collect()
+}
+
+/// The files that may define `path` as seen from the module `at`: one file, or several behind a glob.
+fn resolve<'a>(modules: &Modules<'a>, mut at: Path<'a>, path: &[&'a str], hops: usize) -> Vec<&'a str> {
+    let Some(module) = modules.get(&at).filter(|_| hops > 0) else { return Vec::new() };
+    let Some((first, rest)) = path.split_first() else { return vec![module.file] };
+    match *first {
+        "crate" => at.clear(),
+        "super" => at.truncate(at.len().saturating_sub(1)),
+        "self" => {}
+        name if modules.contains_key(&[&at[..], &[name]].concat()) => at.push(name),
+        name => {
+            let follow = |import: &Path<'a>, rest| resolve(modules, at.clone(), &[&import[..], rest].concat(), hops - 1);
+            if let Some((_, import)) = module.imports.iter().find(|(imported, _)| *imported == name) {
+                return follow(import, rest);
+            }
+            let globs = module.imports.iter().filter(|(imported, glob)| *imported == "*" && glob.first() != Some(&name));
+            return globs.flat_map(|(_, glob)| follow(glob, path)).chain([module.file]).collect();
+        }
+    }
+    resolve(modules, at, rest, hops)
+}
+
+fn parse<'a>(file: &'a str, code: &'a str) -> Module<'a> {
+    let mut module = Module { file, ..Module::default() };
+    let tokens = tokens(code);
+    let (mut rest, mut is_public) = (&tokens[..], false);
+    loop {
+        match rest {
+            [] => return module,
+            ["pub", after @ ..] => {
+                let scope_end = after.iter().position(|token| *token == ")").filter(|_| after[0] == "(");
+                rest = &after[scope_end.map_or(0, |end| end + 1)..];
+                is_public = rest.first() == Some(&"use");
+            }
+            ["use", after @ ..] => {
+                let known = module.imports.len();
+                rest = use_tree(after, Vec::new(), &mut module.imports);
+                if !std::mem::take(&mut is_public) {
+                    module.paths.extend(module.imports[known..].iter().map(|(_, path)| path.clone()));
+                }
+            }
+            ["mod", _, after @ ..] => rest = after,
+            [first, after @ ..] => {
+                let mut path = vec![*first];
+                rest = after;
+                while let ["::", next, after @ ..] = rest {
+                    path.push(next);
+                    rest = after;
+                }
+                if path.len() > 1 || module.imports.iter().any(|(name, _)| name == first) {
+                    module.paths.push(path);
+                }
+            }
+        }
+    }
+}
+
+/// Adds the leaves of one `use` tree to `imports`, and returns the tokens after the tree.
+fn use_tree<'a, 'b>(mut rest: &'b [&'a str], mut path: Path<'a>, imports: &mut Vec<(&'a str, Path<'a>)>) -> &'b [&'a str] {
+    while let [name, "::", after @ ..] = rest {
+        path.push(name);
+        rest = after;
+    }
+    let (leaf, alias, after) = match rest {
+        [] | ["}", ..] => return rest,
+        ["{", ..] => {
+            while let ["{" | ",", after @ ..] = rest {
+                rest = use_tree(after, path.clone(), imports);
+            }
+            return rest.get(1..).unwrap_or_default();
+        }
+        [leaf, "as", alias, after @ ..] => (*leaf, Some(*alias), after),
+        [leaf, after @ ..] => (*leaf, (*leaf == "*").then_some("*"), after),
+    };
+    if !matches!(leaf, "self" | "*") {
+        path.push(leaf);
+    }
+    imports.push((alias.or(path.last().copied()).unwrap_or(leaf), path));
+    after
+}
+
+/// Splits code into words, `::` and single signs.
+fn tokens(mut code: &str) -> Vec<&str> {
+    let mut tokens = Vec::new();
+    loop {
+        code = code.trim_start();
+        let Some(first) = code.chars().next() else { return tokens };
+        let word = code.find(|letter: char| !letter.is_alphanumeric() && letter != '_').unwrap_or(code.len());
+        let (token, rest) = code.split_at(if code.starts_with("::") { 2 } else { word.max(first.len_utf8()) });
+        tokens.push(token);
+        code = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tidy::made_up;
+
+    /// The circle when `b.rs` depends on `a.rs`, which has this code.
+    fn circle_with(code: &str) -> Vec<String> {
+        let files = [
+            ("lib.rs", "mod a; mod b; pub use b::B as Renamed;"),
+            ("a.rs", code),
+            ("b.rs", "use crate::a::A;"),
+            ("c/mod.rs", "pub(crate) use crate::{Renamed, b::{self as inner}};"),
+            ("d.rs", "pub use crate::b::*;"),
+        ];
+        largest(&files.map(|(file, code)| made_up(&format!("{ROOT}{file}"), code)))
+    }
+
+    #[test]
+    fn every_way_to_name_an_item_leads_to_its_definition() {
+        for code in [
+            "use crate::b::B;",
+            "use crate::{c, b::{B, C,},};",
+            "fn f() { super::b::g() }",
+            "use crate::c::Renamed;",
+            "use crate::c; struct A(c::inner::B);",
+            "use crate::d::B;",
+            "pub use crate::b::B; struct A(B);",
+        ] {
+            assert_eq!(circle_with(code), ["a.rs", "b.rs"], "{code}");
+        }
+    }
+
+    #[test]
+    fn comments_tests_and_bare_re_exports_are_no_dependencies() {
+        for code in ["// crate::b::B", "#[cfg(test)] use crate::b::B;", "pub use crate::b::B;", "use other::b::B;"] {
+            assert!(circle_with(code).is_empty(), "{code}");
+        }
+    }
+
+    #[test]
+    fn a_circle_that_grows_fails() {
+        let ring = |count: usize| {
+            let file = |at: usize| made_up(&format!("{ROOT}m{at}.rs"), &format!("use crate::m{}::A as B;", (at + 1) % count));
+            check(&(0..count).map(file).chain([made_up(&format!("{ROOT}lib.rs"), "")]).collect::<Vec<_>>())
+        };
+        assert_eq!((ring(CIRCLE_FILES_MAX).len(), ring(CIRCLE_FILES_MAX + 1).len()), (0, 1));
+    }
+}
