@@ -2,7 +2,7 @@
 //! `polylog-bench`: loads the real broker, kills it, and measures it beside its peers and beside the machine itself.
 //!
 //! Owns: the command line. Each command is a module: `kill` (nothing acknowledged is lost), `power` (nor when the power goes), `rot` (damage at rest is found), `disk` (disks that are full or fail), `flood` (clients that mean no good, in little memory), `soak` (everything for an hour), `kafka` (beside Apache Kafka), `amqp` (beside RabbitMQ), `scale`
-//! (the engine's bounds at size), `floors` with `relay` (what the machine can do), `design` (models behind decisions). Shared by them: `apart` (namespaces of its own), `fuse` (a disk of ours), `wire` (a raw client), `broker` (the program under test), `process` (`/proc`),
+//! (the engine's bounds at size), `floors` with `relay` (what the machine can do). Shared by them: `apart` (namespaces of its own), `fuse` (a disk of ours), `wire` (a raw client), `broker` (the program under test), `process` (`/proc`),
 //! `results` (one JSON line a run).
 //! Must not know: the broker's insides. It sees sockets, files and `/proc`.
 
@@ -12,7 +12,6 @@ mod bare;
 mod broker;
 mod cells;
 mod comparison;
-mod design;
 mod disk;
 mod flood;
 mod floors;
@@ -171,8 +170,6 @@ enum Command {
     },
     /// What the machine can do at best: loopback, disk, memory
     Floors,
-    /// The measurements behind docs/internals/measurements.md: who runs a shard, how a spill is paced
-    Design,
     /// Writes the tables of docs/benchmarks.md from the recorded results
     Table,
 }
@@ -254,10 +251,6 @@ fn run(arguments: Arguments) -> Result<bool, String> {
             for (name, figure) in floors.rows() {
                 println!("{name}: {figure}");
             }
-            Ok(true)
-        }
-        Command::Design => {
-            design::run(&root.join("target").join("bench")).map_err(|error| error.to_string())?;
             Ok(true)
         }
         Command::Table => {

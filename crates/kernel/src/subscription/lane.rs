@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One lane: a sequence of keys, and the state that each is in.
 //!
-//! Owns: which key is settled, leased, waiting, moving, half or ready; the counts of them. Must not know: consumers, other lanes, limits.
+//! Owns: which key is settled, leased, waiting, half or ready; the counts of them. Must not know: consumers, other lanes, limits.
 //!
 //! ```text
 //!       floor                    frontier                          end
 //! keys ---|--------------------------|------------------------------|
 //! settled   settled  returned         ready, but for what is settled,
-//!           leased   waiting ...      waiting, moving or half
+//!           leased   waiting ...      waiting or half
 //! ```
 //! Ready costs nothing: from the frontier on it is what is in none of the other states. Below, what came back stands in `returned`.
 //!
 //! Invariants (`invariants::ledger`):
 //!   1. Every key from floor to end is in exactly one state; `ready` is what the others leave over. The floor itself is not settled.
 //!   2. `floor <= frontier <= end`. A lease is below the frontier.
-//!   3. Durable: floor, end, bytes, granted, settled, failed, due, moving, half. The rest begins empty, the frontier at the floor.
+//!   3. Durable: floor, end, bytes, granted, settled, failed, due, half. The rest begins empty, the frontier at the floor.
 
 use crate::subscription::consumers::ConsumerId;
 use crate::subscription::keys::KeySet;
@@ -63,7 +63,6 @@ pub(super) struct Busy {
     pub(super) failed: BTreeMap<u64, u32>,
     /// Not before which time, and the record's bytes. Stays until the key is settled.
     pub(super) due: BTreeMap<u64, (u64, u32)>,
-    pub(super) moving: BTreeMap<u64, u32>,
     pub(super) half: BTreeMap<u64, (u64, u32)>,
     pub(super) returned: KeySet,
     pub(super) leases: BTreeMap<u64, Lease>,
@@ -195,7 +194,6 @@ impl Lane {
                 busy.held_bytes -= u64::from(bytes);
             }
         }
-        busy.held_bytes -= take_range(&mut busy.moving, first, end).map(|(_, bytes)| u64::from(bytes)).sum::<u64>();
         busy.held_bytes -= take_range(&mut busy.half, first, end).map(|(_, (_, bytes))| u64::from(bytes)).sum::<u64>();
         take_range(&mut busy.failed, first, end).for_each(drop);
         busy.returned.remove(first, end);
@@ -247,7 +245,6 @@ impl Lane {
         {
             busy.held_bytes -= u64::from(known);
         }
-        busy.held_bytes -= u64::from(busy.moving.remove(&key).unwrap_or(0));
         busy.held_bytes -= busy.half.remove(&key).map_or(0, |(_, bytes)| u64::from(bytes));
         busy.held_bytes += u64::from(bytes);
         true
@@ -265,12 +262,6 @@ impl Lane {
             let busy = self.busy();
             busy.due.insert(key, (due_ms, bytes));
             busy.waiting.insert((due_ms, key));
-        }
-    }
-
-    pub(super) fn moves(&mut self, key: u64, bytes: u32, ended: &mut dyn FnMut(&Lease)) {
-        if self.hold(key, bytes, ended) {
-            self.busy().moving.insert(key, bytes);
         }
     }
 
@@ -319,9 +310,8 @@ impl Lane {
         }
         let leased: u64 = busy.leases.values().map(|lease| u64::from(lease.bytes)).sum();
         let waiting = busy.waiting.iter().filter_map(|(_, key)| busy.due.get(key)).map(|(_, bytes)| u64::from(*bytes));
-        let moving = busy.moving.values().map(|bytes| u64::from(*bytes));
         let half = busy.half.values().map(|(_, bytes)| u64::from(*bytes));
-        if leased + waiting.chain(moving).chain(half).sum::<u64>() != busy.held_bytes {
+        if leased + waiting.chain(half).sum::<u64>() != busy.held_bytes {
             return Err("the bytes of what is held are miscounted");
         }
         if busy.failed.keys().chain(busy.due.keys()).any(|key| busy.settled.contains(*key) || *key < self.floor) {
@@ -333,19 +323,18 @@ impl Lane {
 
 impl Busy {
     pub(super) fn held_count(&self) -> u64 {
-        (self.leases.len() + self.waiting.len() + self.moving.len() + self.half.len()) as u64
+        (self.leases.len() + self.waiting.len() + self.half.len()) as u64
     }
 
     /// What is neither settled nor ready, in no order.
     pub(super) fn held(&self) -> impl Iterator<Item = u64> {
         let waiting = self.waiting.iter().map(|(_, key)| key);
-        self.leases.keys().chain(waiting).chain(self.moving.keys()).chain(self.half.keys()).copied()
+        self.leases.keys().chain(waiting).chain(self.half.keys()).copied()
     }
 
     fn is_held(&self, key: u64) -> bool {
         // Leases are below the frontier, where nobody asks.
-        self.moving.contains_key(&key)
-            || self.half.contains_key(&key)
+        self.half.contains_key(&key)
             || self.due.get(&key).is_some_and(|(due_ms, _)| self.waiting.contains(&(*due_ms, key)))
     }
 
@@ -362,7 +351,6 @@ impl Busy {
         self.settled.is_empty()
             && self.failed.is_empty()
             && self.due.is_empty()
-            && self.moving.is_empty()
             && self.half.is_empty()
             && self.returned.is_empty()
             && self.leases.is_empty()

@@ -181,7 +181,7 @@ pub struct Depth {
     pub ready: u64,
     pub ready_bytes: u64,
     pub leased: u64,
-    /// Waiting, moving, half.
+    /// Records that wait for their time or for completion.
     pub held: u64,
     pub bytes: u64,
 }
@@ -351,7 +351,6 @@ impl Ledger {
                 let lane = self.lane_mut(*lane);
                 lane.granted = lane.granted.max(*below);
             }
-            Outcome::Moving { lane, key, bytes } => self.lane_mut(*lane).moves(*key, *bytes, &mut take),
             Outcome::Half { lane, key, bytes, tag } => self.lane_mut(*lane).is_half(*key, *bytes, *tag, &mut take),
         }
         ended.iter().for_each(|lease| self.ended(lease));
@@ -825,14 +824,6 @@ impl Ledger {
         Ok(())
     }
 
-    /// The dead letter goes to another cell: the record is settled when it is durable there ([`Ledger::finish`]).
-    pub fn moves(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
-        let lease = self.lease(handle)?;
-        self.decide(Outcome::Moving { lane: handle.lane, key: handle.key, bytes: lease.bytes }, out);
-        self.relax();
-        Ok(())
-    }
-
     /// Received, and to be completed under a tag.
     pub fn half(&mut self, handle: Handle, tag: u64, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let lease = self.held(handle)?;
@@ -841,11 +832,10 @@ impl Ledger {
         Ok(())
     }
 
-    /// What was moving has arrived, what was half is completed.
+    /// Settles a record that [`Ledger::half`] marked as received.
     pub fn finish(&mut self, lane: u8, key: u64, why: Why, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let busy = self.lane(lane).and_then(|lane| lane.busy.as_ref()).ok_or(SettleError::Unknown)?;
-        let half = busy.half.get(&key).map(|(_, bytes)| *bytes);
-        let bytes = busy.moving.get(&key).copied().or(half).ok_or(SettleError::Unknown)?;
+        let (_, bytes) = *busy.half.get(&key).ok_or(SettleError::Unknown)?;
         self.settle(lane, key, bytes, why, out);
         Ok(())
     }

@@ -42,8 +42,6 @@ pub enum Outcome {
     Later { lane: u8, key: u64, bytes: u32, due_ms: u64 },
     /// Keys below may have been delivered.
     Granted { lane: u8, below: u64 },
-    /// On its way to another cell; settled when it is durable there.
-    Moving { lane: u8, key: u64, bytes: u32 },
     /// Received and not yet completed, under this tag.
     Half { lane: u8, key: u64, bytes: u32, tag: u64 },
 }

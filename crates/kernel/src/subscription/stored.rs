@@ -8,7 +8,7 @@
 //! lanes, each, the highest priority first:
 //!   priority | floor | end - floor | bytes | granted
 //!   settled: count, each { first - end of the one before (of the floor), length }
-//!   failed: keys, each { failures } | due: keys, each { due ms, bytes } | moving: keys, each { bytes } | half: keys, each { tag, bytes }
+//!   failed: keys, each { failures } | due: keys, each { due ms, bytes } | half: keys, each { tag, bytes }
 //! ```
 
 use crate::format::FormatError;
@@ -72,7 +72,6 @@ impl Ledger {
                 write_u64(out, *due_ms);
                 write_u64(out, u64::from(*bytes));
             });
-            put_keys(out, &busy.moving, |out, bytes| write_u64(out, u64::from(*bytes)));
             put_keys(out, &busy.half, |out, (tag, bytes)| {
                 write_u64(out, *tag);
                 write_u64(out, u64::from(*bytes));
@@ -117,19 +116,13 @@ fn read_ledger(settings: Arc<Settings>, fields: &mut Fields<'_>) -> Ledger {
         }
         busy.failed = read_keys(fields, &lane, small);
         busy.due = read_keys(fields, &lane, |fields| (fields.varint(), small(fields)));
-        busy.moving = read_keys(fields, &lane, small);
         busy.half = read_keys(fields, &lane, |fields| (fields.varint(), small(fields)));
         busy.waiting = busy.due.iter().map(|(key, (due_ms, _))| (*due_ms, *key)).collect();
         let waiting = busy.due.values().chain(busy.half.values()).map(|(_, bytes)| u64::from(*bytes));
-        busy.held_bytes = waiting.sum::<u64>() + busy.moving.values().map(|bytes| u64::from(*bytes)).sum::<u64>();
-        let is_twice = |key: &u64| {
-            busy.settled.contains(*key)
-                || usize::from(busy.due.contains_key(key))
-                    + usize::from(busy.moving.contains_key(key))
-                    + usize::from(busy.half.contains_key(key))
-                    > 1
-        };
-        let mut keys = busy.due.keys().chain(busy.moving.keys()).chain(busy.half.keys()).chain(busy.failed.keys());
+        busy.held_bytes = waiting.sum();
+        let is_twice =
+            |key: &u64| busy.settled.contains(*key) || (busy.due.contains_key(key) && busy.half.contains_key(key));
+        let mut keys = busy.due.keys().chain(busy.half.keys()).chain(busy.failed.keys());
         fields.require(!keys.any(is_twice));
         if !busy.is_idle() {
             lane.busy = Some(Box::new(busy));

@@ -49,7 +49,7 @@ enum Verb {
     Reject(prop::sample::Index),
     Half(prop::sample::Index, u64),
     Finish(prop::sample::Index),
-    Left(prop::sample::Index, bool),
+    Left(prop::sample::Index),
     Take(u64, bool),
     Gone(u64),
     Purge,
@@ -104,7 +104,7 @@ fn verb() -> impl Strategy<Value = Verb> {
         2 => index().prop_map(Verb::Reject),
         1 => (index(), any::<u64>()).prop_map(|(at, tag)| Verb::Half(at, tag)),
         1 => index().prop_map(Verb::Finish),
-        3 => (index(), prop::bool::weighted(0.2)).prop_map(|(at, moves)| Verb::Left(at, moves)),
+        3 => index().prop_map(Verb::Left),
         3 => (1..4u64, any::<bool>()).prop_map(|(holder, no_ack)| Verb::Take(holder, no_ack)),
         1 => (1..4u64).prop_map(Verb::Gone),
         1 => Just(Verb::Purge),
@@ -266,16 +266,9 @@ impl Check {
                 let finished = self.ledger.finish(handle.lane, handle.key, Why::Acked, &mut out);
                 assert_eq!(finished.is_ok(), self.plain.finish(handle.lane, handle.key));
             }
-            Verb::Left(at, moves) => {
+            Verb::Left(at) => {
                 let Some(handle) = self.handle(at) else { return };
-                if *moves && !self.plain.is_leaving(handle) {
-                    return;
-                }
-                let left = match moves {
-                    true => self.ledger.moves(handle, &mut out),
-                    false => self.ledger.left(handle, &mut out),
-                };
-                assert_eq!(left, self.plain.left(handle, *moves));
+                assert_eq!(self.ledger.left(handle, &mut out), self.plain.left(handle));
             }
             Verb::Take(holder, no_ack) => loop {
                 let taken = self.ledger.take(now, HolderId(*holder), *no_ack, &self.queue_records, &mut out);
@@ -433,7 +426,7 @@ proptest! {
 
     #[test]
     fn any_outcomes_are_folded_and_any_bytes_are_a_ledger_or_refused(
-        outcomes in prop::collection::vec((0..7u8, 0..3u8, 0..60u64, 0..20u64), 0..60),
+        outcomes in prop::collection::vec((0..6u8, 0..3u8, 0..60u64, 0..20u64), 0..60),
         bytes in prop::collection::vec(0..20u8, 0..60),
     ) {
         let mut ledger = Ledger::new(Arc::default());
@@ -444,7 +437,6 @@ proptest! {
                 2 => Outcome::Failed { lane, key },
                 3 => Outcome::Later { lane, key, bytes: other as u32, due_ms: other },
                 4 => Outcome::Granted { lane, below: key },
-                5 => Outcome::Moving { lane, key, bytes: other as u32 },
                 _ => Outcome::Half { lane, key, bytes: other as u32, tag: other },
             };
             ledger.apply(&outcome);

@@ -620,7 +620,6 @@ mod tests {
             Outcome::Failed { lane: 9, key: 3 },
             Outcome::Later { lane: 0, key: 3, bytes: 100, due_ms: 1_700_000_000_000 },
             Outcome::Granted { lane: 0, below: 4_096 },
-            Outcome::Moving { lane: 0, key: 3, bytes: 100 },
             Outcome::Half { lane: 0, key: 3, bytes: 100, tag: 77 },
         ];
         let put = Record::QueuePut {

@@ -17,8 +17,7 @@
 //! 49 Failed    key                    none
 //! 50 Later     key                    due ms varint | bytes varint
 //! 51 Granted   the first key above    none
-//! 52 Moving    key                    bytes varint
-//! 53 Half      key                    tag varint | bytes varint
+//! 52 Half      key                    tag varint | bytes varint
 //! ```
 
 use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
@@ -37,8 +36,7 @@ const SETTLED: u8 = 48;
 const FAILED: u8 = 49;
 const LATER: u8 = 50;
 const GRANTED: u8 = 51;
-const MOVING: u8 = 52;
-const HALF: u8 = 53;
+const HALF: u8 = 52;
 
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     write_u64(out, bytes.len() as u64);
@@ -182,10 +180,6 @@ pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) -> (u8, u8, u64)
             (LATER, *lane, *key)
         }
         Outcome::Granted { lane, below } => (GRANTED, *lane, *below),
-        Outcome::Moving { lane, key, bytes } => {
-            write_u64(out, u64::from(*bytes));
-            (MOVING, *lane, *key)
-        }
         Outcome::Half { lane, key, bytes, tag } => {
             write_u64(out, *tag);
             write_u64(out, u64::from(*bytes));
@@ -228,7 +222,6 @@ pub(crate) fn read_outcome(kind: u8, lane: u8, aux: u64, payload: &[u8]) -> Opti
         FAILED => Outcome::Failed { lane, key: aux },
         LATER => Outcome::Later { lane, key: aux, due_ms: fields.varint(), bytes: bytes(&mut fields) },
         GRANTED => Outcome::Granted { lane, below: aux },
-        MOVING => Outcome::Moving { lane, key: aux, bytes: bytes(&mut fields) },
         HALF => Outcome::Half { lane, key: aux, tag: fields.varint(), bytes: bytes(&mut fields) },
         _ => return None,
     };

@@ -14,7 +14,6 @@ pub enum State {
     Leased { consumer: Option<ConsumerId>, holder: HolderId, since_us: u64, told_late: bool, order: u64 },
     Leaving(Why),
     Waiting(u64),
-    Moving,
     Half,
     Settled,
 }
@@ -151,7 +150,7 @@ impl Plain {
                 State::Settled => continue,
                 State::Ready => (depth.ready, depth.ready_bytes) = (depth.ready + 1, depth.ready_bytes + bytes),
                 State::Leased { .. } | State::Leaving(_) => depth.leased += 1,
-                State::Waiting(_) | State::Moving | State::Half => depth.held += 1,
+                State::Waiting(_) | State::Half => depth.held += 1,
             }
             depth.bytes += bytes;
         }
@@ -424,7 +423,7 @@ impl Plain {
             State::Settled => Err(SettleError::Unknown),
             State::Leased { .. } | State::Leaving(_) if record.number == handle.number => Ok(record.state),
             State::Leased { .. } | State::Leaving(_) => Err(SettleError::NotHolder),
-            State::Ready | State::Waiting(_) | State::Moving | State::Half => Err(SettleError::Expired),
+            State::Ready | State::Waiting(_) | State::Half => Err(SettleError::Expired),
         }
     }
 
@@ -483,20 +482,17 @@ impl Plain {
     }
 
     pub fn finish(&mut self, lane: u8, key: u64) -> bool {
-        let finishes = matches!(self.records.get(&(lane, key)), Some(record) if matches!(record.state, State::Moving | State::Half));
+        let finishes = matches!(self.records.get(&(lane, key)), Some(record) if matches!(record.state, State::Half));
         if finishes {
             self.settle((lane, key));
         }
         finishes
     }
 
-    pub fn left(&mut self, handle: Handle, moves: bool) -> Result<(), SettleError> {
+    pub fn left(&mut self, handle: Handle) -> Result<(), SettleError> {
         let State::Leaving(_) = self.lease(handle)? else { return Err(SettleError::NotHolder) };
         let place = (handle.lane, handle.key);
-        if moves {
-            self.records.get_mut(&place).expect("a record").due_ms = None;
-        }
-        self.end_lease(place, if moves { State::Moving } else { State::Settled });
+        self.end_lease(place, State::Settled);
         Ok(())
     }
 
