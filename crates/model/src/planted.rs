@@ -259,6 +259,12 @@ pub const fn planted(_bug: Bug) -> bool {
     false
 }
 
+/// True while any bug is switched on. The kernel's assertions then stay silent, so that the checkers must find the bug.
+#[inline]
+pub fn any_planted() -> bool {
+    cfg!(feature = "planted") && Bug::ALL.into_iter().any(planted)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,6 +15,7 @@ use crate::log::scan::LookFor;
 use crate::reply::{ReadReply, Reply};
 use bytes::Bytes;
 use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, MediaError};
+use model::planted::any_planted;
 
 use crate::journal::Journal;
 use crate::journal::read_ahead::{Ahead, Expected, Held};
@@ -468,6 +469,12 @@ impl Journal {
                     Some(error) => self.answer_stopped(&fetch, error),
                     None => self.read_on(fetch),
                 },
+                // Stored bytes must not be able to trip the assertion in `answer_read`.
+                Ok((_, next)) if next > high => {
+                    let (name, at) = (checked.pieces[0].file.to_string(), checked.pieces[0].at);
+                    let why = format!("a batch ends at offset {next}, its partition at {high}");
+                    self.answer_corrupt(&fetch, Corrupt { name, at, why });
+                }
                 Ok((pieces, next)) => {
                     let reply = read::reply(found, pieces);
                     self.answer_read(fetch.holder, fetch.ticket, read, reply, next);
@@ -553,6 +560,10 @@ impl Journal {
 
     /// Sends a read's answer, which ends at `next`, and sets its watch if that is the end.
     fn answer_read(&mut self, holder: HolderId, ticket: Ticket, read: &Read, reply: ReadReply, next: Offset) {
+        assert!(
+            reply.pieces.is_empty() || next <= reply.high || any_planted(),
+            "nothing is sent beyond the durable mark"
+        );
         self.figures.read_bytes += reply.bytes as u64;
         if let Some(watch) = read.watch
             && let Some(partition) = self.state.partitions.get(read.partition)

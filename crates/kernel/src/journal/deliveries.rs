@@ -8,6 +8,7 @@
 
 use crate::effect::Effect;
 use crate::journal::Journal;
+use crate::log::tail::Tail;
 use crate::queue::{Delivery, TakenRecord};
 use crate::record_meta;
 use crate::reply::Reply;
@@ -26,11 +27,35 @@ pub(super) struct PendingDelivery {
     open: Vec<(usize, Range<usize>)>,
     /// Deliveries whose records have a slip.
     with_meta: Vec<usize>,
+    lsn: Lsn,
 }
 
 impl PendingDelivery {
     pub(super) fn new(holder: HolderId, take: Option<(Ticket, u64)>) -> PendingDelivery {
-        PendingDelivery { holder, take, deliveries: Vec::new(), open: Vec::new(), with_meta: Vec::new() }
+        PendingDelivery { holder, take, deliveries: Vec::new(), open: Vec::new(), with_meta: Vec::new(), lsn: Lsn(0) }
+    }
+
+    /// The newest frame that holds one of the records.
+    pub(super) fn lsn(&self) -> Lsn {
+        self.lsn
+    }
+
+    /// Adds a delivery. Returns true if some delivery now waits for bytes of the open frame.
+    fn push(&mut self, tail: &Tail, mut delivery: Delivery, place: RecordPlace) -> bool {
+        self.lsn = self.lsn.max(place.lsn);
+        if place.has_record_meta {
+            self.with_meta.push(self.deliveries.len());
+        }
+        match place.fields {
+            Where::Here(bytes) => delivery.record = bytes,
+            // The frame may have been closed since the record was found.
+            Where::Open(range) => match tail.frame(place.lsn) {
+                Some(body) => delivery.record = body.slice(range),
+                None => self.open.push((self.deliveries.len(), range)),
+            },
+        }
+        self.deliveries.push(delivery);
+        !self.open.is_empty()
     }
 
     pub(super) fn effect(self) -> Effect {
@@ -126,39 +151,7 @@ impl Journal {
     /// Puts a delivery into its holder's parcel. Its record's bytes may be known only later.
     pub(crate) fn pack(&mut self, holder: HolderId, after: Lsn, delivery: Delivery, place: RecordPlace) {
         let after = if after <= self.durable_lsn() { Lsn(0) } else { after };
-        let has_record_meta = place.has_record_meta;
-        let bytes = self.bytes_of(place);
-        Journal::put(self.deliveries.filling.of(holder, after), delivery, bytes, has_record_meta);
-    }
-
-    fn put(
-        pending_delivery: &mut PendingDelivery,
-        mut delivery: Delivery,
-        bytes: Result<Bytes, Range<usize>>,
-        has_record_meta: bool,
-    ) {
-        if has_record_meta {
-            pending_delivery.with_meta.push(pending_delivery.deliveries.len());
-        }
-        match bytes {
-            Ok(record) => delivery.record = record,
-            Err(range) => pending_delivery.open.push((pending_delivery.deliveries.len(), range)),
-        }
-        pending_delivery.deliveries.push(delivery);
-    }
-
-    fn bytes_of(&mut self, place: RecordPlace) -> Result<Bytes, Range<usize>> {
-        match place.fields {
-            Where::Here(bytes) => Ok(bytes),
-            // What was decided since may have closed it.
-            Where::Open(range) => match self.tail.frame(place.lsn) {
-                Some(body) => Ok(body.slice(range)),
-                None => {
-                    self.deliveries.has_open = true;
-                    Err(range)
-                }
-            },
-        }
+        self.deliveries.has_open |= self.deliveries.filling.of(holder, after).push(&self.tail, delivery, place);
     }
 
     /// Answers a take.
@@ -171,9 +164,7 @@ impl Journal {
     ) {
         let (holder, ticket) = taker;
         let mut pending_delivery = PendingDelivery::new(holder, Some((ticket, ready)));
-        let has_record_meta = taken.1.has_record_meta;
-        let bytes = self.bytes_of(taken.1);
-        Journal::put(&mut pending_delivery, taken.0, bytes, has_record_meta);
+        self.deliveries.has_open |= pending_delivery.push(&self.tail, taken.0, taken.1);
         self.send(after, pending_delivery);
     }
 

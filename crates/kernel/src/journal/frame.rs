@@ -197,7 +197,7 @@ impl Journal {
             .map(|partition| Touched { partition: partition.id, start: partition.start, next: partition.next })
             .collect();
         if planted(Bug::ReadBeforeDurable) {
-            self.make_visible(&touched);
+            self.make_visible(lsn, &touched);
         }
         let dropped = std::mem::take(&mut self.state.dropped);
         self.dropped.extend(dropped.iter().map(|partition| partition.id));

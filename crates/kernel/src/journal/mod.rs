@@ -26,6 +26,8 @@ mod read_ahead;
 mod release;
 mod searches;
 pub(crate) mod spill;
+#[cfg(test)]
+mod tests;
 mod upkeep;
 mod watches;
 

@@ -11,6 +11,7 @@ use crate::queue::Routed;
 use crate::reply::{Published, Reply, log_failed};
 use bytes::Bytes;
 use model::media::MediaError;
+use model::planted::any_planted;
 use model::{HolderId, Lsn, Offset, PartitionId, Ticket};
 use std::collections::VecDeque;
 
@@ -89,6 +90,8 @@ impl Release {
     }
 
     pub(super) fn closed(&mut self, closed: Closed) {
+        let last = self.closed.back().map_or(self.durable, |last| last.lsn);
+        assert_eq!(closed.lsn, last.next(), "frame numbers are dense");
         self.closed.push_back(closed);
     }
 }
@@ -110,6 +113,8 @@ impl Journal {
 
     /// Answers a publish when frame `after` is durable.
     pub(crate) fn published_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, published: Published) {
+        // A batch that was just appended is in the open frame.
+        assert!(published.duplicate || after >= self.tail.next() || any_planted(), "no reply leaves before its frame");
         let waiting = &mut self.release.waiting;
         if after > self.release.durable && !self.failed && waiting.back().is_none_or(|last| last.after <= after) {
             // The usual case, written in place.
@@ -122,11 +127,13 @@ impl Journal {
     /// Answers records that were sent to queues when frame `after` is durable.
     pub(crate) fn routed_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, routed: Routed) {
         let what = What::Routed { holder, ticket, routed };
-        if after <= self.release.durable { self.effects.push_back(what.effect()) } else { self.wait(after, what) }
+        if after <= self.release.durable { self.let_out(after, what) } else { self.wait(after, what) }
     }
 
     /// Lets records out when frame `after` is durable.
     pub(super) fn delivery_after(&mut self, after: Lsn, pending_delivery: PendingDelivery) {
+        let durable_by_then = after.max(self.release.durable);
+        assert!(pending_delivery.lsn() <= durable_by_then, "nothing is sent beyond the durable mark");
         if after <= self.release.durable {
             self.effects.push_back(pending_delivery.effect());
         } else {
@@ -141,6 +148,12 @@ impl Journal {
                 pending_delivery.closed(body);
             }
         }
+    }
+
+    /// The exit for everything that has waited for frame `after`.
+    fn let_out(&mut self, after: Lsn, what: What) {
+        assert!(after <= self.release.durable, "no reply leaves before its frame");
+        self.effects.push_back(what.effect());
     }
 
     fn wait(&mut self, after: Lsn, what: What) {
@@ -178,7 +191,7 @@ impl Journal {
         while self.release.closed.front().is_some_and(|closed| closed.lsn <= through)
             && let Some(closed) = self.release.closed.pop_front()
         {
-            self.make_visible(&closed.touched);
+            self.make_visible(closed.lsn, &closed.touched);
             for partition in closed.dropped {
                 self.cold.ahead.forget_before(partition.id, Offset(u64::MAX));
                 self.wake_all(partition);
@@ -190,13 +203,14 @@ impl Journal {
         while self.release.waiting.front().is_some_and(|waiting| waiting.after <= through)
             && let Some(waiting) = self.release.waiting.pop_front()
         {
-            self.effects.push_back(waiting.what.effect());
+            self.let_out(waiting.after, waiting.what);
         }
         self.spill_step();
     }
 
     /// Moves the watermarks of partitions to where a durable frame left them.
-    pub(super) fn make_visible(&mut self, touched: &[Touched]) {
+    pub(super) fn make_visible(&mut self, lsn: Lsn, touched: &[Touched]) {
+        assert!(lsn <= self.release.durable || any_planted(), "nothing is sent beyond the durable mark");
         for touched in touched {
             let Some(partition) = self.state.partitions.get_mut(touched.partition) else { continue };
             // A start that moves is news as well: a reader that is told nothing would go on naming the old one.
