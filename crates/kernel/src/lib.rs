@@ -15,6 +15,7 @@ mod figures;
 pub mod format;
 pub mod invariants;
 mod journal;
+pub mod live_queue;
 pub mod log;
 pub mod origin;
 pub mod queue;

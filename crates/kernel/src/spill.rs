@@ -5,12 +5,15 @@
 
 pub mod checkpoint;
 mod packing;
+pub(crate) mod plan;
 pub mod read_blob;
 pub mod segment_index;
 pub mod segments;
 mod sharing;
 #[cfg(test)]
 mod test_blobs;
+pub(crate) mod thinning;
 pub mod work;
 
-pub use work::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone};
+pub use plan::{PartitionPiece, PlannedBatch, SegmentPlan};
+pub use work::{CheckpointPlan, Work, WorkDone};

@@ -9,11 +9,11 @@
 use crate::coordinator::Coordinator;
 use crate::format::v1::entry::{Record, put_bytes};
 use crate::journal::Journal;
+use crate::live_queue::LiveQueue;
 use crate::log::partition::RunRef;
 use crate::log::tail::{Tail, TailEntry};
 use crate::queue::QueueSettings;
 use crate::routing::Destination;
-use crate::state::queues::LiveQueue;
 use crate::state::routes::RouteChange;
 use model::{Lsn, PartitionId, ShardEpoch, TopicId};
 use std::collections::VecDeque;

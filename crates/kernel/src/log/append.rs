@@ -6,7 +6,8 @@
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::{Ctx, Publish};
 use crate::error::{EpochMismatch, PublishError};
-use crate::log::partition::{Hosted, Partition};
+use crate::log::hosted::Hosted;
+use crate::log::partition::Partition;
 use crate::log::producers;
 use model::{LeaderEpoch, Offset, ShardEpoch, TopicId};
 

@@ -9,6 +9,7 @@
 
 pub mod append;
 pub mod block_read;
+pub mod hosted;
 pub mod locate;
 pub mod partition;
 pub mod partition_producers;

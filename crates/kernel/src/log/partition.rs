@@ -16,36 +16,14 @@
 //!      salvage of damaged data leaves gaps among the runs, and a read goes on behind them.
 //!   3. A batch leaves runs and tail only when the trim that removed it is durable.
 
-use crate::command::Compaction;
 use crate::format::v1::segment::Run;
+use crate::live_queue::LiveQueue;
+use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::tail::TailEntry;
-use crate::state::queues::LiveQueue;
-use model::{HolderId, LeaderEpoch, Lsn, NamespaceId, Offset, PartitionId, ShardEpoch, TopicId};
+use model::{HolderId, LeaderEpoch, Lsn, Offset, PartitionId, ShardEpoch};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-
-/// What a shard with partitions of a topic must know to act upon them. Shared by all of them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hosted {
-    pub topic: TopicId,
-    pub namespace: NamespaceId,
-    pub name: Arc<str>,
-    pub retention_ms: Option<u64>,
-    pub retention_bytes: Option<u64>,
-    pub batch_bytes_max: u32,
-    /// Apart, since every queue has one of these, and none a compaction.
-    pub compaction: Option<Box<Compaction>>,
-}
-
-/// One partition of a hosted topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HostedRow {
-    pub partition: PartitionId,
-    /// Its place in the topic.
-    pub index: u32,
-    pub epoch_base: i32,
-}
 
 /// A contiguous piece of the partition in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

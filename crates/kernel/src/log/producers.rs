@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn only_what_comes_after_a_refused_batch_waits_for_it() {
-        let hosted = crate::log::partition::Hosted {
+        let hosted = crate::log::hosted::Hosted {
             topic: model::TopicId::NONE,
             namespace: model::NamespaceId(0),
             name: "t".into(),
@@ -302,7 +302,7 @@ mod tests {
             batch_bytes_max: 0,
             compaction: None,
         };
-        let row = crate::log::partition::HostedRow { partition: PartitionId(0), index: 0, epoch_base: 0 };
+        let row = crate::log::hosted::HostedRow { partition: PartitionId(0), index: 0, epoch_base: 0 };
         let partition = Partition::new(hosted.into(), row);
         let header_of = |epoch, base_sequence| {
             let producer_epoch = ProducerEpoch(epoch);

@@ -10,7 +10,7 @@
 use crate::auth::Action;
 use crate::command::{Ctx, Isolation, Read};
 use crate::error::ReadError;
-use crate::format::v1::object::OFFSET_MAX;
+use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::segment::{Run, SegmentIndex};
 use crate::log::append::{allowed, check_epoch};
 use crate::log::partition::{Partition, RunRef};

@@ -17,7 +17,7 @@ use crate::error::{AlterError, DeclareError, DeleteError};
 use crate::format::v1::entry::Record;
 use crate::format::v1::object::hosted_of;
 use crate::journal::Journal;
-use crate::log::partition::{Hosted, HostedRow};
+use crate::log::hosted::{Hosted, HostedRow};
 use crate::quota::DELAY_MS_MAX;
 use crate::reply::{Altered, Declared, Reply, log_failed};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;

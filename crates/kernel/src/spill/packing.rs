@@ -10,7 +10,7 @@
 //! Bounds: `RECORDS_MAX` records and `BYTES_MAX` bytes of records a packed batch, so a read of one record inflates no more.
 
 use crate::origin::Origin;
-use crate::spill::work::PlannedBatch;
+use crate::spill::plan::PlannedBatch;
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END, patch};
 use model::compression::{self, Compression};
 use model::planted::{Bug, planted};

@@ -8,7 +8,7 @@
 //! and keeps the whole run. So short ones are copied (`ShardConfig::shared_bytes_min`).
 
 use crate::format::v1::segment::Place;
-use crate::spill::work::{PartitionPiece, PlannedBatch, SegmentPlan};
+use crate::spill::plan::{PartitionPiece, PlannedBatch, SegmentPlan};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::Offset;

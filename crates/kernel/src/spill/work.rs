@@ -6,17 +6,17 @@
 
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::segment::{Place, SHARED, SegmentIndex, SegmentWriter};
-use crate::journal::spill::compaction::{Keys, Rule};
-use crate::log::read::{self, BlockRange};
+use crate::log::read::BlockRange;
 use crate::log::scan::{Look, Looked};
-use crate::origin::Origin;
 use crate::spill::packing;
+use crate::spill::plan::{PlannedBatch, SegmentPlan};
 use crate::spill::sharing::Sharing;
+use crate::spill::thinning::whole_batches;
+use crate::spill::thinning::{Keys, Rule};
 use bytes::Bytes;
 use model::batch::Header;
 use model::media::{BlobKind, BlobName};
 use model::{Corrupt, Lsn, Offset, PartitionId, ShardEpoch, ShardId};
-use std::collections::BTreeMap;
 
 /// Pure computation to be run off the shard.
 #[derive(Debug)]
@@ -159,43 +159,6 @@ pub struct MergeFinished {
     pub index: SegmentIndex,
 }
 
-/// What shall stand in a segment.
-#[derive(Clone, Debug)]
-pub struct SegmentPlan {
-    pub shard: ShardId,
-    pub epoch: ShardEpoch,
-    pub number: u64,
-    /// In any order. One without batches is left out; those of one partition do not join up, and other segments may have what stands between.
-    pub pieces: Vec<PartitionPiece>,
-    /// Batches that stand in slots of the log, and stay there.
-    pub lent: BTreeMap<(PartitionId, Offset), Place>,
-    /// See [`crate::config::ShardConfig::shared_bytes_min`].
-    pub shared_bytes_min: u64,
-}
-
-/// One partition's part of it.
-#[derive(Clone, Debug)]
-pub struct PartitionPiece {
-    pub partition: PartitionId,
-    /// By offset, ascending, not overlapping; gaps are allowed.
-    pub batches: Vec<PlannedBatch>,
-}
-
-/// One whole batch, leader epoch in place.
-#[derive(Clone, Debug)]
-pub struct PlannedBatch {
-    /// The same in all queues that share it; 0: none does.
-    pub name: u64,
-    /// If others share it, they may state an offset that it has there.
-    pub bytes: Bytes,
-    pub base_offset: Offset,
-    /// The last record's offset is `base_offset + last_delta`.
-    pub last_delta: u32,
-    pub max_timestamp_ms: i64,
-    /// Those that a head made are packed with their neighbours.
-    pub origin: Origin,
-}
-
 /// What shall stand in a checkpoint.
 #[derive(Clone, Debug)]
 pub struct CheckpointPlan {
@@ -214,28 +177,6 @@ pub struct CheckpointPlan {
     pub segments: Vec<u64>,
     /// In any order, an object at most once. `None`: it is gone.
     pub objects: Vec<(ObjectKey, Option<Vec<u8>>)>,
-}
-
-impl PlannedBatch {
-    fn last_offset(&self) -> Offset {
-        self.base_offset.plus(u64::from(self.last_delta))
-    }
-
-    /// The offset after its last record.
-    pub(super) fn end(&self) -> Offset {
-        self.last_offset().plus(1)
-    }
-
-    /// Its bytes with its own offset.
-    fn own_bytes(&self) -> Bytes {
-        let base_offset = self.base_offset.0.to_be_bytes();
-        if self.bytes.starts_with(&base_offset) {
-            return self.bytes.clone();
-        }
-        let mut own = self.bytes.to_vec();
-        own[..8].copy_from_slice(&base_offset);
-        own.into()
-    }
 }
 
 impl Work {
@@ -361,44 +302,6 @@ fn push(writer: &mut SegmentWriter, partition: PartitionId, batch: &Bytes, heade
     let max_timestamp_ms = if stated >= 0 { stated } else { block_timestamp_ms };
     let last_offset = Offset(header.next_offset().0 - 1);
     writer.push(partition, batch, header.base_offset, last_offset, max_timestamp_ms);
-}
-
-/// A batch as it stands in a segment.
-pub(crate) struct Stored {
-    /// Its position in the file.
-    pub pos: u64,
-    pub bytes: Bytes,
-    pub header: Header,
-    /// The largest time of its block.
-    pub block_timestamp_ms: i64,
-}
-
-/// The batches of fetched blocks, whose checksums are looked at first.
-pub(crate) fn whole_batches(name: BlobName, range: &BlockRange, bytes: &Bytes) -> Result<Vec<Stored>, Corrupt> {
-    let mut batches = Vec::new();
-    let mut at = 0;
-    for block in &range.blocks {
-        let end = at + block.bytes as usize;
-        let block_bytes = bytes.slice(at..end);
-        block.check(name, &block_bytes)?;
-        let block_bytes = range.shift.map_or_else(|| block_bytes.clone(), |shift| shift.apply(&block_bytes));
-        for batch in read::batches(block.pos(), name, &block_bytes) {
-            let (pos, header) = batch?;
-            batches.push(Stored {
-                pos: block.pos() + pos as u64,
-                bytes: block_bytes.slice(pos..pos + header.bytes),
-                header,
-                block_timestamp_ms: block.max_timestamp_ms,
-            });
-        }
-        at = end;
-    }
-    Ok(batches)
-}
-
-/// For a batch whose records are not well formed.
-pub(crate) fn unreadable(name: BlobName, at: u64) -> Corrupt {
-    Corrupt { name: name.to_string(), at, why: "the records of the batch here cannot be read".to_owned() }
 }
 
 fn compact_note(note: CompactNote) -> CompactNoted {

@@ -12,8 +12,8 @@
 //! ```
 
 use crate::format::FormatError;
+use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::Fields;
-use crate::format::v1::object::OFFSET_MAX;
 use crate::subscription::lane::{Busy, Lane};
 use crate::subscription::ledger::{Ledger, Settings};
 use model::varint::write_u64;

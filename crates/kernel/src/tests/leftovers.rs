@@ -5,7 +5,7 @@ use super::system::{Out, System, ctx};
 use crate::catalog::Catalog;
 use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
 use crate::format::v1::entry::{Append, Record};
-use crate::log::partition::{Hosted, HostedRow};
+use crate::log::hosted::{Hosted, HostedRow};
 use crate::reply::Reply;
 use crate::state::State;
 use model::batch::{Header, NewRecord, Numbering, build};

@@ -32,7 +32,7 @@ use kernel::format::v1::checkpoint::{self, ObjectKey};
 use kernel::format::v1::entry::{Append, Entries, Record};
 use kernel::format::v1::object::{Compacted, Object, hosted_of};
 use kernel::format::v1::segment::{SHARED, salvage_index};
-use kernel::log::partition::{Hosted, HostedRow};
+use kernel::log::hosted::{Hosted, HostedRow};
 use kernel::shard::{Loaded, SHARED_BYTES_MIN, ShardConfig};
 use kernel::spill::checkpoint::load;
 use kernel::spill::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};

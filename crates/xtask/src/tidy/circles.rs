@@ -27,17 +27,26 @@ struct Module<'a> {
     paths: Vec<Path<'a>>,
 }
 
-/// Prints the largest circle, and fails if the circle has grown.
+/// Prints the largest circle. Fails if that circle has grown, or if any circle joins two top-level modules.
 pub fn check(texts: &[Text]) -> Findings {
-    let circle = largest(texts);
-    println!("tidy: the kernel's largest import circle has {} files: {}", circle.len(), circle.join(" "));
-    if circle.len() <= CIRCLE_FILES_MAX {
-        return Vec::new();
+    let circles = circles(texts);
+    if let Some(largest) = circles.iter().max_by_key(|circle| circle.len()) {
+        println!("tidy: the kernel's largest import circle has {} files: {}", largest.len(), largest.join(" "));
     }
-    vec![format!("{} files import each other, at most {CIRCLE_FILES_MAX} may: {}", circle.len(), circle.join(" "))]
+    let mut findings = Vec::new();
+    for circle in &circles {
+        let files = circle.join(" ");
+        if circle.len() > CIRCLE_FILES_MAX {
+            findings.push(format!("{} files import each other, at most {CIRCLE_FILES_MAX} may: {files}", circle.len()));
+        }
+        if circle.windows(2).any(|pair| module_path(&pair[0]).first() != module_path(&pair[1]).first()) {
+            findings.push(format!("files of different top-level modules import each other: {files}"));
+        }
+    }
+    findings
 }
 
-fn largest(texts: &[Text]) -> Vec<String> {
+fn circles(texts: &[Text]) -> BTreeSet<Vec<String>> {
     let sources: Vec<(&str, String)> = texts
         .iter()
         .filter_map(|text| Some((text.path.strip_prefix(ROOT)?, &text.text)))
@@ -54,7 +63,7 @@ fn largest(texts: &[Text]) -> Vec<String> {
     let circles = reach.iter().map(|(file, reached)| {
         reached.iter().filter(|other| reach[*other].contains(file)).map(ToString::to_string).collect::<Vec<_>>()
     });
-    circles.filter(|circle| circle.len() > 1).max_by_key(Vec::len).unwrap_or_default()
+    circles.filter(|circle| circle.len() > 1).collect()
 }
 
 fn reachable<'a>(edges: &BTreeMap<&'a str, BTreeSet<&'a str>>, from: &'a str) -> BTreeSet<&'a str> {
@@ -79,11 +88,13 @@ fn resolve<'a>(modules: &Modules<'a>, mut at: Path<'a>, path: &[&'a str], hops: 
         "self" => {}
         name if modules.contains_key(&[&at[..], &[name]].concat()) => at.push(name),
         name => {
-            let follow = |import: &Path<'a>, rest| resolve(modules, at.clone(), &[&import[..], rest].concat(), hops - 1);
+            let follow =
+                |import: &Path<'a>, rest| resolve(modules, at.clone(), &[&import[..], rest].concat(), hops - 1);
             if let Some((_, import)) = module.imports.iter().find(|(imported, _)| *imported == name) {
                 return follow(import, rest);
             }
-            let globs = module.imports.iter().filter(|(imported, glob)| *imported == "*" && glob.first() != Some(&name));
+            let globs =
+                module.imports.iter().filter(|(imported, glob)| *imported == "*" && glob.first() != Some(&name));
             return globs.flat_map(|(_, glob)| follow(glob, path)).chain([module.file]).collect();
         }
     }
@@ -126,7 +137,11 @@ fn parse<'a>(file: &'a str, code: &'a str) -> Module<'a> {
 }
 
 /// Adds the leaves of one `use` tree to `imports`, and returns the tokens after the tree.
-fn use_tree<'a, 'b>(mut rest: &'b [&'a str], mut path: Path<'a>, imports: &mut Vec<(&'a str, Path<'a>)>) -> &'b [&'a str] {
+fn use_tree<'a, 'b>(
+    mut rest: &'b [&'a str],
+    mut path: Path<'a>,
+    imports: &mut Vec<(&'a str, Path<'a>)>,
+) -> &'b [&'a str] {
     while let [name, "::", after @ ..] = rest {
         path.push(name);
         rest = after;
@@ -176,7 +191,7 @@ mod tests {
             ("c/mod.rs", "pub(crate) use crate::{Renamed, b::{self as inner}};"),
             ("d.rs", "pub use crate::b::*;"),
         ];
-        largest(&files.map(|(file, code)| made_up(&format!("{ROOT}{file}"), code)))
+        circles(&files.map(|(file, code)| made_up(&format!("{ROOT}{file}"), code))).pop_first().unwrap_or_default()
     }
 
     #[test]
@@ -201,12 +216,21 @@ mod tests {
         }
     }
 
+    /// The number of findings for `count` files in `folder` that form a ring.
+    fn ring_findings(folder: &str, count: usize) -> usize {
+        let code = |at: usize| format!("use super::m{}::A as B;", (at + 1) % count);
+        let mut texts: Vec<_> = (0..count).map(|at| made_up(&format!("{ROOT}{folder}m{at}.rs"), &code(at))).collect();
+        texts.push(made_up(&format!("{ROOT}{folder}mod.rs"), ""));
+        check(&texts).len()
+    }
+
     #[test]
     fn a_circle_that_grows_fails() {
-        let ring = |count: usize| {
-            let file = |at: usize| made_up(&format!("{ROOT}m{at}.rs"), &format!("use crate::m{}::A as B;", (at + 1) % count));
-            check(&(0..count).map(file).chain([made_up(&format!("{ROOT}lib.rs"), "")]).collect::<Vec<_>>())
-        };
-        assert_eq!((ring(CIRCLE_FILES_MAX).len(), ring(CIRCLE_FILES_MAX + 1).len()), (0, 1));
+        assert_eq!((ring_findings("a/", CIRCLE_FILES_MAX), ring_findings("a/", CIRCLE_FILES_MAX + 1)), (0, 1));
+    }
+
+    #[test]
+    fn a_circle_between_top_level_modules_fails() {
+        assert_eq!(ring_findings("", 2), 1);
     }
 }

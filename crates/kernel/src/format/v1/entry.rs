@@ -39,11 +39,12 @@
 use crate::catalog::Topic;
 use crate::coordinator::Note;
 use crate::format::FormatError;
+use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::Fields;
-use crate::format::v1::object::{OFFSET_MAX, put_hosted, put_topic, read_hosted, read_topic};
 use crate::format::v1::queue;
 use crate::format::v1::routes::{self, put_binding, put_routed_topic, read_binding, read_routed_topic};
-use crate::log::partition::{Hosted, HostedRow};
+use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
+use crate::log::hosted::{Hosted, HostedRow};
 use crate::origin::Origin;
 use crate::queue::{DeadLetter, Queue, QueueSettings};
 use crate::record_meta::Times;

@@ -10,3 +10,7 @@ pub mod object;
 pub(crate) mod queue;
 pub(crate) mod routes;
 pub mod segment;
+mod topic;
+
+/// No offset beyond this is ever given out, so that sums of offsets and batch lengths cannot overflow.
+pub const OFFSET_MAX: u64 = i64::MAX as u64;

@@ -33,21 +33,23 @@
 //! ```
 //! A topic stands in its namespace's cell; a hosted topic is what a shard with partitions of it must know to act upon them.
 
-use crate::catalog::{Placement, Topic};
-use crate::command::{Compaction, TopicSettings};
+use crate::catalog::Topic;
 use crate::format::FormatError;
+use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::checkpoint::ObjectKey;
-use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
+use crate::format::v1::fields::{Fields, put_optional_u64};
 use crate::format::v1::queue::{put_queue, read_queue};
 use crate::format::v1::routes::{
     binding_bytes, put_binding, put_routed_topic, read_binding, read_routed_topic, routed_topic_bytes,
 };
-use crate::log::partition::{Hosted, HostedRow, Partition};
+use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
+use crate::log::hosted::{Hosted, HostedRow};
+use crate::log::partition::Partition;
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::producers::{Producer, SEQUENCED_MAX, Sequenced};
 use crate::queue::{Queue, RoutedTopic};
 use crate::routing::Binding;
-use model::{LeaderEpoch, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId, varint};
+use model::{LeaderEpoch, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, varint};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -60,9 +62,6 @@ pub const SPILL: u8 = 6;
 pub const COMPACTED: u8 = 7;
 pub const ROUTED_TOPIC: u8 = 9;
 pub const BINDING: u8 = 10;
-
-/// No offset beyond this is ever given out, so that sums of offsets and batch lengths cannot overflow.
-pub const OFFSET_MAX: u64 = i64::MAX as u64;
 
 /// One object, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -226,111 +225,10 @@ pub(crate) fn encode_topic(topic: &Topic) -> Vec<u8> {
     out
 }
 
-pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
-    let settings = &topic.settings;
-    out.extend_from_slice(&topic.id.0);
-    out.extend_from_slice(&topic.namespace.0.to_le_bytes());
-    put_text(out, &topic.name);
-    let TopicSettings { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue, .. } = *settings;
-    put_limits(out, &Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue });
-    varint::write_u64(out, settings.stored.len() as u64);
-    for (name, value) in settings.stored.iter() {
-        put_text(out, name);
-        put_text(out, value);
-    }
-    varint::write_u64(out, topic.partitions.len() as u64);
-    for placement in topic.partitions.iter() {
-        out.extend_from_slice(&placement.partition.0.to_le_bytes());
-        out.extend_from_slice(&placement.shard.0.to_le_bytes());
-        out.extend_from_slice(&placement.epoch_base.to_le_bytes());
-    }
-}
-
-pub(crate) fn read_topic(fields: &mut Fields<'_>) -> Topic {
-    let id = TopicId(fields.id());
-    let namespace = NamespaceId(fields.u64());
-    let name = fields.text();
-    let Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue } = read_limits(fields);
-    let mut stored = Vec::new();
-    for _ in 0..fields.count(2) {
-        stored.push((fields.text(), fields.text()));
-    }
-    let mut partitions = Vec::new();
-    for _ in 0..fields.count(16) {
-        let partition = PartitionId(fields.u64());
-        fields.require(partition.0 < u64::MAX);
-        partitions.push(Placement { partition, shard: ShardId(fields.u32()), epoch_base: fields.i32() });
-    }
-    let stored = stored.into();
-    let settings = TopicSettings { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue, stored };
-    Topic { id, namespace, name, partitions: partitions.into(), settings }
-}
-
 pub(crate) fn encode_hosted(hosted: &Hosted) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     put_hosted(&mut out, hosted);
     out
-}
-
-pub(crate) fn put_hosted(out: &mut Vec<u8>, hosted: &Hosted) {
-    out.extend_from_slice(&hosted.topic.0);
-    out.extend_from_slice(&hosted.namespace.0.to_le_bytes());
-    put_text(out, &hosted.name);
-    let Hosted { retention_ms, retention_bytes, batch_bytes_max, ref compaction, .. } = *hosted;
-    let compaction = compaction.as_deref().copied();
-    put_limits(out, &Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue: false });
-}
-
-pub(crate) fn read_hosted(fields: &mut Fields<'_>) -> Hosted {
-    let (topic, namespace, name) = (TopicId(fields.id()), NamespaceId(fields.u64()), fields.text());
-    let Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, .. } = read_limits(fields);
-    let compaction = compaction.map(Box::new);
-    Hosted { topic, namespace, name, retention_ms, retention_bytes, batch_bytes_max, compaction }
-}
-
-/// What a topic and a hosted topic have in common.
-struct Limits {
-    retention_ms: Option<u64>,
-    retention_bytes: Option<u64>,
-    batch_bytes_max: u32,
-    compaction: Option<Compaction>,
-    is_queue: bool,
-}
-
-const GIVEN_RETENTION_MS: u8 = 1;
-const GIVEN_COMPACTION: u8 = 2;
-const IS_QUEUE: u8 = 4;
-
-fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
-    let retention = if limits.retention_ms.is_some() { GIVEN_RETENTION_MS } else { 0 };
-    let compaction = if limits.compaction.is_some() { GIVEN_COMPACTION } else { 0 };
-    out.push(retention | compaction | if limits.is_queue { IS_QUEUE } else { 0 });
-    if let Some(retention_ms) = limits.retention_ms {
-        out.extend_from_slice(&retention_ms.to_le_bytes());
-    }
-    put_optional_u64(out, limits.retention_bytes);
-    out.extend_from_slice(&limits.batch_bytes_max.to_le_bytes());
-    if let Some(compaction) = limits.compaction {
-        for ms in [compaction.lag_ms_min, compaction.lag_ms_max, compaction.tail_ms_max, compaction.tombstone_ms] {
-            out.extend_from_slice(&ms.to_le_bytes());
-        }
-        out.extend_from_slice(&compaction.dirty_permille_min.to_le_bytes());
-    }
-}
-
-fn read_limits(fields: &mut Fields<'_>) -> Limits {
-    let given = fields.u8();
-    fields.require(given & !(GIVEN_RETENTION_MS | GIVEN_COMPACTION | IS_QUEUE) == 0);
-    let retention_ms = (given & GIVEN_RETENTION_MS != 0).then(|| fields.u64());
-    let (retention_bytes, batch_bytes_max) = (fields.optional_u64(), fields.u32());
-    let compaction = (given & GIVEN_COMPACTION != 0).then(|| Compaction {
-        lag_ms_min: fields.u64(),
-        lag_ms_max: fields.u64(),
-        tail_ms_max: fields.u64(),
-        tombstone_ms: fields.u64(),
-        dirty_permille_min: fields.u32(),
-    });
-    Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue: given & IS_QUEUE != 0 }
 }
 
 /// `with_producers` is false only for a planted bug.
@@ -492,7 +390,10 @@ pub fn hosted_of(topic: &Topic) -> Arc<Hosted> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::Placement;
+    use crate::command::TopicSettings;
     use crate::format::v1::routes;
+    use model::ShardId;
     use proptest::prelude::*;
 
     proptest! {

@@ -20,8 +20,8 @@
 //! 52 Half      key                    tag varint | bytes varint
 //! ```
 
+use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
-use crate::format::v1::object::OFFSET_MAX;
 use crate::queue::{DeadLetter, Life, Queue, QueueSettings};
 use crate::subscription::{Outcome, Overflow, Settings, Why};
 use bytes::Bytes;

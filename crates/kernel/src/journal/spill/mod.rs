@@ -21,7 +21,7 @@
 //! start does not miss them. Where what is dead shares segments with what is alive, a reserve lets it be copied out (`reserve.rs`).
 //! Invariant: numbers of segments and checkpoints are never used again, for other bytes.
 
-pub(crate) mod compaction;
+pub(super) mod compaction;
 mod lending;
 pub(crate) mod merge;
 pub(super) mod reserve;
@@ -36,7 +36,8 @@ use crate::journal::upkeep::Timer;
 use crate::log::partition::RunRef;
 use crate::log::trim::max_timestamp_ms;
 use crate::spill::checkpoint::LoadedCheckpoints;
-use crate::spill::work::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone};
+use crate::spill::plan::{PartitionPiece, PlannedBatch, SegmentPlan};
+use crate::spill::work::{CheckpointPlan, Work, WorkDone};
 use crate::state::capture::Captured;
 use bytes::Bytes;
 use lending::Large;

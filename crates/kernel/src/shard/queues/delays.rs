@@ -28,11 +28,11 @@
 //! Bound: `HELD_MAX` records in `held` of a namespace, about 100 bytes of memory each. Beyond, publishes that are due in a moment are refused,
 //! buckets wait, and `held` waits for none. In buckets there are as many as there is room for on the disk.
 
+use crate::live_queue::LiveQueue;
 use crate::queue::{Queue, QueueError, QueueSettings, Route, Routed};
 use crate::record_meta::{Later, RecordMeta};
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::intake::Load;
-use crate::state::queues::LiveQueue;
 use crate::subscription::Settings;
 use model::batch::{self, Batch, Records};
 use model::{Lsn, NamespaceId, Now, PartitionId};

@@ -14,6 +14,7 @@
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
 use crate::journal::{Alarm, QueueIo, QueueRead};
+use crate::live_queue::LiveQueue;
 use crate::log::read::{BlockRange, Checked};
 use crate::queue::{Delivery, Lease, Notice, QueueError, VOLATILE_FROM};
 use crate::reply::Reply;
@@ -22,7 +23,6 @@ use crate::shard::queues::consume::Taker;
 use crate::shard::queues::delays;
 use crate::shard::queues::records::{Found, Piece};
 use crate::shard::queues::{QueueOps, QueueWithRecords, VolatileQueue};
-use crate::state::queues::LiveQueue;
 use crate::subscription::{ConsumerId, Grant, Handle, Outcome, Step, Taken, Why, room_bytes};
 use crate::survey::Flow;
 use model::planted::{Bug, planted};

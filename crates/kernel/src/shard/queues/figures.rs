@@ -6,12 +6,12 @@
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::Ctx;
 use crate::figures::ShardFigures;
+use crate::live_queue::{Counted, LiveQueue};
 use crate::queue::{BindTo, QueueError, Routed, VOLATILE_FROM};
 use crate::reply::Reply;
 use crate::routing::{Binding, Destination, Place};
 use crate::shard::queues::{QueueOps, Queues};
 use crate::state::State;
-use crate::state::queues::{Counted, LiveQueue};
 use crate::survey::{BindingFigures, ConsumerFigures, Flow, QueueFigures, Survey, Surveyed};
 use model::batch::Batch;
 use model::{Now, PartitionId, Ticket};

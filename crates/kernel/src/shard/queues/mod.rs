@@ -33,6 +33,7 @@ use crate::command::{Command, Ctx, Origin};
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
 use crate::journal::Journal;
+use crate::live_queue::{Counted, LiveQueue};
 use crate::queue::{
     Alter, DeadLetter, DeclareQueue, Declared, Denied, Life, Notice, Queue, QueueError, QueueSettings, VOLATILE_FROM,
 };
@@ -40,7 +41,6 @@ use crate::quota::DELAY_MS_MAX;
 use crate::reply::Reply;
 use crate::routing::{BindError, Destinations};
 use crate::state::State;
-use crate::state::queues::{Counted, LiveQueue};
 use crate::subscription::{ConsumerId, Grant};
 use clock::Clock;
 use consume::Taker;

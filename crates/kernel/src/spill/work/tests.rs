@@ -4,11 +4,14 @@
 use super::*;
 use crate::error::OpenError;
 use crate::log::partition::RunRef;
+use crate::log::read;
 use crate::origin::Origin;
+use crate::spill::plan::PartitionPiece;
 use crate::spill::segment_index;
 use crate::spill::test_blobs::TestBlobs;
 use model::batch::{Header, NewRecord, Numbering, build, patch};
 use model::{LeaderEpoch, Offset};
+use std::collections::BTreeMap;
 
 const NAME: BlobName = BlobName { shard: ShardId(0), kind: BlobKind::Segment, number: 4 };
 

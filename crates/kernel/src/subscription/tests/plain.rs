@@ -434,10 +434,6 @@ impl Plain {
         }
     }
 
-    pub fn is_leaving(&self, handle: Handle) -> bool {
-        matches!(self.lease(handle), Ok(State::Leaving(_)))
-    }
-
     pub fn ack(&mut self, handle: Handle) -> Result<(), SettleError> {
         let place = self.held(handle)?;
         self.settle(place);

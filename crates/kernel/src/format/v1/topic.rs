@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The encoding of topics, which log entries and checkpoint objects share. `object.rs` draws the layout.
+
+use crate::catalog::{Placement, Topic};
+use crate::command::{Compaction, TopicSettings};
+use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
+use crate::log::hosted::Hosted;
+use model::{NamespaceId, PartitionId, ShardId, TopicId, varint};
+
+pub(crate) fn put_hosted(out: &mut Vec<u8>, hosted: &Hosted) {
+    out.extend_from_slice(&hosted.topic.0);
+    out.extend_from_slice(&hosted.namespace.0.to_le_bytes());
+    put_text(out, &hosted.name);
+    let Hosted { retention_ms, retention_bytes, batch_bytes_max, ref compaction, .. } = *hosted;
+    let compaction = compaction.as_deref().copied();
+    put_limits(out, &Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue: false });
+}
+
+pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
+    let settings = &topic.settings;
+    out.extend_from_slice(&topic.id.0);
+    out.extend_from_slice(&topic.namespace.0.to_le_bytes());
+    put_text(out, &topic.name);
+    let TopicSettings { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue, .. } = *settings;
+    put_limits(out, &Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue });
+    varint::write_u64(out, settings.stored.len() as u64);
+    for (name, value) in settings.stored.iter() {
+        put_text(out, name);
+        put_text(out, value);
+    }
+    varint::write_u64(out, topic.partitions.len() as u64);
+    for placement in topic.partitions.iter() {
+        out.extend_from_slice(&placement.partition.0.to_le_bytes());
+        out.extend_from_slice(&placement.shard.0.to_le_bytes());
+        out.extend_from_slice(&placement.epoch_base.to_le_bytes());
+    }
+}
+
+pub(crate) fn read_hosted(fields: &mut Fields<'_>) -> Hosted {
+    let (topic, namespace, name) = (TopicId(fields.id()), NamespaceId(fields.u64()), fields.text());
+    let Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, .. } = read_limits(fields);
+    let compaction = compaction.map(Box::new);
+    Hosted { topic, namespace, name, retention_ms, retention_bytes, batch_bytes_max, compaction }
+}
+
+pub(crate) fn read_topic(fields: &mut Fields<'_>) -> Topic {
+    let id = TopicId(fields.id());
+    let namespace = NamespaceId(fields.u64());
+    let name = fields.text();
+    let Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue } = read_limits(fields);
+    let mut stored = Vec::new();
+    for _ in 0..fields.count(2) {
+        stored.push((fields.text(), fields.text()));
+    }
+    let mut partitions = Vec::new();
+    for _ in 0..fields.count(16) {
+        let partition = PartitionId(fields.u64());
+        fields.require(partition.0 < u64::MAX);
+        partitions.push(Placement { partition, shard: ShardId(fields.u32()), epoch_base: fields.i32() });
+    }
+    let stored = stored.into();
+    let settings = TopicSettings { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue, stored };
+    Topic { id, namespace, name, partitions: partitions.into(), settings }
+}
+
+const GIVEN_COMPACTION: u8 = 2;
+
+const GIVEN_RETENTION_MS: u8 = 1;
+
+const IS_QUEUE: u8 = 4;
+
+/// What a topic and a hosted topic have in common.
+struct Limits {
+    retention_ms: Option<u64>,
+    retention_bytes: Option<u64>,
+    batch_bytes_max: u32,
+    compaction: Option<Compaction>,
+    is_queue: bool,
+}
+
+fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
+    let retention = if limits.retention_ms.is_some() { GIVEN_RETENTION_MS } else { 0 };
+    let compaction = if limits.compaction.is_some() { GIVEN_COMPACTION } else { 0 };
+    out.push(retention | compaction | if limits.is_queue { IS_QUEUE } else { 0 });
+    if let Some(retention_ms) = limits.retention_ms {
+        out.extend_from_slice(&retention_ms.to_le_bytes());
+    }
+    put_optional_u64(out, limits.retention_bytes);
+    out.extend_from_slice(&limits.batch_bytes_max.to_le_bytes());
+    if let Some(compaction) = limits.compaction {
+        for ms in [compaction.lag_ms_min, compaction.lag_ms_max, compaction.tail_ms_max, compaction.tombstone_ms] {
+            out.extend_from_slice(&ms.to_le_bytes());
+        }
+        out.extend_from_slice(&compaction.dirty_permille_min.to_le_bytes());
+    }
+}
+
+fn read_limits(fields: &mut Fields<'_>) -> Limits {
+    let given = fields.u8();
+    fields.require(given & !(GIVEN_RETENTION_MS | GIVEN_COMPACTION | IS_QUEUE) == 0);
+    let retention_ms = (given & GIVEN_RETENTION_MS != 0).then(|| fields.u64());
+    let (retention_bytes, batch_bytes_max) = (fields.optional_u64(), fields.u32());
+    let compaction = (given & GIVEN_COMPACTION != 0).then(|| Compaction {
+        lag_ms_min: fields.u64(),
+        lag_ms_max: fields.u64(),
+        tail_ms_max: fields.u64(),
+        tombstone_ms: fields.u64(),
+        dirty_permille_min: fields.u32(),
+    });
+    Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue: given & IS_QUEUE != 0 }
+}

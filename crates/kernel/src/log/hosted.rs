@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The part of a topic's declaration that a shard needs to host the topic's partitions.
+
+use crate::command::Compaction;
+use model::{NamespaceId, PartitionId, TopicId};
+use std::sync::Arc;
+
+/// What a shard with partitions of a topic must know to act upon them. Shared by all of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hosted {
+    pub topic: TopicId,
+    pub namespace: NamespaceId,
+    pub name: Arc<str>,
+    pub retention_ms: Option<u64>,
+    pub retention_bytes: Option<u64>,
+    pub batch_bytes_max: u32,
+    /// Apart, since every queue has one of these, and none a compaction.
+    pub compaction: Option<Box<Compaction>>,
+}
+
+/// One partition of a hosted topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostedRow {
+    pub partition: PartitionId,
+    /// Its place in the topic.
+    pub index: u32,
+    pub epoch_base: i32,
+}

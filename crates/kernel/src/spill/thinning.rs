@@ -1,0 +1,197 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The computation of a compaction: note the last offset of each key, then drop the records that are superseded.
+//!
+//! Owns: which records stay. Must not know: when a compaction runs (`journal/spill/compaction.rs`).
+
+use crate::log::read::{self, BlockRange};
+use bytes::Bytes;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use model::batch::{self, Header, Records, Thinned};
+use model::media::BlobName;
+use model::planted::{Bug, planted};
+use model::{Corrupt, Offset};
+use std::hash::{DefaultHasher, Hasher};
+
+/// Keys that one compaction knows, a batch's more or less: 32 bytes each. A partition with more is compacted piece by piece.
+const KEYS_MAX: usize = 1 << 20;
+
+/// The last offset of each key.
+#[derive(Debug, Default)]
+pub struct Keys {
+    last: HashMap<u128, u64, FixedState>,
+    /// There was no room for the keys of what begins here.
+    pub(crate) full_at: Option<Offset>,
+}
+
+/// Which records stay.
+#[derive(Clone, Copy, Debug)]
+pub struct Rule {
+    /// What begins here or later stays.
+    pub(crate) until: Offset,
+    /// The record before stays.
+    pub(crate) replaced: Offset,
+    pub(crate) wall_ms: u64,
+    /// Stamped on tombstones that have no such stamp yet.
+    pub(crate) horizon_ms: u64,
+}
+
+/// Two keys are the same when this is: 128 bits of a keyed hash, for which no pair with the same ones is known or likely.
+fn hash(key: &[u8]) -> u128 {
+    let half = |which: u8| {
+        let mut hasher = DefaultHasher::new();
+        hasher.write_u8(which);
+        hasher.write(key);
+        hasher.finish()
+    };
+    u128::from(half(0)) << 64 | u128::from(half(1))
+}
+
+impl Keys {
+    /// Notes the keys of these blocks, up to an offset.
+    ///
+    /// # Errors
+    /// Damage, or records that cannot be read: nothing is known of their keys.
+    pub(crate) fn note(
+        &mut self,
+        name: BlobName,
+        range: &BlockRange,
+        bytes: &Bytes,
+        until: Offset,
+    ) -> Result<(), Corrupt> {
+        for Stored { pos, bytes: batch, header, .. } in whole_batches(name, range, bytes)? {
+            if header.base_offset >= until || self.full_at.is_some() {
+                return Ok(());
+            }
+            if is_left_as_it_is(&header) {
+                continue;
+            }
+            let inner = batch::inflate(&batch, &header).map_err(|_| unreadable(name, pos))?;
+            for record in Records::of(&inner, &header) {
+                let record = record.map_err(|_| unreadable(name, pos))?;
+                let offset = header.base_offset.plus(record.offset_delta.max(0) as u64);
+                if let Some(key) = record.key {
+                    self.last.insert(hash(key), offset.0);
+                }
+            }
+            if self.last.len() >= KEYS_MAX {
+                self.full_at = Some(header.next_offset());
+            }
+        }
+        Ok(())
+    }
+
+    /// What of a batch stays, and when its first tombstone may go.
+    ///
+    /// # Errors
+    /// Its records cannot be read.
+    fn thin(&self, rule: &Rule, batch: &Bytes, header: &Header) -> Result<(Thinned, Option<u64>), ()> {
+        if header.base_offset >= rule.until || is_left_as_it_is(header) {
+            return Ok((Thinned::Whole, None));
+        }
+        let is_last_batch = header.next_offset() >= rule.replaced;
+        if header.record_count == 0 {
+            return Ok((if is_last_batch { Thinned::Whole } else { Thinned::Gone }, None));
+        }
+        let stamped_ms = header.delete_horizon_ms().map(|ms| u64::try_from(ms).unwrap_or(0));
+        let is_over = stamped_ms.is_some_and(|ms| ms <= rule.wall_ms);
+        let mut left = header.record_count;
+        let mut tombstones_due_ms = None;
+        let stays = |record: &batch::Record<'_>| {
+            left -= 1;
+            let is_last = is_last_batch && left == 0;
+            let offset = header.base_offset.plus(record.offset_delta.max(0) as u64);
+            let Some(key) = record.key else { return is_last };
+            let last = self.last.get(&hash(key));
+            if last.is_some_and(|last| *last > offset.0) {
+                return planted(Bug::SupersededKept) && offset.0.is_multiple_of(3);
+            }
+            if planted(Bug::CompactionLosesLast) && last.is_some() && offset.0 % 7 == 3 && !is_last {
+                return false;
+            }
+            if record.value.is_some() {
+                return true;
+            }
+            let goes = (is_over || planted(Bug::TombstoneDroppedEarly)) && !is_last;
+            if !goes && !is_last {
+                tombstones_due_ms = Some(stamped_ms.unwrap_or(rule.horizon_ms));
+            }
+            !goes
+        };
+        let horizon_ms = i64::try_from(rule.horizon_ms).unwrap_or(i64::MAX);
+        let thinned = batch::thinned(batch, header, horizon_ms, stays).map_err(|_| ())?;
+        Ok((thinned, tombstones_due_ms))
+    }
+
+    /// What of these blocks stays: batches one by one, with the time that the index keeps, and when the first tombstone among them may go.
+    ///
+    /// # Errors
+    /// Damage, or records that cannot be read.
+    pub(crate) fn thin_blocks(
+        &self,
+        rule: &Rule,
+        name: BlobName,
+        range: &BlockRange,
+        bytes: &Bytes,
+        mut keep: impl FnMut(&Bytes, &Header, i64),
+    ) -> Result<Option<u64>, Corrupt> {
+        let mut tombstones_due_ms: Option<u64> = None;
+        for stored in whole_batches(name, range, bytes)? {
+            let Stored { pos, bytes: batch, header, block_timestamp_ms } = stored;
+            let (thinned, due_ms) = self.thin(rule, &batch, &header).map_err(|()| unreadable(name, pos))?;
+            tombstones_due_ms = tombstones_due_ms.into_iter().chain(due_ms).min();
+            match thinned {
+                Thinned::Gone => {}
+                Thinned::Whole => keep(&batch, &header, block_timestamp_ms),
+                Thinned::Thinner(bytes) => {
+                    let header = Header::read(&bytes).ok_or_else(|| unreadable(name, pos))?;
+                    keep(&bytes, &header, block_timestamp_ms);
+                }
+            }
+        }
+        Ok(tombstones_due_ms)
+    }
+}
+
+/// Nothing is known of what is decided about it, or it is no record of anybody.
+fn is_left_as_it_is(header: &Header) -> bool {
+    header.control() || header.transactional()
+}
+
+/// A batch as it stands in a segment.
+pub(crate) struct Stored {
+    /// Its position in the file.
+    pub pos: u64,
+    pub bytes: Bytes,
+    pub header: Header,
+    /// The largest time of its block.
+    pub block_timestamp_ms: i64,
+}
+
+/// The batches of fetched blocks, whose checksums are looked at first.
+pub(crate) fn whole_batches(name: BlobName, range: &BlockRange, bytes: &Bytes) -> Result<Vec<Stored>, Corrupt> {
+    let mut batches = Vec::new();
+    let mut at = 0;
+    for block in &range.blocks {
+        let end = at + block.bytes as usize;
+        let block_bytes = bytes.slice(at..end);
+        block.check(name, &block_bytes)?;
+        let block_bytes = range.shift.map_or_else(|| block_bytes.clone(), |shift| shift.apply(&block_bytes));
+        for batch in read::batches(block.pos(), name, &block_bytes) {
+            let (pos, header) = batch?;
+            batches.push(Stored {
+                pos: block.pos() + pos as u64,
+                bytes: block_bytes.slice(pos..pos + header.bytes),
+                header,
+                block_timestamp_ms: block.max_timestamp_ms,
+            });
+        }
+        at = end;
+    }
+    Ok(batches)
+}
+
+/// For a batch whose records are not well formed.
+pub(crate) fn unreadable(name: BlobName, at: u64) -> Corrupt {
+    Corrupt { name: name.to_string(), at, why: "the records of the batch here cannot be read".to_owned() }
+}
