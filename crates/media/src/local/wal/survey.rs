@@ -177,10 +177,36 @@ fn survey_slots(
 ) -> Result<Survey, WalOpenError> {
     let mut slots = find_slots(disk, question)?;
     let from = question.from.0.max(1);
-    let mut epoch_max = ShardEpoch(0);
-    let mut proven = Lsn(from - 1);
+    let mut evidence = Evidence { used: used_slots(question, &slots)?, proven: Lsn(from - 1), ..Evidence::default() };
+    evidence.read_covers(disk, question, &slots, wanted, passed_over)?;
+    evidence.read_witnesses(disk, question, &slots)?;
+    let Evidence { ref used, ref witnesses, proven, seen_from, epoch_max, .. } = evidence;
+    if used.is_empty() && witnesses.iter().all(|read| read.items.is_empty()) && !question.may_be_new {
+        let why = "the log is missing: no slot was ever used".into();
+        return Err(WalOpenError::Corrupt(Corrupt { name: DirName::Wal(question.shard).to_string(), at: 0, why }));
+    }
 
-    // Youngest first: each good slot takes the numbers from its base up to the next younger one's.
+    let Walk { frames, end, anchored, torn_at, .. } = Walk::over(question, &evidence)?;
+    if end < proven.0 || !anchored {
+        let missing = if anchored { Lsn(end + 1) } else { Lsn(from) };
+        let (slot, at) = evidence.place_of(missing);
+        let why = if proven >= missing {
+            format!("frame {missing} was durable and is damaged or missing (frames up to {proven} were)")
+        } else {
+            format!("the log does not reach frame {}, on which the checkpoint lies", from - 1)
+        };
+        return Err(corrupt(question.shard, slot, at, why));
+    }
+
+    for found in &frames {
+        let holds = &mut slots[found.slot as usize].holds;
+        *holds = Some((holds.map_or(found.lsn, |(first, _)| first), found.lsn));
+    }
+    Ok(Survey { slots, frames, end: Lsn(end), proven, seen_from, epoch_max, torn_at })
+}
+
+/// The good headers of used slots, each with its checksum, youngest first.
+fn used_slots(question: Question<'_>, slots: &[SlotFound]) -> Result<Vec<(SlotHeader, u32)>, WalOpenError> {
     let mut used: Vec<(SlotHeader, u32)> = slots
         .iter()
         .filter_map(|found| match found.page {
@@ -196,148 +222,213 @@ fn survey_slots(
             return Err(corrupt(question.shard, younger.slot, 0, why));
         }
     }
-    let mut covers: Vec<(Read, Lsn)> = Vec::new();
-    let mut excluded: Vec<Read> = Vec::new();
-    let mut limit = u64::MAX;
-    let mut farthest_base = Lsn(0);
-    let mut seen_from = None;
-    for (header, crc) in &used {
-        let younger_base = farthest_base;
-        farthest_base = farthest_base.max(header.base);
-        epoch_max = epoch_max.max(header.life.epoch);
-        proven = proven.max(Lsn(header.base.0.saturating_sub(1)));
-        if limit <= from {
-            continue;
-        }
-        let read = read_slot(
-            disk,
-            question,
-            &slots[header.slot as usize],
-            Some((*header, *crc)),
-            &[header.life],
-            limit == u64::MAX,
-        )?;
-        proven = proven.max(mark(&read.items));
-        let copies = read.copies(younger_base, from);
-        *passed_over |= copies == Copies::Seen;
-        if copies == Copies::Synced || copies == wanted {
-            if copies == Copies::Seen {
-                seen_from = Some(header.base);
-            }
-            // All that it held may stand in a younger slot of copies by now.
-            if header.base.0 < limit {
-                covers.push((read, Lsn(limit)));
-                limit = header.base.0;
-            }
-        } else {
-            excluded.push(read);
-        }
-    }
-    covers.reverse();
+    Ok(used)
+}
 
-    // Slots whose header cannot be trusted: their frames still testify.
-    let mut witnesses: Vec<Read> = Vec::new();
-    for found in &slots {
-        let header_life = match &found.page {
-            Some(SlotPage::Header(header, _)) => header.life,
-            _ => Life::NONE,
-        };
-        let testifies = match &found.page {
-            Some(SlotPage::Bad(_) | SlotPage::Blank) => found.bytes > PAGE,
-            Some(SlotPage::Header(..)) => first_life(disk, question, found)?.is_some_and(|life| life > header_life),
-            // Whatever a lent slot could tell lies below `from`.
-            Some(SlotPage::Newer(_)) | None => false,
-        };
-        if !testifies {
-            continue;
-        }
-        // The first page behind the header always begins a frame, never a client's bytes: if it is good, its life is the slot's.
-        let first = first_life(disk, question, found)?;
-        let all = read_slot(disk, question, found, None, &[], false)?;
-        let life = all.items.first().filter(|item| item.at == PAGE).map(|item| item.frame.header.life).or(first);
-        let items: Vec<Item> = match life {
-            Some(life) if all.items.iter().any(|item| item.frame.header.life == life) => {
-                all.items.into_iter().filter(|item| item.frame.header.life == life).collect()
+/// The slots as read, and the facts that they prove together.
+#[derive(Default)]
+struct Evidence {
+    used: Vec<(SlotHeader, u32)>,
+    /// The slots that count, oldest first, each with the frame at which the next slot takes over.
+    covers: Vec<(Read, Lsn)>,
+    /// Slots that do not count, because their copies are incomplete or not known to be synced.
+    excluded: Vec<Read>,
+    /// Slots whose header cannot be trusted. Their frames still prove how far the log was durable.
+    witnesses: Vec<Read>,
+    proven: Lsn,
+    seen_from: Option<Lsn>,
+    epoch_max: ShardEpoch,
+}
+
+impl Evidence {
+    /// Reads the used slots, youngest first. Each slot covers the frames from its base to the next younger slot's base.
+    fn read_covers(
+        &mut self,
+        disk: &mut dyn Disk,
+        question: Question<'_>,
+        slots: &[SlotFound],
+        wanted: Copies,
+        passed_over: &mut bool,
+    ) -> Result<(), WalOpenError> {
+        let from = question.from.0.max(1);
+        let mut limit = u64::MAX;
+        let mut farthest_base = Lsn(0);
+        for (header, crc) in &self.used {
+            let younger_base = farthest_base;
+            farthest_base = farthest_base.max(header.base);
+            self.epoch_max = self.epoch_max.max(header.life.epoch);
+            self.proven = self.proven.max(Lsn(header.base.0.saturating_sub(1)));
+            if limit <= from {
+                continue;
             }
-            _ if header_life != Life::NONE => Vec::new(),
-            _ => all.items,
-        };
-        let items: Vec<Item> = items.into_iter().filter(|item| item.frame.header.life > header_life).collect();
-        for item in &items {
-            epoch_max = epoch_max.max(item.frame.header.life.epoch);
+            let read = read_slot(
+                disk,
+                question,
+                &slots[header.slot as usize],
+                Some((*header, *crc)),
+                &[header.life],
+                limit == u64::MAX,
+            )?;
+            self.proven = self.proven.max(mark(&read.items));
+            let copies = read.copies(younger_base, from);
+            *passed_over |= copies == Copies::Seen;
+            if copies == Copies::Synced || copies == wanted {
+                if copies == Copies::Seen {
+                    self.seen_from = Some(header.base);
+                }
+                // All that it held may stand in a younger slot of copies by now.
+                if header.base.0 < limit {
+                    self.covers.push((read, Lsn(limit)));
+                    limit = header.base.0;
+                }
+            } else {
+                self.excluded.push(read);
+            }
         }
-        proven = proven.max(mark(&items));
-        witnesses.push(Read { items, ..all });
+        self.covers.reverse();
+        Ok(())
     }
 
-    let place_of = |lsn: Lsn| -> (u32, u64) {
-        if let Some(read) = witnesses.iter().find(|read| read.items.iter().any(|item| item.lsn() >= lsn)) {
+    fn read_witnesses(
+        &mut self,
+        disk: &mut dyn Disk,
+        question: Question<'_>,
+        slots: &[SlotFound],
+    ) -> Result<(), WalOpenError> {
+        for found in slots {
+            let header_life = match &found.page {
+                Some(SlotPage::Header(header, _)) => header.life,
+                _ => Life::NONE,
+            };
+            let testifies = match &found.page {
+                Some(SlotPage::Bad(_) | SlotPage::Blank) => found.bytes > PAGE,
+                Some(SlotPage::Header(..)) => first_life(disk, question, found)?.is_some_and(|life| life > header_life),
+                // Whatever a lent slot could tell lies below `from`.
+                Some(SlotPage::Newer(_)) | None => false,
+            };
+            if !testifies {
+                continue;
+            }
+            // The first page behind the header always begins a frame, never a client's bytes: if it is good, its life is the slot's.
+            let first = first_life(disk, question, found)?;
+            let all = read_slot(disk, question, found, None, &[], false)?;
+            let life = all.items.first().filter(|item| item.at == PAGE).map(|item| item.frame.header.life).or(first);
+            let items: Vec<Item> = match life {
+                Some(life) if all.items.iter().any(|item| item.frame.header.life == life) => {
+                    all.items.into_iter().filter(|item| item.frame.header.life == life).collect()
+                }
+                _ if header_life != Life::NONE => Vec::new(),
+                _ => all.items,
+            };
+            let items: Vec<Item> = items.into_iter().filter(|item| item.frame.header.life > header_life).collect();
+            for item in &items {
+                self.epoch_max = self.epoch_max.max(item.frame.header.life.epoch);
+            }
+            self.proven = self.proven.max(mark(&items));
+            self.witnesses.push(Read { items, ..all });
+        }
+        Ok(())
+    }
+
+    /// The slot and byte to report for a missing frame.
+    fn place_of(&self, lsn: Lsn) -> (u32, u64) {
+        if let Some(read) = self.witnesses.iter().find(|read| read.items.iter().any(|item| item.lsn() >= lsn)) {
             return (read.slot, 0);
         }
-        let owner = covers
+        let owner = self
+            .covers
             .iter()
             .map(|(read, _)| read)
-            .chain(&excluded)
+            .chain(&self.excluded)
             .filter(|read| read.header.is_some_and(|(header, _)| header.base <= lsn))
             .max_by_key(|read| read.header.map(|(header, _)| header.life));
         match owner {
             // Of copies that are not all there, the first that is missing.
-            Some(read) if excluded.iter().any(|excluded| excluded.slot == read.slot) => {
+            Some(read) if self.excluded.iter().any(|other| other.slot == read.slot) => {
                 (read.slot, read.items[..read.run()].last().map_or(PAGE, Item::end))
             }
             Some(read) => (read.slot, read.place_of(lsn)),
-            None => (used.last().map_or(0, |(header, _)| header.slot), 0),
+            None => (self.used.last().map_or(0, |(header, _)| header.slot), 0),
         }
-    };
+    }
+}
 
-    if used.is_empty() && witnesses.iter().all(|read| read.items.is_empty()) && !question.may_be_new {
-        let why = "the log is missing: no slot was ever used".into();
-        return Err(WalOpenError::Corrupt(Corrupt { name: DirName::Wal(question.shard).to_string(), at: 0, why }));
+/// The walk along the chain of frames, from the first frame wanted to the end of the log.
+#[derive(Default)]
+struct Walk {
+    frames: Vec<Found>,
+    /// The number of the last frame taken.
+    end: u64,
+    /// The log is known to reach the place where the walk begins.
+    anchored: bool,
+    torn_at: Option<(FileName, u64)>,
+    /// The checksum of frame `end`; 0 until a frame is taken.
+    before_crc: u32,
+}
+
+impl Walk {
+    fn over(question: Question<'_>, evidence: &Evidence) -> Result<Walk, WalOpenError> {
+        let (from, covers) = (question.from.0.max(1), &evidence.covers);
+        let mut walk = Walk { end: from - 1, anchored: evidence.used.is_empty(), ..Walk::default() };
+        let start = covers
+            .iter()
+            .position(|(read, limit)| read.header.is_some_and(|(header, _)| header.base.0 <= from) && from < limit.0);
+        let walked = start.map_or(&[] as &[_], |start| &covers[start..]);
+        for (read, limit) in walked {
+            let Some((header, _)) = read.header else { break };
+            if header.base.0 > walk.end + 1 {
+                break;
+            }
+            walk.take_slot(question, read, header, *limit)?;
+            if planted(Bug::StaleFrameAccepted) && *limit == Lsn(u64::MAX) {
+                for body in &read.stale {
+                    walk.end += 1;
+                    walk.frames.push(Found { lsn: Lsn(walk.end), body: body.clone(), crc: 0, slot: read.slot });
+                }
+            }
+            if walk.end + 1 < limit.0 {
+                break;
+            }
+        }
+        Ok(walk)
     }
 
-    // The walk.
-    let mut frames: Vec<Found> = Vec::new();
-    let mut end = from - 1;
-    // The log is known to reach the place where the walk begins.
-    let mut anchored = used.is_empty();
-    let mut torn_at = None;
-    let mut before_crc = 0;
-    let start = covers
-        .iter()
-        .position(|(read, limit)| read.header.is_some_and(|(header, _)| header.base.0 <= from) && from < limit.0);
-    let walked = start.map_or(&[] as &[_], |start| &covers[start..]);
-    for (read, limit) in walked {
-        let Some((header, _)) = read.header else { break };
-        if header.base.0 > end + 1 {
-            break;
-        }
-        if header.base.0 == end + 1 {
-            anchored = true;
-            if before_crc != 0 && header.previous_crc != 0 && header.previous_crc != before_crc {
-                let why = format!("it does not follow frame {end}: another frame stood there when it was begun");
+    /// Takes the frames of one slot that continue the chain and lie below `limit`.
+    fn take_slot(
+        &mut self,
+        question: Question<'_>,
+        read: &Read,
+        header: SlotHeader,
+        limit: Lsn,
+    ) -> Result<(), WalOpenError> {
+        let from = question.from.0.max(1);
+        if header.base.0 == self.end + 1 {
+            self.anchored = true;
+            if self.before_crc != 0 && header.previous_crc != 0 && header.previous_crc != self.before_crc {
+                let why = format!("it does not follow frame {}: another frame stood there when it was begun", self.end);
                 return Err(corrupt(question.shard, read.slot, 0, why));
             }
         }
         // Frames before the first one wanted need not be good.
-        let begin = read.items.iter().position(|item| item.is_data() && item.lsn().0 == end + 1);
+        let begin = read.items.iter().position(|item| item.is_data() && item.lsn().0 == self.end + 1);
         let begin = begin.unwrap_or_else(|| {
-            let before = read.items.iter().rposition(|item| item.lsn().0 == end);
-            anchored |= before.is_some();
+            let before = read.items.iter().rposition(|item| item.lsn().0 == self.end);
+            self.anchored |= before.is_some();
             before.map_or(0, |before| before + 1)
         });
         let mut last_end = begin.checked_sub(1).map_or(PAGE, |before| read.items[before].end());
         let mut broken = false;
         for index in begin..read.items.len() {
             let item = &read.items[index];
-            if item.lsn() >= *limit {
+            if item.lsn() >= limit {
                 break;
             }
-            let first_after_gap = index == begin && frames.is_empty() && index > 0 && item.lsn().0 == from;
-            let expected = if item.is_data() { end + 1 } else { end };
+            let first_after_gap = index == begin && self.frames.is_empty() && index > 0 && item.lsn().0 == from;
+            let expected = if item.is_data() { self.end + 1 } else { self.end };
             if !(first_after_gap || read.chained(index)) || item.lsn().0 != expected {
                 // What follows in the same life bears the number that is due: only a proof frame can have stood between, and
                 // that was synced before anything followed it.
-                if item.is_data() && item.lsn().0 == end + 1 {
+                if item.is_data() && item.lsn().0 == self.end + 1 {
                     let why = "a frame that was durable is damaged (no record stood in it)".into();
                     return Err(corrupt(question.shard, read.slot, last_end, why));
                 }
@@ -346,40 +437,21 @@ fn survey_slots(
             }
             last_end = item.end();
             if item.is_data() {
-                anchored = true;
-                end += 1;
-                before_crc = item.frame.crc;
-                frames.push(Found { lsn: Lsn(end), body: item.body.clone(), crc: item.frame.crc, slot: read.slot });
+                self.anchored = true;
+                self.end += 1;
+                self.before_crc = item.frame.crc;
+                self.frames.push(Found {
+                    lsn: Lsn(self.end),
+                    body: item.body.clone(),
+                    crc: item.frame.crc,
+                    slot: read.slot,
+                });
             }
         }
         let file = FileName::WalSlot { shard: question.shard, slot: read.slot };
-        torn_at = (broken || read.begun_at == Some(last_end)).then_some((file, last_end));
-        if planted(Bug::StaleFrameAccepted) && *limit == Lsn(u64::MAX) {
-            for body in &read.stale {
-                end += 1;
-                frames.push(Found { lsn: Lsn(end), body: body.clone(), crc: 0, slot: read.slot });
-            }
-        }
-        if end + 1 < limit.0 {
-            break;
-        }
+        self.torn_at = (broken || read.begun_at == Some(last_end)).then_some((file, last_end));
+        Ok(())
     }
-    if end < proven.0 || !anchored {
-        let missing = if anchored { Lsn(end + 1) } else { Lsn(from) };
-        let (slot, at) = place_of(missing);
-        let why = if proven >= missing {
-            format!("frame {missing} was durable and is damaged or missing (frames up to {proven} were)")
-        } else {
-            format!("the log does not reach frame {}, on which the checkpoint lies", from - 1)
-        };
-        return Err(corrupt(question.shard, slot, at, why));
-    }
-
-    for found in &frames {
-        let holds = &mut slots[found.slot as usize].holds;
-        *holds = Some((holds.map_or(found.lsn, |(first, _)| first), found.lsn));
-    }
-    Ok(Survey { slots, frames, end: Lsn(end), proven, seen_from, epoch_max, torn_at })
 }
 
 /// Highest durable mark.
