@@ -39,7 +39,6 @@ use crate::spill::thinning::{Keys, Rule};
 use model::planted::{Bug, planted};
 use model::{Now, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::Hasher;
 
 /// Partitions that wait for their turn. The next look finds those for which there was no room.
 const DUE_MAX: usize = 1_024;
