@@ -662,7 +662,12 @@ impl Connection {
                 Reply::Published(Ok(_) | Err(PublishError::NotFound)) => {
                     self.session.handle_published(ticket, Outcome::Accepted);
                 }
-                Reply::Published(Err(error)) => self.publish_failed(now, ticket, "", of_publish(error, topic)),
+                Reply::Published(Err(error)) => match of_publish(error, topic) {
+                    Some(error) => self.publish_failed(now, ticket, "", error),
+                    None => {
+                        self.refuse_publish(now, ticket, Refusal::Internal { what: "the topic refused the message" })
+                    }
+                },
                 _ => self.refuse_publish(now, ticket, verbs::STRANGE_REPLY),
             },
             Asked::Publish { ticket, exchange, returned, log } => match reply {

@@ -348,6 +348,12 @@ pub enum Refusal {
     StreamBind {
         queue: Box<Object>,
     },
+    /// The exchange has the name of a topic with partitions outside the vhost's shard.
+    SpreadTopicBind {
+        exchange: Box<Object>,
+    },
+    /// This node does not serve the vhost or the stream. Clients reconnect after the reply code 320.
+    NotOwner,
     /// So many of what it says.
     TooMany {
         what: &'static str,
@@ -472,7 +478,7 @@ pub enum Refusal {
 impl Refusal {
     pub fn code(&self) -> ReplyCode {
         match self {
-            Refusal::Forced { .. } => ReplyCode::ConnectionForced,
+            Refusal::Forced { .. } | Refusal::NotOwner => ReplyCode::ConnectionForced,
             Refusal::Login { .. }
             | Refusal::ReservedName { .. }
             | Refusal::DefaultExchange
@@ -490,6 +496,7 @@ impl Refusal {
             | Refusal::BindingWeight { .. }
             | Refusal::StreamName { .. }
             | Refusal::StreamBind { .. }
+            | Refusal::SpreadTopicBind { .. }
             | Refusal::TooMany { .. }
             | Refusal::TooCostly
             | Refusal::ConsumerTimeout { .. }
@@ -643,6 +650,12 @@ impl fmt::Display for Refusal {
                 write!(f, "the binding key must be a weight from 1 to {weight_max}, not '{key}'")
             }
             Refusal::StreamName { queue, why } => write!(f, "stream {queue}: {why}"),
+            Refusal::NotOwner => f.write_str("this node does not serve the vhost or stream; connect again"),
+            Refusal::SpreadTopicBind { exchange } => write!(
+                f,
+                "{exchange} cannot be bound: the topic of that name has partitions on other shards; \
+                 declare the exchange before creating the topic"
+            ),
             Refusal::StreamBind { queue } => {
                 write!(
                     f,

@@ -23,6 +23,7 @@ fn epoch(mismatch: &EpochMismatch) -> ErrorCode {
 pub fn publish(error: &PublishError) -> ErrorCode {
     match error {
         PublishError::NotFound => ErrorCode::UnknownTopicOrPartition,
+        PublishError::NotOwner => ErrorCode::NotLeaderOrFollower,
         PublishError::Denied => ErrorCode::TopicAuthorizationFailed,
         PublishError::Epoch(mismatch) => epoch(mismatch),
         PublishError::TooLarge { .. } => ErrorCode::MessageTooLarge,
@@ -47,6 +48,7 @@ pub fn publish(error: &PublishError) -> ErrorCode {
 pub fn read(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::NotFound => ErrorCode::UnknownTopicOrPartition,
+        ReadError::NotOwner => ErrorCode::NotLeaderOrFollower,
         ReadError::Denied => ErrorCode::TopicAuthorizationFailed,
         ReadError::Epoch(mismatch) => epoch(mismatch),
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
@@ -69,6 +71,7 @@ pub fn by_id(code: ErrorCode) -> ErrorCode {
 pub fn locate(error: &LocateError) -> ErrorCode {
     match error {
         LocateError::NotFound => ErrorCode::UnknownTopicOrPartition,
+        LocateError::NotOwner => ErrorCode::NotLeaderOrFollower,
         LocateError::Denied => ErrorCode::TopicAuthorizationFailed,
         LocateError::Epoch(mismatch) => epoch(mismatch),
         LocateError::Corrupt(_) => ErrorCode::CorruptMessage,
@@ -125,6 +128,7 @@ pub fn alter(error: &AlterError) -> ErrorCode {
 pub fn trim(error: &TrimError) -> ErrorCode {
     match error {
         TrimError::NotFound => ErrorCode::UnknownTopicOrPartition,
+        TrimError::NotOwner => ErrorCode::NotLeaderOrFollower,
         TrimError::Denied => ErrorCode::TopicAuthorizationFailed,
         TrimError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         TrimError::LogFailed => ErrorCode::RequestTimedOut,
@@ -135,6 +139,7 @@ pub fn trim(error: &TrimError) -> ErrorCode {
 pub fn describe(error: &DescribeError) -> ErrorCode {
     match error {
         DescribeError::NotFound => ErrorCode::UnknownTopicOrPartition,
+        DescribeError::NotOwner => ErrorCode::NotLeaderOrFollower,
         DescribeError::Denied => ErrorCode::TopicAuthorizationFailed,
         DescribeError::LogFailed => ErrorCode::KafkaStorageError,
     }
@@ -145,6 +150,7 @@ pub fn configs(error: &CoordinatorError) -> ErrorCode {
     match error {
         CoordinatorError::Denied => ErrorCode::ClusterAuthorizationFailed,
         CoordinatorError::NotFound => ErrorCode::CoordinatorNotAvailable,
+        CoordinatorError::NotOwner => ErrorCode::NotController,
         CoordinatorError::TooLarge => ErrorCode::PolicyViolation,
         CoordinatorError::Overloaded { .. } => ErrorCode::ThrottlingQuotaExceeded,
         CoordinatorError::StorageFull => ErrorCode::KafkaStorageError,
@@ -178,7 +184,7 @@ pub fn producer(error: &ProducerError) -> ErrorCode {
 pub fn coordinator(error: &CoordinatorError) -> ErrorCode {
     match error {
         CoordinatorError::Denied => ErrorCode::GroupAuthorizationFailed,
-        CoordinatorError::NotFound => ErrorCode::NotCoordinator,
+        CoordinatorError::NotFound | CoordinatorError::NotOwner => ErrorCode::NotCoordinator,
         CoordinatorError::TooLarge => ErrorCode::MessageTooLarge,
         // To wait and ask again is all that clients do about it.
         CoordinatorError::Overloaded { .. } => ErrorCode::CoordinatorLoadInProgress,
@@ -194,6 +200,7 @@ pub fn commit(error: &CoordinatorError) -> ErrorCode {
         CoordinatorError::TooLarge => ErrorCode::InvalidCommitOffsetSize,
         CoordinatorError::Denied
         | CoordinatorError::NotFound
+        | CoordinatorError::NotOwner
         | CoordinatorError::Overloaded { .. }
         | CoordinatorError::StorageFull
         | CoordinatorError::LogFailed => coordinator(error),
@@ -232,6 +239,7 @@ mod tests {
     fn every_publish_error_has_its_number() {
         let numbers = [
             (PublishError::NotFound, 3),
+            (PublishError::NotOwner, 6),
             (PublishError::Denied, 29),
             (PublishError::Epoch(EpochMismatch::Older { current: EPOCH }), 74),
             (PublishError::Epoch(EpochMismatch::Newer { current: EPOCH }), 75),
@@ -257,6 +265,7 @@ mod tests {
     fn every_read_and_locate_error_has_its_number() {
         let reads = [
             (ReadError::NotFound, 3),
+            (ReadError::NotOwner, 6),
             (ReadError::Denied, 29),
             (ReadError::Epoch(EpochMismatch::Older { current: EPOCH }), 74),
             (ReadError::Epoch(EpochMismatch::Newer { current: EPOCH }), 75),
@@ -269,6 +278,7 @@ mod tests {
         }
         let locates = [
             (LocateError::NotFound, 3),
+            (LocateError::NotOwner, 6),
             (LocateError::Denied, 29),
             (LocateError::Epoch(EpochMismatch::Older { current: EPOCH }), 74),
             (LocateError::Epoch(EpochMismatch::Newer { current: EPOCH }), 75),
@@ -322,6 +332,7 @@ mod tests {
         }
         let trims = [
             (TrimError::NotFound, 3),
+            (TrimError::NotOwner, 6),
             (TrimError::Denied, 29),
             (TrimError::OutOfRange { high: Offset(1) }, 1),
             (TrimError::LogFailed, 7),
@@ -329,13 +340,19 @@ mod tests {
         for (error, number) in trims {
             assert_eq!(trim(&error).number(), number, "{error:?}");
         }
-        let describes = [(DescribeError::NotFound, 3), (DescribeError::Denied, 29), (DescribeError::LogFailed, 56)];
+        let describes = [
+            (DescribeError::NotFound, 3),
+            (DescribeError::NotOwner, 6),
+            (DescribeError::Denied, 29),
+            (DescribeError::LogFailed, 56),
+        ];
         for (error, number) in describes {
             assert_eq!(describe(&error).number(), number, "{error:?}");
         }
         let settings = [
             (CoordinatorError::Denied, 31),
             (CoordinatorError::NotFound, 15),
+            (CoordinatorError::NotOwner, 41),
             (CoordinatorError::TooLarge, 44),
             (CoordinatorError::Overloaded { retry_after_ms: 1 }, 89),
             (CoordinatorError::StorageFull, 56),
@@ -357,6 +374,7 @@ mod tests {
         let coordinators = [
             (CoordinatorError::Denied, 30, 30),
             (CoordinatorError::NotFound, 16, 16),
+            (CoordinatorError::NotOwner, 16, 16),
             (CoordinatorError::TooLarge, 10, 28),
             (CoordinatorError::Overloaded { retry_after_ms: 1 }, 14, 14),
             (CoordinatorError::StorageFull, 15, 15),

@@ -93,7 +93,52 @@ pub enum Command {
     Survey(Survey),
 }
 
+/// The shard that may decide a command. Any other shard answers with [`crate::Reply::not_owner`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// The command names a partition, consumer or lease, which the addressed shard looks up itself.
+    Addressee,
+    /// The meta shard.
+    Meta,
+    /// The cell of the asker's namespace.
+    Cell,
+}
+
 impl Command {
+    pub(crate) fn owner(&self) -> Owner {
+        match self {
+            Command::Publish(_)
+            | Command::PublishIf { .. }
+            | Command::Read(_)
+            | Command::Locate(_)
+            | Command::Trim(_)
+            | Command::Describe(_)
+            | Command::Gone
+            | Command::Cancel { .. }
+            | Command::Credit(_)
+            | Command::Settle(_) => Owner::Addressee,
+            Command::InitProducer | Command::Coordinator { which: crate::auth::registry::ACCESS, .. } => Owner::Meta,
+            Command::DeclareTopic(_)
+            | Command::AlterTopic(_)
+            | Command::DeleteTopic { .. }
+            | Command::Coordinator { .. }
+            | Command::DeclareRoutedTopic(_)
+            | Command::DeclareQueue(_)
+            | Command::AlterRoutedTopic(_)
+            | Command::DeleteRoutedTopic { .. }
+            | Command::AlterQueue(_)
+            | Command::DeleteQueue { .. }
+            | Command::Purge { .. }
+            | Command::Bind(_)
+            | Command::Unbind(_)
+            | Command::Consume(_)
+            | Command::Route(_)
+            | Command::Atomic(_)
+            | Command::Take { .. }
+            | Command::Survey(_) => Owner::Cell,
+        }
+    }
+
     /// Does a reply come?
     pub fn is_answered(&self) -> bool {
         !matches!(self, Command::Gone | Command::Credit(_) | Command::Settle(_))

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! What a shard wants done. The driver takes effects in order and must keep the order of those to one holder.
 
+use crate::auth::cells::Cells;
 use crate::catalog::Catalog;
 use crate::log::read::BlockRead;
 use crate::queue::{Delivery, Notice};
@@ -21,7 +22,7 @@ pub enum Effect {
     Deliver { holder: HolderId, deliveries: Vec<Delivery> },
     /// Something that the holder was not asking for.
     Notice { holder: HolderId, notice: Notice },
-    /// The catalog that heads should see from now on. Comes before the replies that depend on it.
+    /// This cell's part of the heads' catalog, for [`Catalog::merged`]. The part precedes the replies that depend on it.
     Catalog(Catalog),
     /// To the shard's log.
     Wal(WalOp),
@@ -46,13 +47,26 @@ pub enum Effect {
 pub enum ShardMessage {
     /// Home to owner: these are all the topics with partitions placed on you; make what is missing, take their settings, drop what
     /// is not named.
-    Reconcile { topics: Vec<Arc<crate::catalog::Topic>> },
+    Reconcile { epoch: ShardEpoch, topics: Vec<Arc<crate::catalog::Topic>> },
     /// Home to owner: make the partitions of this topic that are placed on you and missing, and take its settings.
-    Place { topic: Arc<crate::catalog::Topic> },
+    Place { epoch: ShardEpoch, topic: Arc<crate::catalog::Topic> },
     /// Home to owner: drop them.
     Unplace { partitions: Vec<PartitionId> },
     /// Owner to home: what `Place` said of this topic is durable here. One for each.
     Placed { topic: model::TopicId },
     /// Owner to home: this shard has opened in this epoch.
     Epoch { epoch: ShardEpoch },
+    /// Meta shard to every peer: the cell of each namespace. The peer serves the namespaces whose rows name the peer.
+    Cells { epoch: ShardEpoch, cells: Cells },
+}
+
+impl ShardMessage {
+    /// Returns the sender's epoch, if a late copy of the message could undo the work of the sender's successor.
+    /// `Unplace` needs no epoch, because a deleted partition never returns.
+    pub(crate) fn home_epoch(&self) -> Option<ShardEpoch> {
+        match self {
+            Self::Reconcile { epoch, .. } | Self::Place { epoch, .. } | Self::Cells { epoch, .. } => Some(*epoch),
+            Self::Unplace { .. } | Self::Placed { .. } | Self::Epoch { .. } => None,
+        }
+    }
 }

@@ -51,6 +51,8 @@ pub enum PublishError {
     StorageFull,
     /// The log has failed: whether the batch is in it is not known.
     LogFailed,
+    /// The partition's shard is not on this node.
+    NotOwner,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +69,8 @@ pub enum ReadError {
     Corrupt(Corrupt),
     /// The medium did not answer.
     Storage,
+    /// The partition's shard is not on this node.
+    NotOwner,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +80,8 @@ pub enum LocateError {
     Epoch(EpochMismatch),
     Corrupt(Corrupt),
     Storage,
+    /// The partition's shard is not on this node.
+    NotOwner,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +93,8 @@ pub enum TrimError {
         high: Offset,
     },
     LogFailed,
+    /// The partition's shard is not on this node.
+    NotOwner,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,6 +147,8 @@ pub enum DescribeError {
     NotFound,
     Denied,
     LogFailed,
+    /// The partition's shard is not on this node.
+    NotOwner,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -172,6 +182,8 @@ pub enum CoordinatorError {
     /// The medium has no space, and the log no room. It was not asked.
     StorageFull,
     LogFailed,
+    /// The coordinator runs on another shard or node.
+    NotOwner,
 }
 
 impl PublishError {
@@ -188,7 +200,9 @@ impl PublishError {
             | PublishError::Malformed
             | PublishError::NotStored
             | PublishError::NotInTransaction => ErrorKind::Invalid,
-            PublishError::Overloaded { .. } | PublishError::KeysUnknown => ErrorKind::Unavailable,
+            PublishError::Overloaded { .. } | PublishError::KeysUnknown | PublishError::NotOwner => {
+                ErrorKind::Unavailable
+            }
             PublishError::StorageFull | PublishError::LogFailed => ErrorKind::Storage,
         }
     }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! What a shard answers. A reply is released only when everything it was read from is durable.
 
+use crate::command::Command;
 use crate::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, LocateError, ProducerError, PublishError,
     ReadError, TrimError,
@@ -33,6 +34,42 @@ pub enum Reply {
     /// `None`: nothing is ready.
     Taken(Result<Option<Box<TakenRecord>>, QueueError>),
     Surveyed(Result<Surveyed, QueueError>),
+}
+
+impl Reply {
+    /// Returns the answer to a command whose shard is not on this node, or is not the command's owner.
+    ///
+    /// The command had no effect, so the client may repeat it at the owner. Returns `None` for a command without a reply.
+    pub fn not_owner(command: &Command) -> Option<Reply> {
+        Some(match command {
+            Command::Publish(_) | Command::PublishIf { .. } => Reply::Published(Err(PublishError::NotOwner)),
+            Command::Read(_) => Reply::Read(Err(ReadError::NotOwner)),
+            Command::Locate(_) => Reply::Located(Err(LocateError::NotOwner)),
+            Command::Trim(_) => Reply::Trimmed(Err(TrimError::NotOwner)),
+            Command::DeclareTopic(_) => Reply::Declared(Err(DeclareError::NotOwner)),
+            Command::AlterTopic(_) => Reply::Altered(Err(AlterError::NotOwner)),
+            Command::DeleteTopic { .. } => Reply::Deleted(Err(DeleteError::NotOwner)),
+            Command::Describe(_) => Reply::Described(Err(DescribeError::NotOwner)),
+            Command::InitProducer => Reply::Producer(Err(ProducerError::NotOwner)),
+            Command::Coordinator { .. } => Reply::Coordinated(Err(CoordinatorError::NotOwner)),
+            Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(QueueError::NotOwner)),
+            Command::DeclareQueue(_) => Reply::Queue(Err(QueueError::NotOwner)),
+            Command::AlterRoutedTopic(_)
+            | Command::DeleteRoutedTopic { .. }
+            | Command::AlterQueue(_)
+            | Command::DeleteQueue { .. }
+            | Command::Purge { .. }
+            | Command::Bind(_)
+            | Command::Unbind(_)
+            | Command::Consume(_)
+            | Command::Cancel { .. } => Reply::Done(Err(QueueError::NotOwner)),
+            Command::Route(_) => Reply::Routed(Err(QueueError::NotOwner)),
+            Command::Atomic(_) => Reply::Committed(Err(QueueError::NotOwner)),
+            Command::Take { .. } => Reply::Taken(Err(QueueError::NotOwner)),
+            Command::Survey(_) => Reply::Surveyed(Err(QueueError::NotOwner)),
+            Command::Gone | Command::Credit(_) | Command::Settle(_) => return None,
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

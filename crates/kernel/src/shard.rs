@@ -5,7 +5,7 @@
 //! Must not know: any protocol, clock, file or thread.
 //!
 //! ```text
-//! submit -> admission -> dispatch -> producers | queues | peers | coordinators -> journal: log, reply after the frame
+//! submit -> owner? -> admission -> dispatch -> producers | queues | peers | coordinators -> journal: log, reply after the frame
 //! finish -> parked commands, deliveries, catalog -> journal: close the frame, spill
 //! handle_wal(Durable) -> journal: watermarks move, watches fire, replies leave
 //! ```
@@ -33,6 +33,7 @@ use crate::journal::{self, Alarm, Journal};
 use crate::log::read::Checked;
 use crate::log::scan::{Findings, Looked};
 use crate::quota::{Parked, Refusal};
+use crate::reply::Reply;
 use crate::spill::WorkDone;
 use admission::{Gate, Verdict};
 use coordinators::CoordinatorOps;
@@ -88,6 +89,11 @@ impl Shard {
 
     /// Takes a command. Its reply comes as an effect, perhaps at once, perhaps never (a command without reply, or the log fails).
     pub fn submit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        if !self.peers().owns(ctx, &command)
+            && let Some(reply) = Reply::not_owner(&command)
+        {
+            return self.journal.reply_now(ctx.holder, ticket, reply);
+        }
         match self.gate.judge(now, &self.journal, &self.queues, ctx, &command) {
             Verdict::Pass => self.dispatch(now, ctx, ticket, command),
             Verdict::Park { due_us } => {

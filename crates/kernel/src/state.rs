@@ -153,9 +153,9 @@ impl State {
             applied: Lsn(0),
             partitions: Partitions::new(),
             hosted: BTreeMap::new(),
+            partition_next: PartitionId::first_of(catalog.shard()).0,
             topics: Topics::new(catalog),
             routes: Routes::default(),
-            partition_next: 0,
             producer_next: 0,
             queue_ms: 0,
             coordinators: coordinators.collect(),
@@ -192,7 +192,9 @@ impl State {
                 }
             }
             Record::TopicPut(topic) => {
-                let next = topic.partitions.iter().map(|placement| placement.partition.0.saturating_add(1)).max();
+                // A salvaged topic can hold an id from another shard's range, which must not move this shard's counter.
+                let ids = topic.partitions.iter().map(|placement| placement.partition);
+                let next = ids.filter(|id| id.issuer() == self.topics.catalog.shard()).map(|id| id.0 + 1).max();
                 self.partition_next = self.partition_next.max(next.unwrap_or(0));
                 self.changes.topic(topic.id);
                 self.topics.put(lsn, topic.clone());

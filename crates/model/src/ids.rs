@@ -72,6 +72,21 @@ impl ShardId {
     pub const META: ShardId = ShardId(0);
 }
 
+impl PartitionId {
+    /// Each shard issues ids from its own range of 2^48, which lasts 89 years at 100,000 new queues a second.
+    const RANGE_BITS: u32 = 48;
+
+    /// Returns the first id that a shard issues.
+    pub fn first_of(shard: ShardId) -> PartitionId {
+        PartitionId(u64::from(shard.0) << Self::RANGE_BITS)
+    }
+
+    /// Returns the shard that issued this id. Another shard may host the partition.
+    pub fn issuer(self) -> ShardId {
+        ShardId((self.0 >> Self::RANGE_BITS) as u32)
+    }
+}
+
 impl Lsn {
     /// The frame after this one.
     pub fn next(self) -> Lsn {

@@ -346,7 +346,7 @@ impl Process {
                     self.clock.note(20, [holder.0, 0, 0], format_args!("notice {holder} {notice:?}"));
                     self.outputs.push(Output::Notice { holder, notice });
                 }
-                Effect::Catalog(catalog) => self.catalog = catalog,
+                Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
                 Effect::Wal(op) => unit.wal.submit(op),
                 Effect::Blob(tag, op) => {
                     if let BlobOp::Put { name, .. } | BlobOp::PutPiece { name, .. } = &op {
@@ -452,6 +452,7 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::Unplace { .. } => "unplace",
         ShardMessage::Placed { .. } => "placed",
         ShardMessage::Epoch { .. } => "epoch",
+        ShardMessage::Cells { .. } => "cells",
     }
 }
 

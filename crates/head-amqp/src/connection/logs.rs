@@ -19,7 +19,7 @@ use crate::wire::methods::{BasicConsume, BasicConsumeOk};
 use bytes::{Buf, Bytes};
 use kernel::catalog::Topic;
 use kernel::command::{Isolation, Locate, LocateBy, Read};
-use kernel::error::ReadError;
+use kernel::error::{LocateError, ReadError};
 use kernel::queue::{self, Lease};
 use kernel::reply::ReadReply;
 use kernel::subscription::{ConsumerId, Handle};
@@ -145,7 +145,7 @@ impl Connection {
 
     pub(super) fn located(&mut self, now: Now, consumer: ConsumerId, at: usize, from: From, reply: Reply) {
         let Some(reader) = self.logs.readers.get_mut(&consumer) else { return };
-        let Reply::Located(Ok(located)) = reply else { return self.give_up(now, consumer) };
+        let Reply::Located(Ok(located)) = reply else { return self.give_up(now, consumer, &reply) };
         let found = located.offset.unwrap_or_default();
         let place = &mut reader.places[at];
         place.next = match from.exactly {
@@ -177,7 +177,7 @@ impl Connection {
                 place.next = place.next.clamp(start, high.max(start));
                 place.state = State::Ready;
             }
-            _ => return self.give_up(now, consumer),
+            _ => return self.give_up(now, consumer, &reply),
         }
         self.read_on(consumer);
     }
@@ -197,9 +197,13 @@ impl Connection {
     }
 
     /// The topic is gone, or damaged, or may not be read: the client is told that its consumer is cancelled, or that it has none.
-    fn give_up(&mut self, now: Now, consumer: ConsumerId) {
+    fn give_up(&mut self, now: Now, consumer: ConsumerId, reply: &Reply) {
         let Some(reader) = self.logs.readers.remove(&consumer) else { return };
         self.consumers.remove(consumer);
+        if matches!(reply, Reply::Located(Err(LocateError::NotOwner)) | Reply::Read(Err(ReadError::NotOwner))) {
+            // The stream still exists. Clients restore their consumers after a reconnect, but not after a cancel.
+            return self.session.handle_refusal(now, reader.channel, BasicConsume::ID, Refusal::NotOwner);
+        }
         match reader.asked {
             Some(method) => {
                 let object = crate::errors::About { queue: method.queue, ..self.about() }.queue();

@@ -61,13 +61,14 @@ pub fn of_kernel(error: QueueError, about: &About) -> Refusal {
         QueueError::StorageFull => Refusal::StorageFull,
         QueueError::LogFailed => Refusal::Internal { what: "the broker's log has failed" },
         QueueError::Unreadable => Refusal::Internal { what: "the next message cannot be read" },
-        QueueError::NotOwner => Refusal::Internal { what: "the vhost has moved" },
+        QueueError::NotOwner => Refusal::NotOwner,
     }
 }
 
-/// What a topic with partitions does not take, as a queue of that name would not.
-pub fn of_publish(error: PublishError, name: Arc<str>) -> QueueError {
-    match error {
+/// Translates a topic's refusal of a publish into a queue's refusal. Returns `None` if queues have no such refusal.
+pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
+    Some(match error {
+        PublishError::NotOwner => QueueError::NotOwner,
         PublishError::NotFound => QueueError::NoQueue,
         PublishError::Denied => QueueError::Denied { what: Denied::Queue { name, action: Action::Write } },
         PublishError::TooLarge { bytes_max } => QueueError::TooLarge { bytes_max },
@@ -83,8 +84,8 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> QueueError {
         | PublishError::KeyMissing { .. }
         | PublishError::Malformed
         | PublishError::NotStored
-        | PublishError::NotInTransaction => QueueError::NotOwner,
-    }
+        | PublishError::NotInTransaction => return None,
+    })
 }
 
 /// Why a topic with partitions is not made, as a stream.
@@ -101,7 +102,10 @@ pub fn of_declare(error: DeclareError, about: &About) -> Refusal {
             DeclareError::StorageFull => QueueError::StorageFull,
             DeclareError::LogFailed => QueueError::LogFailed,
             // Who finds it there compares it, and one partition is no bound.
-            DeclareError::Exists | DeclareError::PartitionCount { .. } | DeclareError::NotOwner => QueueError::NotOwner,
+            DeclareError::Exists | DeclareError::PartitionCount { .. } => {
+                return Refusal::Internal { what: "the stream cannot be created" };
+            }
+            DeclareError::NotOwner => QueueError::NotOwner,
         },
         about,
     )
@@ -128,6 +132,10 @@ fn unbound(error: BindError, about: &About) -> Refusal {
         BindError::TooManyHeaders { max } => Refusal::TooMany { what: "headers that a binding asks for", max },
         BindError::NotAWeight { max } => Refusal::BindingWeight { key: about.routing_key.clone(), weight_max: max },
         BindError::TooMany { max } => Refusal::TooMany { what: "such bindings", max },
+        BindError::SourceSpread => Refusal::SpreadTopicBind { exchange: about.exchange() },
+        BindError::DestinationSpread => {
+            Refusal::SpreadTopicBind { exchange: about.object(Kind::Exchange, &about.destination) }
+        }
         BindError::Elsewhere => Refusal::StreamBind { queue: about.queue() },
     }
 }

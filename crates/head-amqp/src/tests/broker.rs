@@ -42,6 +42,8 @@ pub struct Broker {
     /// How clients come in.
     pub password: &'static str,
     pub virtual_host: &'static str,
+    /// Selects the commands whose shard is on another node.
+    is_elsewhere: fn(&Command) -> bool,
 }
 
 impl Broker {
@@ -53,6 +55,7 @@ impl Broker {
             now: Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 },
             password: "guest",
             virtual_host: "/",
+            is_elsewhere: |_| false,
         }
     }
 
@@ -127,7 +130,10 @@ impl Broker {
                 }
                 while let Some((_, ticket, command)) = connection.poll_command() {
                     is_any = true;
-                    self.kernel.handle(now, connection.ctx(), ticket, command);
+                    match kernel::Reply::not_owner(&command).filter(|_| (self.is_elsewhere)(&command)) {
+                        Some(reply) => self.kernel.out.push_back((connection.ctx().holder, Out::Reply(ticket, reply))),
+                        None => self.kernel.handle(now, connection.ctx(), ticket, command),
+                    }
                 }
                 while let Some(piece) = connection.poll_output(now) {
                     is_any = true;
@@ -244,6 +250,39 @@ fn closed(heard: &[String]) -> Option<(bool, String)> {
     // As scripts write it.
     let text = text.replace("\\\"", "\"").replace("\\x22", "\"");
     Some((line.contains("connection.close"), format!("{code} {text}")))
+}
+
+#[test]
+fn a_shard_on_another_node_closes_the_connection_so_that_the_client_reconnects() {
+    let check = |lines: &[&str], is_elsewhere: fn(&Command) -> bool| {
+        let mut broker = Broker::new();
+        for line in BEFORE {
+            broker.send(line);
+        }
+        broker.is_elsewhere = is_elsewhere;
+        let heard: Vec<String> = lines.iter().flat_map(|line| broker.send(&format!("a 1 {line}"))).collect();
+        let is_forced = closed(&heard).is_some_and(|(is_connection, why)| is_connection && why.starts_with("320 "));
+        assert!(is_forced, "{lines:?}: {heard:?}");
+    };
+    for line in [
+        "queue.declare queue=new",
+        "queue.declare queue=new durable=true arguments={x-queue-type=S:stream}",
+        "queue.bind queue=q-TAG exchange=e-TAG",
+        "queue.unbind queue=q-TAG exchange=e-TAG",
+        "queue.purge queue=q-TAG",
+        "queue.delete queue=q-TAG",
+        "queue.delete queue=st-TAG",
+        "exchange.declare exchange=new kind=direct",
+        "exchange.delete exchange=e-TAG",
+        "basic.get queue=q-TAG",
+        "basic.consume queue=q-TAG",
+    ] {
+        check(&[line], |_| true);
+    }
+    check(&["basic.publish routing_key=q-TAG", "message one"], |_| true);
+    check(&["tx.select", "basic.publish routing_key=q-TAG", "message one", "tx.commit"], |_| true);
+    check(&["basic.consume queue=st-TAG"], |command| matches!(command, Command::Locate(_)));
+    check(&["basic.consume queue=st-TAG"], |command| matches!(command, Command::Read(_)));
 }
 
 #[test]

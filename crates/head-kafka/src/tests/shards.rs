@@ -178,7 +178,7 @@ impl Shards {
             Effect::Reply { holder, ticket, reply } => self.events.push_back((holder, Event::Reply(ticket, reply))),
             Effect::Wake { holder, watch } => self.events.push_back((holder, Event::Wake(watch))),
             Effect::Deliver { .. } | Effect::Notice { .. } => panic!("nobody consumes from a queue"),
-            Effect::Catalog(catalog) => self.catalog = catalog,
+            Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
             Effect::Wal(WalOp::Append { lsn, body }) => {
                 member.frames.push((lsn, body));
                 member.next = lsn.next();

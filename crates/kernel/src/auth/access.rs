@@ -6,6 +6,7 @@
 //!
 //! A persistent map, like the rest of the catalog: a clone costs nothing, and a change reaches whoever is connected with its next command.
 
+use super::cells::Cells;
 use super::facts::{Account, Fact, FactKey, Grant, Namespace};
 use super::{Action, Actions, KeyRule, Kinds, Pattern, PatternError, Principal, Rights, Rule, User, Verdict};
 use model::NamespaceId;
@@ -19,6 +20,7 @@ pub const ADMINISTRATOR: &str = "administrator";
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     namespaces: RedBlackTreeMapSync<Arc<str>, Arc<Namespace>>,
+    cells: Cells,
     users: RedBlackTreeMapSync<Arc<str>, Arc<Account>>,
     grants: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<Granted>>,
     namespace_next: u64,
@@ -44,6 +46,11 @@ impl Access {
     /// By name.
     pub fn namespaces(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Namespace>)> {
         self.namespaces.iter()
+    }
+
+    /// Returns the shard of every namespace, by namespace id.
+    pub fn cells(&self) -> &Cells {
+        &self.cells
     }
 
     pub fn user(&self, name: &str) -> Option<&Arc<Account>> {
@@ -84,6 +91,7 @@ impl Access {
     pub(super) fn apply(&mut self, key: FactKey, fact: Option<Fact>) {
         match (key, fact) {
             (FactKey::Namespace(name), Some(Fact::Namespace(namespace))) => {
+                self.cells.insert(namespace.id, namespace.shard);
                 self.namespaces.insert_mut(name, Arc::new(namespace));
             }
             (FactKey::User(name), Some(Fact::User(account))) => {
@@ -95,7 +103,12 @@ impl Access {
                 self.grants.insert_mut((namespace, user), Arc::new(Granted { grant, rights }));
             }
             (FactKey::NamespaceNext, Some(Fact::NamespaceNext(id))) => self.namespace_next = id,
-            (FactKey::Namespace(name), None) => drop(self.namespaces.remove_mut(&name)),
+            (FactKey::Namespace(name), None) => {
+                if let Some(namespace) = self.namespaces.get(&name) {
+                    self.cells.remove(namespace.id);
+                }
+                self.namespaces.remove_mut(&name);
+            }
             (FactKey::User(name), None) => drop(self.users.remove_mut(&name)),
             (FactKey::Grant(namespace, user), None) => drop(self.grants.remove_mut(&(namespace, user))),
             _ => {}

@@ -8,7 +8,7 @@
 //! ```text
 //! key                                          value
 //! 0                                            first namespace id that was never given out, u64
-//! 1 | name text                                namespace: id u64, settings list { name text, value text }
+//! 1 | name text                                namespace: id u64, shard u32, settings list { name text, value text }
 //! 2 | name text                                user: credentials list { text }, tags list { text }, settings as above
 //! 3 | namespace id u64 BE | user text          grant: 0, or 1 and 4 texts { change, write, read, nameless topic },
 //!                                              keys list { topic text, write text, read text }
@@ -16,7 +16,7 @@
 
 use crate::format::v1::fields::{Fields, put_text};
 use bytes::Bytes;
-use model::{NamespaceId, varint};
+use model::{NamespaceId, ShardId, varint};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,6 +32,8 @@ pub type Settings = BTreeMap<Arc<str>, Arc<str>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespace {
     pub id: NamespaceId,
+    /// The namespace's cell. The registry chooses `id` and `shard` once and ignores both fields in a request.
+    pub shard: ShardId,
     pub settings: Settings,
 }
 
@@ -132,6 +134,7 @@ impl Fact {
             Fact::NamespaceNext(id) => out.extend_from_slice(&id.to_le_bytes()),
             Fact::Namespace(namespace) => {
                 out.extend_from_slice(&namespace.id.0.to_le_bytes());
+                out.extend_from_slice(&namespace.shard.0.to_le_bytes());
                 put_settings(&mut out, &namespace.settings);
             }
             Fact::User(account) => {
@@ -160,9 +163,11 @@ impl Fact {
         let mut fields = Fields::of(value);
         let fact = match key {
             FactKey::NamespaceNext => Fact::NamespaceNext(fields.u64()),
-            FactKey::Namespace(_) => {
-                Fact::Namespace(Namespace { id: NamespaceId(fields.u64()), settings: read_settings(&mut fields) })
-            }
+            FactKey::Namespace(_) => Fact::Namespace(Namespace {
+                id: NamespaceId(fields.u64()),
+                shard: ShardId(fields.u32()),
+                settings: read_settings(&mut fields),
+            }),
             FactKey::User(_) => Fact::User(Account {
                 credentials: read_texts(&mut fields),
                 tags: read_texts(&mut fields),
@@ -222,7 +227,7 @@ mod tests {
         let keys = vec![KeyGrant { topic: "t".into(), write: "^{username}".into(), read: ".*".into() }];
         let account =
             Account { credentials: vec!["$x$1".into(), "y".into()], tags: vec!["administrator".into()], settings };
-        let namespace = Namespace { id: NamespaceId(258), settings: account.settings.clone() };
+        let namespace = Namespace { id: NamespaceId(258), shard: ShardId(3), settings: account.settings.clone() };
         for (key, fact) in [
             (FactKey::NamespaceNext, Fact::NamespaceNext(5)),
             (FactKey::Namespace("/".into()), Fact::Namespace(namespace)),

@@ -6,6 +6,7 @@
 //! rule. A user may do what its rights say (`rights.rs`), and they travel with each command, so that a decision needs no table.
 
 pub mod access;
+pub mod cells;
 pub mod facts;
 mod pattern;
 pub mod registry;

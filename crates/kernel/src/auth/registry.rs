@@ -16,7 +16,7 @@ use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::{Fields, put_text};
 use bytes::Bytes;
-use model::{NamespaceId, Now, Ticket, varint};
+use model::{NamespaceId, Now, ShardId, Ticket, varint};
 use std::sync::Arc;
 
 /// The number of this machine among its shard's. Written on media. (Heads have theirs below.)
@@ -44,10 +44,11 @@ pub enum Changed {
 }
 
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Registry {
     access: Arc<Access>,
     facts: usize,
+    shard_count: u32,
 }
 
 /// The ask for these changes, if what was `seen` is still so.
@@ -116,9 +117,14 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
 }
 
 impl Registry {
+    /// Creates an empty registry that places new namespaces round robin on `shard_count` shards.
+    pub fn new(shard_count: u32) -> Registry {
+        Registry { access: Arc::default(), facts: 0, shard_count: shard_count.max(1) }
+    }
+
     /// Decides a list of changes, each as if those before it were done.
     fn decide(&self, changes: Vec<Change>) -> Result<(Vec<Note>, Vec<Changed>), String> {
-        let mut after = Registry { access: self.access.clone(), facts: self.facts };
+        let mut after = self.clone();
         let (mut notes, mut outcomes) = (Vec::new(), Vec::new());
         for (key, fact) in changes {
             let before = after.access.fact(&key);
@@ -173,10 +179,13 @@ impl Registry {
         match (key, &mut fact) {
             (FactKey::Namespace(name), Fact::Namespace(namespace)) => {
                 check_name(name)?;
-                namespace.id = match before {
-                    Some(Fact::Namespace(before)) => before.id,
-                    _ if **name == *DEFAULT_NAMESPACE => NamespaceId::DEFAULT,
-                    _ => NamespaceId(self.access.namespace_next()),
+                (namespace.id, namespace.shard) = match before {
+                    Some(Fact::Namespace(before)) => (before.id, before.shard),
+                    _ if **name == *DEFAULT_NAMESPACE => (NamespaceId::DEFAULT, ShardId::META),
+                    _ => {
+                        let id = self.access.namespace_next();
+                        (NamespaceId(id), ShardId((id % u64::from(self.shard_count)) as u32))
+                    }
                 };
             }
             (FactKey::User(name), Fact::User(_)) => check_name(name)?,
@@ -332,11 +341,11 @@ mod tests {
 
     #[test]
     fn namespaces_get_numbers_that_are_never_used_again_also_not_after_a_restart() {
-        let mut registry = Registry::default();
+        let mut registry = Registry::new(1);
         let made = change(&mut registry, &[namespace("/"), namespace("a"), namespace("b")]);
         assert_eq!(made, Ok(vec![Changed::Made; 3]));
         assert_eq!(change(&mut registry, &[(FactKey::Namespace("b".into()), None)]), Ok(vec![Changed::Removed]));
-        let mut again = Registry::default();
+        let mut again = Registry::new(1);
         snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&Note { key, value }));
         assert_eq!(snapshot(&again), snapshot(&registry));
         change(&mut again, &[namespace("b")]).unwrap();
@@ -347,7 +356,7 @@ mod tests {
 
     #[test]
     fn a_user_may_come_in_where_something_is_granted_and_grants_go_with_it() {
-        let mut registry = Registry::default();
+        let mut registry = Registry::new(1);
         let account = Account { credentials: vec!["secret".into()], ..Account::default() };
         let made = (user("ann"), Some(Fact::User(account)));
         assert_eq!(
@@ -371,8 +380,20 @@ mod tests {
     }
 
     #[test]
+    fn a_namespace_keeps_its_shard_when_its_settings_or_the_shard_count_change() {
+        let mut registry = Registry::new(3);
+        change(&mut registry, &["/", "a", "b", "c"].map(namespace)).unwrap();
+        let mut again = Registry::new(5);
+        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&Note { key, value }));
+        change(&mut again, &["b", "c", "d"].map(namespace)).unwrap();
+        change(&mut again, &[(FactKey::Namespace("a".into()), None)]).unwrap();
+        let shards = [0, 1, 2, 3, 4].map(|id| again.access.cells().get(NamespaceId(id)).map(|shard| shard.0));
+        assert_eq!(shards, [Some(0), None, Some(2), Some(0), Some(4)]);
+    }
+
+    #[test]
     fn only_administrators_change_anything() {
-        let mut registry = Registry::default();
+        let mut registry = Registry::new(1);
         let account = |tags: &[&str]| {
             Some(Fact::User(Account { tags: tags.iter().map(|tag| Arc::from(*tag)).collect(), ..Account::default() }))
         };
@@ -387,7 +408,7 @@ mod tests {
 
     #[test]
     fn an_expression_that_is_none_grants_nothing_and_is_refused() {
-        let mut registry = Registry::default();
+        let mut registry = Registry::new(1);
         change(&mut registry, &[namespace("/"), (user("ann"), Some(Fact::User(Account::default())))]).unwrap();
         assert!(change(&mut registry, &[grant(0, "ann", "(")]).unwrap_err().contains('('));
         assert_eq!(registry.access.grant(NamespaceId(0), "ann"), None);

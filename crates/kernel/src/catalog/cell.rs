@@ -10,6 +10,7 @@ use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
 use crate::error::{AlterError, DeclareError, DeleteError};
 use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use model::{Lsn, PartitionId, ShardId, TopicId};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Most bytes of settings kept for a topic's head.
@@ -58,11 +59,11 @@ impl Topics {
     }
 }
 
-/// Decides a declare: the topic as it would be made, on so many shards from the first. Changes nothing.
+/// Checks a declare and returns the new topic, with its partitions placed on `shards`. Changes no state.
 pub fn decide_declare(
     topics: &Topics,
     partition_next: u64,
-    shard_count: u32,
+    shards: Range<u32>,
     ctx: &Ctx,
     declare: &DeclareTopic,
 ) -> Result<Topic, DeclareError> {
@@ -88,25 +89,26 @@ pub fn decide_declare(
         id: declare.topic,
         namespace: ctx.namespace,
         name: declare.name.clone(),
-        partitions: placements(partition_next, declare.partition_count, shard_count).collect(),
+        partitions: placements(partition_next, declare.partition_count, shards).collect(),
         settings: declare.settings.clone(),
     })
 }
 
 /// New partitions, round robin over the shards; written down, so that it is only a rule for new ones.
-fn placements(partition_next: u64, count: u32, shard_count: u32) -> impl Iterator<Item = Placement> {
+fn placements(partition_next: u64, count: u32, shards: Range<u32>) -> impl Iterator<Item = Placement> {
     (0..u64::from(count)).map(move |number| {
         let partition = PartitionId(partition_next + number);
-        let shard = ShardId((partition.0 % u64::from(shard_count.max(1))) as u32);
+        let shard = ShardId(shards.start + (partition.0 % shards.len().max(1) as u64) as u32);
         Placement { partition, shard, epoch_base: 0 }
     })
 }
 
-/// Decides a change: the topic as it would be, the same one if nothing changes, new partitions on so many shards. Changes nothing.
+/// Checks a change and returns the changed topic, with new partitions placed on `shards`. Changes no state.
+/// A request that changes nothing returns the same `Arc`.
 pub fn decide_alter(
     topics: &Topics,
     partition_next: u64,
-    shard_count: u32,
+    shards: Range<u32>,
     ctx: &Ctx,
     alter: &AlterTopic,
 ) -> Result<Arc<Topic>, AlterError> {
@@ -130,7 +132,7 @@ pub fn decide_alter(
     if more == 0 && topic.settings == alter.settings {
         return Ok(topic.clone());
     }
-    let partitions = topic.partitions.iter().copied().chain(placements(partition_next, more, shard_count));
+    let partitions = topic.partitions.iter().copied().chain(placements(partition_next, more, shards));
     let partitions = partitions.collect();
     Ok(Arc::new(Topic { partitions, settings: alter.settings.clone(), ..Topic::clone(topic) }))
 }

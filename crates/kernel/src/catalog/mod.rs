@@ -31,10 +31,14 @@ impl PartialEq for Edition {
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     edition: Edition,
+    /// The cell whose topics fill the three maps below.
+    shard: ShardId,
     by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<Topic>>,
     by_id: HashTrieMapSync<TopicId, Arc<Topic>>,
     /// One topic of those whose names differ in dots and underscores only, by the name with dots alone; for names that have any.
     alike: RedBlackTreeMapSync<(NamespaceId, Arc<str>), TopicId>,
+    /// The catalogs of the other cells. Only [`Catalog::merged`] fills this map.
+    other_cells: RedBlackTreeMapSync<ShardId, Arc<Catalog>>,
     /// The epoch of each shard, by number.
     shard_epochs: Arc<[ShardEpoch]>,
     /// Who there is, and what each may do.
@@ -62,13 +66,13 @@ pub struct Placement {
 
 impl Topic {
     /// All its partitions are where the namespace's queues are.
-    pub(crate) fn is_beside_queues(&self) -> bool {
-        self.partitions.iter().all(|placement| placement.shard == ShardId::META)
+    pub(crate) fn is_beside_queues(&self, cell: ShardId) -> bool {
+        self.partitions.iter().all(|placement| placement.shard == cell)
     }
 
     /// Its first partition, by which routes know it, if the topic that routes and has its name is one with it.
-    pub(crate) fn routed_log(&self) -> Option<PartitionId> {
-        let first = self.partitions.first().filter(|_| !self.settings.is_queue && self.is_beside_queues());
+    pub(crate) fn routed_log(&self, cell: ShardId) -> Option<PartitionId> {
+        let first = self.partitions.first().filter(|_| !self.settings.is_queue && self.is_beside_queues(cell));
         first.map(|placement| placement.partition)
     }
 }
@@ -79,21 +83,48 @@ impl Catalog {
         Catalog { shard_epochs, ..Catalog::default() }
     }
 
+    /// Creates the empty catalog of one cell.
+    pub fn of_cell(shard: ShardId) -> Catalog {
+        Catalog { shard, ..Catalog::default() }
+    }
+
+    /// Returns the heads' view after one cell has published its part with [`crate::Effect::Catalog`].
+    ///
+    /// Each cell contributes its topics. The meta shard also contributes the access rules and the shard epochs.
+    #[must_use]
+    pub fn merged(&self, published: &Catalog) -> Catalog {
+        let (meta, other_cells) = match published.shard {
+            ShardId::META => (published, self.other_cells.clone()),
+            shard => (self, self.other_cells.insert(shard, Arc::new(published.clone()))),
+        };
+        Catalog { edition: Edition::default(), other_cells, ..meta.clone() }
+    }
+
+    /// Returns the cell that keeps this catalog.
+    pub(crate) fn shard(&self) -> ShardId {
+        self.shard
+    }
+
+    /// Returns the part of the view that holds a namespace's topics.
+    fn part(&self, namespace: NamespaceId) -> &Catalog {
+        self.other_cells.get(&self.cell(namespace)).map_or(self, |part| part)
+    }
+
     /// The topic of that name, if the asker may know of it.
     pub fn by_name(&self, ctx: &Ctx, name: &str) -> Option<&Arc<Topic>> {
-        let topic = self.by_name.get(&(ctx.namespace, Arc::from(name)))?;
+        let topic = self.part(ctx.namespace).by_name.get(&(ctx.namespace, Arc::from(name)))?;
         describable(ctx, topic).then_some(topic)
     }
 
     /// The topic of that id, if the asker may know of it.
     pub fn by_id(&self, ctx: &Ctx, id: TopicId) -> Option<&Arc<Topic>> {
-        let topic = self.by_id.get(&id)?;
+        let topic = self.part(ctx.namespace).by_id.get(&id)?;
         describable(ctx, topic).then_some(topic)
     }
 
     /// A topic whose name differs from this one in dots and underscores only, if the asker may know of it.
     pub fn alike(&self, ctx: &Ctx, name: &str) -> Option<&Arc<Topic>> {
-        let alike = self.alike.get(&(ctx.namespace, with_dots(name)?))?;
+        let alike = self.part(ctx.namespace).alike.get(&(ctx.namespace, with_dots(name)?))?;
         self.by_id(ctx, *alike).filter(|topic| &*topic.name != name)
     }
 
@@ -106,7 +137,8 @@ impl Catalog {
     /// The same, of those whose name comes behind this one.
     pub fn topics_after<'a>(&'a self, ctx: &'a Ctx, name: &str) -> impl Iterator<Item = &'a Arc<Topic>> {
         let behind = Bound::Excluded((ctx.namespace, Arc::from(name)));
-        self.by_name
+        self.part(ctx.namespace)
+            .by_name
             .range((behind, Bound::Unbounded))
             .take_while(|((namespace, _), _)| *namespace == ctx.namespace)
             .map(|(_, topic)| topic)
@@ -120,12 +152,14 @@ impl Catalog {
 
     /// How many topics there are, in all namespaces.
     pub fn topic_count(&self) -> usize {
-        self.by_name.size()
+        self.by_name.size() + self.other_cells.values().map(|part| part.topic_count()).sum::<usize>()
     }
 
-    /// The shard where a namespace's topics are made and removed.
-    pub fn cell(&self, _namespace: NamespaceId) -> ShardId {
-        ShardId::META
+    /// Returns the shard that holds a namespace's queues, routes, topic names and coordinators.
+    ///
+    /// A deleted namespace maps to the meta shard, which answers that namespace's commands with `NotOwner`.
+    pub fn cell(&self, namespace: NamespaceId) -> ShardId {
+        self.access.cells().get(namespace).unwrap_or(ShardId::META)
     }
 
     /// How many shards there are.
@@ -151,7 +185,7 @@ impl Catalog {
 
     /// See [`Topic::routed_log`].
     pub(crate) fn routed_log(&self, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
-        self.named(namespace, name)?.routed_log()
+        self.named(namespace, name)?.routed_log(self.shard)
     }
 
     /// The same catalog of a system whose shards are in these epochs.

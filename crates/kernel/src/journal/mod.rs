@@ -46,7 +46,7 @@ use crate::spill::segments::Segments;
 use crate::state::State;
 use crate::timer::Wheel;
 use model::media::WalDone;
-use model::{Now, PartitionId, ShardEpoch, ShardId};
+use model::{Now, PartitionId, ShardEpoch};
 use std::collections::VecDeque;
 
 /// The durable half of a shard.
@@ -108,10 +108,6 @@ impl Journal {
     /// The log has failed, so nothing may be decided any more.
     pub(crate) fn has_failed(&self) -> bool {
         self.failed
-    }
-
-    pub(crate) fn is_cell(&self) -> bool {
-        self.config.shard == ShardId::META
     }
 
     /// Is there room for something small that is decided, not published?

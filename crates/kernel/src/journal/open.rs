@@ -144,8 +144,9 @@ pub(crate) fn open(
     check_reach(&config, &loaded, &wal)?;
     let Loaded { checkpoints, segments: indexes, missing, leftovers, mut segment_next } = loaded;
 
-    let coordinators = coordinators.into_iter().chain([Box::new(Registry::default()) as Box<dyn Coordinator>]);
-    let mut state = State::new(Catalog::default(), coordinators.collect());
+    let coordinators =
+        coordinators.into_iter().chain([Box::new(Registry::new(config.shard_count)) as Box<dyn Coordinator>]);
+    let mut state = State::new(Catalog::of_cell(config.shard), coordinators.collect());
     let mut compacted = BTreeMap::new();
     let name = checkpoints.number.map_or(String::new(), |number| {
         BlobName { shard: config.shard, kind: BlobKind::Checkpoint, number }.to_string()

@@ -160,6 +160,10 @@ pub enum BindError {
     },
     /// The destination is a topic with partitions, and these are in other shards.
     Elsewhere,
+    /// The source topic has partitions outside the cell. Their records would never reach the binding.
+    SourceSpread,
+    /// The destination topic has partitions outside the cell. The binding would never reach the topic's log.
+    DestinationSpread,
 }
 
 /// Why a message cannot be routed.

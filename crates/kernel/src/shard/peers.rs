@@ -10,8 +10,9 @@
 //! (`Reconcile`), and the peer makes what is missing, takes the settings that are new, and drops what is not named.
 //! Each `Place` is confirmed by one `Placed`, so that what confirms an earlier change is not taken for the confirmation of a later.
 
+use crate::auth::cells::Cells;
 use crate::catalog::{Catalog, Topic, cell};
-use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
+use crate::command::{AlterTopic, Command, Ctx, DeclareTopic, Owner, TopicSettings};
 use crate::effect::{Effect, ShardMessage};
 use crate::error::{AlterError, DeclareError, DeleteError};
 use crate::format::v1::entry::Record;
@@ -23,11 +24,16 @@ use crate::reply::{Altered, Declared, Reply, log_failed};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{HolderId, Lsn, NamespaceId, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
+    /// The namespace rows that the meta shard announced last.
+    cells: Cells,
+    /// The newest known epoch of the meta shard. Orders from an older epoch are ignored.
+    home_epoch: ShardEpoch,
     shard_epochs: Option<Arc<[ShardEpoch]>>,
     /// Topics whose partitions or settings are not all confirmed.
     pending: BTreeMap<TopicId, Pending>,
@@ -62,19 +68,30 @@ impl Peers {
 }
 
 impl PeerOps<'_> {
-    pub(super) fn greet(&mut self, shard_epochs: Arc<[ShardEpoch]>) {
-        self.peers.shard_epochs = Some(shard_epochs.clone());
-        if !self.journal.is_cell() {
-            return;
+    /// Tells whether this shard may decide the command.
+    pub(super) fn owns(&self, ctx: &Ctx, command: &Command) -> bool {
+        match command.owner() {
+            Owner::Addressee => true,
+            Owner::Meta => self.journal.config().shard == ShardId::META,
+            Owner::Cell => self.peers.cells.get(ctx.namespace) == Some(self.journal.config().shard),
         }
+    }
+
+    pub(super) fn greet(&mut self, shard_epochs: Arc<[ShardEpoch]>) {
+        self.peers.home_epoch = shard_epochs.first().copied().unwrap_or_default();
+        self.peers.shard_epochs = Some(shard_epochs.clone());
         self.journal.set_shard_epochs(shard_epochs);
         self.peers.catalog_changed = true;
+        if self.journal.config().shard != ShardId::META {
+            return;
+        }
+        self.announce_cells();
         let topics: Vec<Arc<Topic>> = self.journal.state().topics.all().cloned().collect();
-        let own = self.journal.config().shard;
-        for shard in (0..self.journal.config().shard_count).map(ShardId).filter(|shard| *shard != own) {
+        for shard in (1..self.journal.config().shard_count).map(ShardId) {
             let placed = |topic: &&Arc<Topic>| topic.partitions.iter().any(|placement| placement.shard == shard);
             let topics = topics.iter().filter(placed).cloned().collect();
-            self.journal.emit_after(Lsn(0), Effect::Send { shard, message: ShardMessage::Reconcile { topics } });
+            let message = ShardMessage::Reconcile { epoch: self.journal.epoch(), topics };
+            self.journal.emit_after(Lsn(0), Effect::Send { shard, message });
         }
     }
 
@@ -102,15 +119,12 @@ impl PeerOps<'_> {
     }
 
     fn try_declare(&mut self, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) -> Result<(), DeclareError> {
-        if !self.journal.is_cell() {
-            return Err(DeclareError::NotOwner);
-        }
         if self.journal.has_failed() {
             return Err(DeclareError::LogFailed);
         }
         let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
-        let shard_count = self.shards_for(ctx.namespace, &declare.name, &declare.settings);
-        let topic = Arc::new(cell::decide_declare(topics, next, shard_count, ctx, declare)?);
+        let shards = self.shards_for(ctx.namespace, &declare.name, &declare.settings);
+        let topic = Arc::new(cell::decide_declare(topics, next, shards, ctx, declare)?);
         let declared = Declared { topic: topic.id, partition_count: declare.partition_count };
         let reply = Reply::Declared(Ok(declared));
         if declare.validate_only {
@@ -128,10 +142,16 @@ impl PeerOps<'_> {
         Ok(())
     }
 
-    /// On how many shards a topic's partitions are made: on the cell alone where records go from them to queues, or come from there.
-    fn shards_for(&self, namespace: NamespaceId, name: &Arc<str>, settings: &TopicSettings) -> u32 {
+    /// Returns the shards for a topic's new partitions. A topic that exchanges records with queues stays in the cell.
+    fn shards_for(&self, namespace: NamespaceId, name: &Arc<str>, settings: &TopicSettings) -> Range<u32> {
+        let cell = self.journal.config().shard;
         let is_beside_queues = settings.is_queue || self.journal.state().routes.named(namespace, name).is_some();
-        if is_beside_queues { 1 } else { self.journal.config().shard_count }
+        // Only the meta shard spreads topics, so that every peer reconciles with a single home.
+        if is_beside_queues || cell != ShardId::META {
+            cell.0..cell.0 + 1
+        } else {
+            0..self.journal.config().shard_count
+        }
     }
 
     pub(super) fn alter_topic(&mut self, ctx: &Ctx, ticket: Ticket, alter: &AlterTopic) {
@@ -143,19 +163,18 @@ impl PeerOps<'_> {
     }
 
     fn try_alter(&mut self, ctx: &Ctx, ticket: Ticket, alter: &AlterTopic) -> Result<(), AlterError> {
-        if !self.journal.is_cell() {
-            return Err(AlterError::NotOwner);
-        }
         if self.journal.has_failed() {
             return Err(AlterError::LogFailed);
         }
         let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
         let before = topics.get(alter.topic).cloned();
-        let shard_count = match &before {
-            Some(topic) if topic.is_beside_queues() => self.shards_for(topic.namespace, &topic.name, &topic.settings),
-            _ => self.journal.config().shard_count,
+        let shards = match &before {
+            Some(topic) if topic.is_beside_queues(self.journal.config().shard) => {
+                self.shards_for(topic.namespace, &topic.name, &topic.settings)
+            }
+            _ => 0..self.journal.config().shard_count,
         };
-        let topic = cell::decide_alter(topics, next, shard_count, ctx, alter)?;
+        let topic = cell::decide_alter(topics, next, shards, ctx, alter)?;
         let reply = Reply::Altered(Ok(Altered { topic: topic.id, partition_count: alter.partition_count }));
         let is_same = before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &topic));
         if alter.validate_only || is_same {
@@ -191,7 +210,7 @@ impl PeerOps<'_> {
         let placed = topic.partitions.iter().map(|placement| placement.shard);
         let peers: BTreeSet<ShardId> = placed.filter(|shard| *shard != self.journal.config().shard).collect();
         for shard in &peers {
-            let message = ShardMessage::Place { topic: topic.clone() };
+            let message = ShardMessage::Place { epoch: self.journal.epoch(), topic: topic.clone() };
             self.journal.emit_after(lsn, Effect::Send { shard: *shard, message });
         }
         // What was pending before is still what heads see; it has a say in nothing else.
@@ -220,9 +239,7 @@ impl PeerOps<'_> {
     }
 
     pub(super) fn delete_topic(&mut self, ctx: &Ctx, ticket: Ticket, id: TopicId) {
-        let decided = if !self.journal.is_cell() {
-            Err(DeleteError::NotOwner)
-        } else if self.journal.has_failed() {
+        let decided = if self.journal.has_failed() {
             Err(DeleteError::LogFailed)
         } else {
             cell::decide_delete(&self.journal.state().topics, ctx, id)
@@ -265,6 +282,7 @@ impl PeerOps<'_> {
         if !std::mem::take(&mut self.peers.catalog_changed) {
             return;
         }
+        self.announce_cells();
         let after = self.journal.state().topics.last_lsn;
         let mut catalog: Catalog = self.journal.state().topics.catalog.clone();
         for (id, pending) in &self.peers.pending {
@@ -281,18 +299,41 @@ impl PeerOps<'_> {
         }
     }
 
+    /// Sends changed namespace rows from the meta shard to every peer, ahead of the catalog that shows the rows to heads.
+    fn announce_cells(&mut self) {
+        let cells = self.journal.state().topics.catalog.access.cells();
+        if self.journal.config().shard != ShardId::META || cells.is_clone_of(&self.peers.cells) {
+            return;
+        }
+        self.peers.cells = cells.clone();
+        for shard in (1..self.journal.config().shard_count).map(ShardId) {
+            let message = ShardMessage::Cells { epoch: self.journal.epoch(), cells: self.peers.cells.clone() };
+            self.journal.emit_after(self.journal.state().topics.last_lsn, Effect::Send { shard, message });
+        }
+    }
+
     pub(super) fn message(&mut self, from: ShardId, message: ShardMessage) {
         if self.journal.has_failed() {
             return;
         }
+        if let Some(epoch) = message.home_epoch() {
+            if epoch < self.peers.home_epoch {
+                return;
+            }
+            self.peers.home_epoch = epoch;
+        }
         match message {
-            ShardMessage::Reconcile { topics } => {
+            ShardMessage::Cells { cells, .. } => self.peers.cells = cells,
+            ShardMessage::Reconcile { topics, .. } => {
                 let named: BTreeSet<PartitionId> = topics
                     .iter()
                     .flat_map(|topic| rows_of(topic, self.journal.config().shard))
                     .map(|row| row.partition)
                     .collect();
-                let here = self.journal.state().partitions.ids_from(PartitionId(0));
+                // The home knows nothing of the queues and topics of this shard's own cell.
+                let state = self.journal.state();
+                let placed = state.hosted.iter().filter(|(topic, _)| state.topics.get(**topic).is_none());
+                let here = placed.flat_map(|(_, topic)| topic.partitions.iter().copied());
                 let partitions: Vec<PartitionId> = here.filter(|id| !named.contains(id)).collect();
                 // In pieces, because a frame has a bound.
                 for partitions in partitions.chunks(PARTITIONS_PER_TOPIC_MAX as usize) {
@@ -300,7 +341,7 @@ impl PeerOps<'_> {
                 }
                 topics.into_iter().for_each(|topic| self.place(&topic));
             }
-            ShardMessage::Place { topic } => {
+            ShardMessage::Place { topic, .. } => {
                 self.place(&topic);
                 let message = ShardMessage::Placed { topic: topic.id };
                 self.journal.emit_after(self.journal.state().placement_lsn, Effect::Send { shard: from, message });
@@ -344,14 +385,12 @@ impl PeerOps<'_> {
     fn peer_epoch(&mut self, from: ShardId, epoch: ShardEpoch) {
         let Some(epochs) = &self.peers.shard_epochs else { return };
         let mut epochs: Vec<ShardEpoch> = epochs.to_vec();
-        let Some(known) = epochs.get_mut(from.0 as usize).filter(|known| **known != epoch) else { return };
+        let Some(known) = epochs.get_mut(from.0 as usize).filter(|known| **known < epoch) else { return };
         *known = epoch;
         let epochs: Arc<[ShardEpoch]> = epochs.into();
         self.peers.shard_epochs = Some(epochs.clone());
-        if self.journal.is_cell() {
-            self.journal.set_shard_epochs(epochs);
-            self.peers.catalog_changed = true;
-        }
+        self.journal.set_shard_epochs(epochs);
+        self.peers.catalog_changed = true;
     }
 
     pub(super) fn fail_peers(&mut self) {

@@ -22,7 +22,7 @@ use crate::spill::Work;
 use crate::state::State;
 use model::batch::Keys;
 use model::planted::{Bug, planted};
-use model::{Lsn, Now, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket};
+use model::{Lsn, Now, PartitionId, ProducerEpoch, ProducerId, Ticket};
 use std::collections::BTreeMap;
 
 /// Batches whose keys are looked for.
@@ -158,8 +158,6 @@ impl ProducerOps<'_> {
         let allowed = auth::decide(&ctx.principal, ctx.namespace, Resource::Node, Action::Write) == Verdict::Allow;
         let refused = if !allowed {
             Some(ProducerError::Denied)
-        } else if self.journal.config().shard != ShardId::META {
-            Some(ProducerError::NotOwner)
         } else if self.journal.has_failed() {
             Some(ProducerError::LogFailed)
         } else {

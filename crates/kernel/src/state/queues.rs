@@ -187,8 +187,9 @@ impl State {
     /// The same for all that were read.
     pub(crate) fn join_queues(&mut self) {
         let topics = self.topics.catalog.all();
-        let logs =
-            topics.filter_map(|topic| Some((self.queue_named(topic.namespace, &topic.name)?, topic.routed_log()?)));
+        let logs = topics.filter_map(|topic| {
+            Some((self.queue_named(topic.namespace, &topic.name)?, topic.routed_log(self.topics.catalog.shard())?))
+        });
         self.queue_logs = logs.collect();
     }
 

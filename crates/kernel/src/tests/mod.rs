@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tests of whole shards, through their own surface: text scripts, a random driver against a plain model, figures.
 
+mod cells;
 mod compaction;
 mod counter;
 mod fanout_check;

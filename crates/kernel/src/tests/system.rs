@@ -316,6 +316,7 @@ impl System {
     }
 
     fn hello(&mut self) {
+        self.catalog = Catalog::default();
         let epochs: Arc<[ShardEpoch]> = self.members.iter().map(|member| member.shard.epoch()).collect();
         for index in 0..self.members.len() {
             self.members[index].shard.hello(self.now, epochs.clone());
@@ -346,7 +347,7 @@ impl System {
                 Effect::Wake { holder, watch } => self.out.push(Out::Wake(holder, watch)),
                 Effect::Deliver { holder, deliveries } => self.out.push(Out::Deliver(holder, deliveries)),
                 Effect::Notice { holder, notice } => self.out.push(Out::Notice(holder, notice)),
-                Effect::Catalog(catalog) => self.catalog = catalog,
+                Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
                 Effect::Wal(WalOp::Append { lsn, body }) => {
                     assert_eq!(lsn, Lsn(member.wal.next.0 + member.wal.staged.len() as u64), "frames are dense");
                     member.wal.staged.push_back((lsn, body));
@@ -377,8 +378,12 @@ impl System {
     }
 
     pub fn submit(&mut self, shard: ShardId, holder: u64, ticket: u64, command: Command) {
+        self.submit_as(shard, &ctx(holder), ticket, command);
+    }
+
+    pub fn submit_as(&mut self, shard: ShardId, ctx: &Ctx, ticket: u64, command: Command) {
         let index = shard.0 as usize;
-        self.members[index].shard.submit(self.now, &ctx(holder), Ticket(ticket), command);
+        self.members[index].shard.submit(self.now, ctx, Ticket(ticket), command);
         self.drain(index);
     }
 

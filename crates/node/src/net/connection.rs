@@ -384,8 +384,8 @@ impl<S: Session> Connection<S> {
                 // A wave's reads together stay within what one answer may have.
                 self.fetch.waiting_bytes += read.bytes_max as usize;
                 self.fetch.waiting.push((shard, ticket, command));
-            } else if !self.mail(shard, ticket, command) {
-                return;
+            } else {
+                self.mail(shard, ticket, command);
             }
         }
         if !self.fetch.waiting.is_empty() && self.fetch.share.may_read(self.fetch.waiting_bytes) {
@@ -396,9 +396,7 @@ impl<S: Session> Connection<S> {
             self.fetch.under_way_bytes += std::mem::take(&mut self.fetch.waiting_bytes);
             let mut wave = std::mem::take(&mut self.fetch.waiting);
             for (shard, ticket, command) in wave.drain(..) {
-                if !self.mail(shard, ticket, command) {
-                    return;
-                }
+                self.mail(shard, ticket, command);
             }
             // Its room is used again.
             self.fetch.waiting = wave;
@@ -410,12 +408,13 @@ impl<S: Session> Connection<S> {
         }
     }
 
-    /// False: there is no such shard, and the connection ends.
-    fn mail(&mut self, shard: ShardId, ticket: Ticket, command: Command) -> bool {
+    /// Puts a command into its shard's mailbox, or answers `NotOwner` if the shard is not on this node.
+    fn mail(&mut self, shard: ShardId, ticket: Ticket, command: Command) {
         let Some(cell) = self.node.shard(shard) else {
-            let reason = format!("bug: a command for shard {shard}, which does not exist");
-            self.closing = Some((End::Fault(reason), 0));
-            return false;
+            if let Some(reply) = Reply::not_owner(&command) {
+                self.outbox.tell(Delivery::Reply(ticket, reply));
+            }
+            return;
         };
         if *self.ctx != *self.session.ctx() {
             self.ctx = Arc::new(self.session.ctx().clone());
@@ -425,7 +424,6 @@ impl<S: Session> Connection<S> {
         if !self.mailed.contains(&shard) {
             self.mailed.push(shard);
         }
-        true
     }
 
     /// A read was answered.

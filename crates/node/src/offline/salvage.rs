@@ -146,7 +146,7 @@ impl OneShard {
         let mut one = OneShard {
             shard,
             shard_count: directory.shard_count,
-            state: State::new(Catalog::new(Arc::from([])), Vec::new()),
+            state: State::new(Catalog::of_cell(shard), Vec::new()),
             epoch: ShardEpoch(0),
             lsn: Lsn(0),
             lsn_reached: Lsn(0),
@@ -301,7 +301,12 @@ impl OneShard {
     }
 
     /// Makes the partitions of which only records are left.
-    fn host_orphans(&mut self, directory: &Directory, report: &mut SalvageReport) -> Result<(), CannotRun> {
+    fn host_orphans(
+        &mut self,
+        directory: &Directory,
+        damaged: &BTreeSet<ShardId>,
+        report: &mut SalvageReport,
+    ) -> Result<(), CannotRun> {
         let mut disk = directory.disk()?;
         let mut orphans: BTreeSet<PartitionId> = BTreeSet::new();
         for (name, length) in blobs_of(&mut disk, self.shard, BlobKind::Segment)? {
@@ -317,7 +322,9 @@ impl OneShard {
             orphans.extend(index.runs.iter().map(|run| run.partition).filter(|partition| *partition != SHARED));
         }
         orphans.extend(self.from_log.keys().map(|(partition, _)| *partition));
-        orphans.retain(|partition| self.state.partitions.get(*partition).is_none());
+        orphans.retain(|partition| {
+            damaged.contains(&partition.issuer()) && self.state.partitions.get(*partition).is_none()
+        });
         for partition in orphans {
             let mut id = *b"salvaged\0\0\0\0\0\0\0\0";
             id[8..].copy_from_slice(&partition.0.to_be_bytes());
@@ -795,20 +802,17 @@ fn mend_catalog(shards: &mut [OneShard], directory: &Directory, report: &mut Sal
             one.state.apply(lsn, &Record::PartitionPut { hosted: hosted.clone(), rows });
         }
     }
-    // Where the home of the names is whole, what it does not name was deleted.
-    if shards.first().is_some_and(|home| home.state_is_damaged) {
-        for one in shards.iter_mut() {
-            one.host_orphans(directory, report)?;
-        }
-        mend_topics(shards, &topics, report);
+    // A partition without a topic was deleted, unless the shard that issued the partition's id has lost state.
+    let damaged: BTreeSet<ShardId> = shards.iter().filter(|one| one.state_is_damaged).map(|one| one.shard).collect();
+    for one in shards.iter_mut() {
+        one.host_orphans(directory, &damaged, report)?;
     }
-    let partition_next = shards
+    mend_topics(shards, &topics, &damaged, report);
+    let partitions: Vec<PartitionId> = shards
         .iter()
         .flat_map(|one| one.state.partitions.ids_from(PartitionId(0)))
         .chain(topics.iter().flat_map(|topic| topic.partitions.iter().map(|placement| placement.partition)))
-        .map(|partition| partition.0 + 1)
-        .max()
-        .unwrap_or(0);
+        .collect();
     let producer_next = shards
         .iter()
         .flat_map(|one| one.state.partitions.ids_from(PartitionId(0)).filter_map(|id| one.state.partitions.get(id)))
@@ -819,6 +823,8 @@ fn mend_catalog(shards: &mut [OneShard], directory: &Directory, report: &mut Sal
     /// Ids may have been given out that nothing shows any more: as many are left out.
     const IDS_LEFT_OUT: u64 = 1_000_000;
     for one in shards.iter_mut().filter(|one| one.state_is_damaged) {
+        let issued = partitions.iter().filter(|id| id.issuer() == one.shard);
+        let partition_next = issued.map(|id| id.0 + 1).max().unwrap_or(PartitionId::first_of(one.shard).0);
         one.state.partition_next = one.state.partition_next.max(partition_next + IDS_LEFT_OUT);
         one.state.producer_next = one.state.producer_next.max(producer_next + IDS_LEFT_OUT);
     }
@@ -839,13 +845,19 @@ fn unnamed(topic: TopicId, name: String) -> Hosted {
 }
 
 /// Topics that only their partitions remember.
-fn mend_topics(shards: &mut [OneShard], topics: &[Arc<Topic>], report: &mut SalvageReport) {
+fn mend_topics(
+    shards: &mut [OneShard],
+    topics: &[Arc<Topic>],
+    damaged: &BTreeSet<ShardId>,
+    report: &mut SalvageReport,
+) {
     let known: BTreeSet<TopicId> = topics.iter().map(|topic| topic.id).collect();
     let mut orphans: BTreeMap<TopicId, (Arc<Hosted>, BTreeMap<u32, Placement>)> = BTreeMap::new();
     for one in shards.iter() {
         for id in one.state.partitions.ids_from(PartitionId(0)) {
             let Some(partition) = one.state.partitions.get(id) else { continue };
-            if known.contains(&partition.hosted.topic) {
+            let is_queue = partition.hosted.topic == TopicId::NONE;
+            if is_queue || known.contains(&partition.hosted.topic) || !damaged.contains(&id.issuer()) {
                 continue;
             }
             let placement = Placement { partition: id, shard: one.shard, epoch_base: partition.epoch_base };
@@ -855,7 +867,9 @@ fn mend_topics(shards: &mut [OneShard], topics: &[Arc<Topic>], report: &mut Salv
         }
     }
     for (id, (hosted, rows)) in orphans {
-        let place = format!("ckpt/{:02}", shards.first().map_or(0, |home| home.shard.0));
+        let first = rows.values().next().filter(|_| hosted.namespace != NamespaceId::DEFAULT);
+        let cell = first.map_or(ShardId::META, |first| first.partition.issuer());
+        let place = format!("ckpt/{:02}", cell.0);
         let what = format!("topic {} is known by its partitions only", hosted.name);
         if !rows.keys().copied().eq(0..rows.len() as u32) {
             let indexes: Vec<String> = rows.keys().map(u32::to_string).collect();
@@ -894,7 +908,7 @@ fn mend_topics(shards: &mut [OneShard], topics: &[Arc<Topic>], report: &mut Salv
                 stored: Arc::from([]),
             },
         };
-        if let Some(home) = shards.first_mut() {
+        if let Some(home) = shards.iter_mut().find(|one| one.shard == cell) {
             home.state.apply(home.state.applied, &Record::TopicPut(Arc::new(topic)));
         }
     }

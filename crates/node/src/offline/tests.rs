@@ -189,8 +189,12 @@ impl Broker {
     }
 
     fn ask(&mut self, shard: ShardId, command: Command) -> Reply {
+        self.ask_in(NamespaceId::DEFAULT, shard, command)
+    }
+
+    fn ask_in(&mut self, namespace: NamespaceId, shard: ShardId, command: Command) -> Reply {
         self.ticket += 1;
-        let ctx = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+        let ctx = Ctx { principal: Principal::System, namespace, holder: HolderId(1) };
         self.shards[shard.0 as usize].shard.submit(NOW, &ctx, Ticket(self.ticket), command);
         self.settle();
         self.replies.remove(&self.ticket).expect("everything is answered")
@@ -715,6 +719,37 @@ fn contents_there(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
         }
     }
     all
+}
+
+#[test]
+fn records_of_a_second_cell_are_saved_when_its_checkpoints_are_lost() {
+    use kernel::auth::facts::{Fact, FactKey, Namespace};
+    use kernel::auth::registry;
+    let (dir, namespace, cell) = (filled(2), NamespaceId(1), ShardId(1));
+    let declare = |broker: &mut Broker| {
+        let declare = DeclareQueue { name: "q".into(), settings: Some(Arc::default()), by_policy: false };
+        let reply = broker.ask_in(namespace, cell, Command::DeclareQueue(declare));
+        let Reply::Queue(Ok(declared)) = reply else { panic!("{reply:?}") };
+        declared.object.id
+    };
+    let mut broker = Broker::open(&dir.data(), 2).unwrap();
+    let row = (FactKey::Namespace("second".into()), Some(Fact::Namespace(Namespace::default())));
+    broker.ask(ShardId::META, Command::Coordinator { which: registry::ACCESS, input: registry::ask(&[], &[row]) });
+    let lost = declare(&mut broker);
+    let batch = build(&[NewRecord { value: Some(sent(0)), ..NewRecord::default() }], Numbering::NONE);
+    let route = Route::plain("".into(), [Bytes::from("q")].into_iter().collect(), batch, Origin::of_head(2));
+    broker.ask_in(namespace, cell, Command::Route(Box::new(route)));
+    broker.checkpoint();
+    drop(broker);
+    for file in files_of(&dir.data().join("ckpt/01")) {
+        std::fs::write(file, b"damaged").unwrap();
+    }
+    salvage::run(&dir.data(), &dir.out()).unwrap();
+    let mut broker = Broker::open(&dir.out(), 2).unwrap();
+    assert_eq!(broker.read(&format!("salvaged-partition-{lost}"), 0), [(0, sent(0))].into());
+    assert!(declare(&mut broker) > lost, "the cell issues no id twice");
+    broker.declare("new", 1);
+    assert_eq!(broker.placement("new", 0).0.issuer(), ShardId::META);
 }
 
 #[test]

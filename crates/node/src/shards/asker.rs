@@ -87,7 +87,12 @@ impl Asker {
         loop {
             for number in numbers.by_ref().take(AT_ONCE_MAX - under_way) {
                 let (shard, command) = ask(number);
-                let Some(cell) = self.node.shard(shard) else { continue };
+                let Some(cell) = self.node.shard(shard) else {
+                    if let Some(reply) = Reply::not_owner(&command) {
+                        take(number, reply);
+                    }
+                    continue;
+                };
                 cell.put(Mail::Command { ctx: self.ctx.clone(), ticket: Ticket(number as u64), command });
                 under_way += 1;
                 if !mailed.contains(&shard) {
@@ -99,8 +104,10 @@ impl Asker {
                     cell.drain(&self.node);
                 }
             }
-            if under_way == 0 {
-                return Ok(());
+            match under_way {
+                0 if numbers.is_empty() => return Ok(()),
+                0 => continue,
+                _ => {}
             }
             let outbox = &self.outbox;
             // What a stopping node lets finish, it lets finish here, too: `true`.
@@ -165,6 +172,16 @@ mod tests {
         assert!(answered.iter().all(|times| *times == 1));
         drop(asker);
         assert_eq!(node.holders.count(), 0);
+    }
+
+    #[test]
+    fn every_ask_for_a_shard_that_is_not_here_is_answered_with_not_owner() {
+        let Rig { node, runtime } = rig();
+        let mut asker = Asker::join(&node, LONG);
+        let (count, mut replies) = (AT_ONCE_MAX + 1, Vec::new());
+        let asks = asker.ask_each(count, |number| (ShardId(7), describe(number).1), |_, reply| replies.push(reply));
+        assert_eq!(runtime.block_on(asks), Ok(()));
+        assert_eq!(replies, vec![Reply::Described(Err(DescribeError::NotOwner)); count]);
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl Mail {
         let partitions = match self {
             Mail::Command { command: Command::DeclareTopic(declare), .. } => declare.partition_count as usize,
             Mail::Command { command: Command::AlterTopic(alter), .. } => alter.partition_count as usize,
-            Mail::Message { message: ShardMessage::Place { topic }, .. } => topic.partitions.len(),
+            Mail::Message { message: ShardMessage::Place { topic, .. }, .. } => topic.partitions.len(),
             Mail::Message { message: ShardMessage::Unplace { partitions }, .. } => partitions.len(),
             _ => 0,
         };
@@ -280,9 +280,8 @@ impl ShardCell {
                     after.sleepers.extend(outbox.push(Delivery::Notice(notice)));
                 }
             }
-            // The home of names is shard 0; what other shards know of them came from there.
-            Effect::Catalog(catalog) if self.id == ShardId::META => node.catalog.store(Arc::new(catalog)),
-            Effect::Catalog(_) => {}
+            // Cells publish from different threads; `rcu` repeats a merge that lost the race.
+            Effect::Catalog(part) => drop(node.catalog.rcu(|catalog| catalog.merged(&part))),
             Effect::Wal(op) => {
                 node.wal.put(self.id, op, node.clock.mono_us());
                 after.wal = true;

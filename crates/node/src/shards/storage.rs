@@ -200,9 +200,13 @@ impl Storage {
             producers_max: (self.settings.producers_max / self.shard_count.max(1)).max(1),
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
-            // All queues are one shard's. The tail has an eighth of the memory, or less.
-            volatile_bytes_max: self.settings.tail_bytes_max.saturating_mul(4),
-            scratch_bytes_max: if matches!(self.medium, Medium::Local { .. }) { SCRATCH_BYTES_MAX } else { 0 },
+            // Every shard can hold queues, so the shards split both budgets. All tails take an eighth of the memory.
+            volatile_bytes_max: self.shard_tail_bytes_max().saturating_mul(4),
+            scratch_bytes_max: if matches!(self.medium, Medium::Local { .. }) {
+                SCRATCH_BYTES_MAX / u64::from(self.shard_count.max(1))
+            } else {
+                0
+            },
         };
         let started_us = clock.mono_us();
         health.starting(format!("shard {shard}: reading its checkpoint"));

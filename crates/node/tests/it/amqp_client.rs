@@ -52,7 +52,12 @@ impl AmqpClient {
 
     /// With one channel, which confirms.
     pub fn connect(address: SocketAddr) -> AmqpClient {
-        let (mut client, opened) = AmqpClient::open(address, "guest", "guest");
+        AmqpClient::connect_to(address, "/")
+    }
+
+    /// Connects to a vhost as `guest` and opens one channel with confirms.
+    pub fn connect_to(address: SocketAddr, vhost: &str) -> AmqpClient {
+        let (mut client, opened) = AmqpClient::open_vhost(address, vhost, "guest", "guest");
         assert!(matches!(opened, Method::ConnectionOpenOk(_)), "{opened:?}");
         client.ask(CHANNEL, ChannelOpen::default());
         client.ask(CHANNEL, ConfirmSelect::default());
@@ -61,10 +66,14 @@ impl AmqpClient {
 
     /// As far as the answer of the vhost.
     pub fn open(address: SocketAddr, user: &str, password: &str) -> (AmqpClient, Method) {
+        AmqpClient::open_vhost(address, "/", user, password)
+    }
+
+    fn open_vhost(address: SocketAddr, vhost: &str, user: &str, password: &str) -> (AmqpClient, Method) {
         let (mut client, tune) = AmqpClient::log_in(address, user, password);
         let Said::Method(Method::ConnectionTune(tune)) = tune else { panic!("{tune:?}") };
         client.say(0, ConnectionTuneOk { channel_max: tune.channel_max, frame_max: tune.frame_max, heartbeat: 0 });
-        let opened = client.ask(0, ConnectionOpen { virtual_host: "/".into() });
+        let opened = client.ask(0, ConnectionOpen { virtual_host: vhost.into() });
         (client, opened)
     }
 

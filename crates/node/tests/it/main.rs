@@ -6,6 +6,7 @@
 mod amqp;
 mod amqp_client;
 mod bad_peers;
+mod cells;
 mod cli;
 mod client;
 mod groups;

@@ -98,7 +98,8 @@ impl QueueOps<'_> {
         let partition = self.journal.state().partitions.get(publish.partition);
         let routed_topic = partition.and_then(|partition| {
             let routed_topic = self.journal.state().routes.named(partition.hosted.namespace, &partition.hosted.name)?;
-            let own = self.journal.state().topics.get(partition.hosted.topic)?.routed_log()?;
+            let own =
+                self.journal.state().topics.get(partition.hosted.topic)?.routed_log(self.journal.config().shard)?;
             let leads_on = router.bindings_from(routed_topic.id) > 0 || routed_topic.settings.alternate.is_some();
             leads_on.then_some((routed_topic.id, own))
         });

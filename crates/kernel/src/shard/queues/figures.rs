@@ -94,7 +94,6 @@ impl QueueOps<'_> {
 
     pub(super) fn survey(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, survey: &Survey) {
         let surveyed = match survey {
-            _ if !self.journal.is_cell() => Err(QueueError::NotOwner),
             Survey::Queue { name } => {
                 let id = self.queue_id(ctx.namespace, name);
                 let figures = id.and_then(|id| self.queue(id)).and_then(|live| self.figures_of(now, ctx, live));

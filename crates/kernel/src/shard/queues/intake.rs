@@ -96,9 +96,6 @@ impl QueueOps<'_> {
 
     /// Decides where records go; nothing is appended yet.
     fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
-        if !self.journal.is_cell() {
-            return Err(QueueError::NotOwner);
-        }
         self.may_use_topic(ctx, &route.topic, Action::Write)?;
         self.may_use_keys(ctx, &route.topic, route.keys.iter().map(|key| &key[..]), Action::Write)?;
         let Route { topic, keys, attributes, origin, priority, .. } = route;

@@ -211,6 +211,9 @@ impl QueueOps<'_> {
             Err(error @ (QueueError::NoTopic | QueueError::Bind(BindError::NoDestination))) => {
                 (Err(error), self.journal.state().routes.last_lsn)
             }
+            Err(error @ QueueError::Bind(BindError::SourceSpread | BindError::DestinationSpread)) => {
+                (Err(error), self.journal.state().topics.last_lsn)
+            }
             Err(error) => (Err(error), Lsn(0)),
         };
         self.journal.reply_after(after, ctx.holder, ticket, reply(outcome));
@@ -292,9 +295,6 @@ impl QueueOps<'_> {
 
     /// The queue of that name, if the asker may do this to it.
     fn find_queue(&self, ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<PartitionId, QueueError> {
-        if !self.journal.is_cell() {
-            return Err(QueueError::NotOwner);
-        }
         if self.journal.has_failed() {
             return Err(QueueError::LogFailed);
         }

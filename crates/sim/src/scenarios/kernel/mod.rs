@@ -550,6 +550,7 @@ impl<'a> Run<'a> {
                     Ok(())
                 }
                 Err(TrimError::LogFailed) => Ok(()),
+                Err(TrimError::NotOwner) => Err("a shard of this process refused a trim as not its own".into()),
             },
             (Asked::Declare { id, topic }, Reply::Declared(outcome)) => self.declared(id, topic, outcome.map(drop)),
             (Asked::Delete { id, drops }, Reply::Deleted(outcome)) => {

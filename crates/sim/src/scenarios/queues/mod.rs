@@ -7,6 +7,7 @@
 //! A run: declare queues, carry out the operations, die now and then; at the end heal the disk, let everybody leave, perhaps die once more, empty
 //! every queue, judge.
 
+mod cells;
 mod judge;
 mod plan;
 
@@ -41,6 +42,9 @@ pub fn run(setup: &Setup) -> Outcome {
     let (options, plan) = plan::draw(setup.seed, setup.shard_count);
     play(setup, &options, plan, Run::new(setup, &options), |run, plan| {
         run.start()?;
+        if run.options.in_second_cell {
+            run.enter_second_cell()?;
+        }
         run.carry_out(plan)?;
         run.finish()
     })
@@ -116,6 +120,11 @@ struct Held {
 struct Run<'a> {
     world: World,
     options: &'a Options,
+    /// The namespace in which the plan runs, and that namespace's shard.
+    namespace: NamespaceId,
+    cell: ShardId,
+    /// The cell has served the namespace in this life of the process.
+    is_cell_ready: bool,
     judge: Judge,
     users: Vec<User>,
     /// The next number of each producer's records.
@@ -139,10 +148,6 @@ const USERS_MAX: u64 = 100;
 /// Who only sends, or ends a run.
 const ADMIN: Who = 1_000_000;
 
-fn ctx(who: Who) -> Ctx {
-    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(who) }
-}
-
 fn name(queue: u32) -> Arc<str> {
     format!("queue-{queue}").into()
 }
@@ -156,6 +161,9 @@ impl<'a> Run<'a> {
         Run {
             world,
             options,
+            namespace: NamespaceId::DEFAULT,
+            cell: ShardId::META,
+            is_cell_ready: false,
             judge: Judge::new(&options.queues),
             users: (0..options.holders).map(|_| User::default()).collect(),
             producers: (0..around.producers).map(value::first_of_client).collect(),
@@ -183,17 +191,27 @@ impl<'a> Run<'a> {
         (who / USERS_MAX == user.lives + 1).then_some(user)
     }
 
+    fn ctx(&self, who: Who) -> Ctx {
+        Ctx { principal: Principal::Anonymous, namespace: self.namespace, holder: HolderId(who) }
+    }
+
     fn ask(&mut self, who: Who, what: What, command: Command) {
+        self.ask_shard(self.cell, &self.ctx(who), what, command);
+    }
+
+    fn ask_shard(&mut self, shard: ShardId, ctx: &Ctx, what: What, command: Command) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         let (at_us, turn) = (self.world.clock.us(), self.judge.turn);
-        self.asked.insert(ticket, Asked { what, who, at_us, turn });
-        self.world.process().submit(ShardId::META, &ctx(who), ticket, command);
+        self.asked.insert(ticket, Asked { what, who: ctx.holder.0, at_us, turn });
+        self.world.process().submit(shard, ctx, ticket, command);
+        ticket
     }
 
     /// Says something that is not answered.
     fn tell(&mut self, who: Who, command: Command) {
-        self.world.process().submit(ShardId::META, &ctx(who), Ticket(0), command);
+        let ctx = self.ctx(who);
+        self.world.process().submit(self.cell, &ctx, Ticket(0), command);
     }
 
     // Operations.
@@ -229,8 +247,9 @@ impl<'a> Run<'a> {
                 self.ask(ADMIN, what, Command::Route(Box::new(route)));
             }
             Step::Write { producer, queue, records, bytes } => {
+                let admin = self.ctx(ADMIN);
                 let catalog = self.world.process().catalog();
-                let topic = catalog.by_name(&ctx(ADMIN), TOPIC).and_then(|topic| topic.partitions.first());
+                let topic = catalog.by_name(&admin, TOPIC).and_then(|topic| topic.partitions.first());
                 let Some(partition) = topic.map(|placement| placement.partition) else { return Ok(()) };
                 let (batch, first) = self.batch(producer, &[queue], records, bytes);
                 let publish = Publish {
@@ -302,7 +321,8 @@ impl<'a> Run<'a> {
 
     /// Binds a queue to the topic, which is made if it is not there: first as one that routes, so that its log is beside the queues.
     fn bind(&mut self, who: Who, queue: u32) {
-        if self.world.process().catalog().by_name(&ctx(ADMIN), TOPIC).is_none() {
+        let admin = self.ctx(ADMIN);
+        if self.world.process().catalog().by_name(&admin, TOPIC).is_none() {
             let (id, name) = (TopicId([7; 16]), Arc::<str>::from(TOPIC));
             let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Direct)));
             let exchange = DeclareRoutedTopic { id, name: name.clone(), settings, by_policy: false, is_given: false };
@@ -563,6 +583,9 @@ impl<'a> Run<'a> {
         for queue in 0..self.options.queues.len() as u32 {
             self.drain(queue)?;
         }
+        if self.options.in_second_cell {
+            self.check_witness()?;
+        }
         self.world.note_figures();
         Ok(())
     }
@@ -577,6 +600,7 @@ impl<'a> Run<'a> {
     }
 
     fn direct(&mut self, command: Command) -> Result<Reply, String> {
+        self.await_cell()?;
         self.answer = None;
         let what = format!("{command:?}");
         self.ask(ADMIN, What::Direct, command);
@@ -637,6 +661,7 @@ impl Drive for Run<'_> {
     }
 
     fn step(&mut self, step: Step) -> Checked {
+        self.await_cell()?;
         self.carry(step)
     }
 
@@ -669,6 +694,7 @@ impl Drive for Run<'_> {
     }
 
     fn died(&mut self, _: Death) {
+        (self.is_cell_ready, self.answer) = (false, None);
         self.room.clear();
         for asked in std::mem::take(&mut self.asked).into_values() {
             match asked.what {

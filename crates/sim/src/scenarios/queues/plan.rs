@@ -17,6 +17,8 @@ pub struct Options {
     /// Each queue is always declared alike.
     pub queues: Vec<Kind>,
     pub holders: u32,
+    /// The plan runs in a second namespace, on shard 1.
+    pub in_second_cell: bool,
 }
 
 /// What a queue is like.
@@ -128,7 +130,8 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     };
     let mut queues = vec![Kind { life: KindOfLife::Durable, unused_ms_max: None, ..kind(&mut rng) }];
     queues.extend((0..rng.below(4)).map(|_| kind(&mut rng)));
-    let options = Options { around, queues, holders: rng.within(1..5) as u32 };
+    let in_second_cell = shard_count > 1 && Rng::of(seed, 8).percent(75);
+    let options = Options { around, queues, in_second_cell, holders: rng.within(1..5) as u32 };
     let mut plan = Vec::with_capacity(options.around.operations as usize);
     for queue in 0..options.queues.len() as u32 {
         plan.push(Planned { gap_us: 0, step: Step::Declare { holder: queue, queue } });

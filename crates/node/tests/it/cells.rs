@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Vhosts on different shards of the real binary.
+
+use crate::amqp_client::{AmqpClient, Said};
+use crate::client::Client;
+use crate::management::{GUEST, ask};
+use crate::process::{Node, TestDir};
+use head_amqp::wire::methods::{BasicConsume, BasicQos, QueueBind, QueueDeclare};
+use head_amqp::wire::{Method, TableWriter, Value};
+use serde_json::json;
+
+/// The vhosts of shards 0, 1 and 2: each name, and its form in a path.
+const VHOSTS: [(&str, &str); 3] = [("/", "%2F"), ("one", "one"), ("two", "two")];
+
+fn start(dir: &TestDir) -> Node {
+    Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "3")])
+}
+
+fn must(node: &Node, request: &str) -> serde_json::Value {
+    let (status, answer) = ask(node, request, GUEST);
+    assert!((200..300).contains(&status), "{request}: {status} {answer}");
+    answer
+}
+
+/// Reads each shard's count of queues and of topics from the metrics.
+fn queues_and_topics(node: &Node) -> [[u64; 2]; 3] {
+    [0, 1, 2]
+        .map(|shard| ["queues", "topics"].map(|name| node.figure(&format!(r#"polylog_{name}{{shard="{shard}"}}"#))))
+}
+
+fn body(vhost: &str) -> String {
+    format!("a message for {vhost}")
+}
+
+/// Gives every vhost an exchange `e` that feeds a queue `q` and a stream `s`. A policy keeps one of two messages in `q`.
+fn fill(node: &Node) {
+    for (vhost, path) in VHOSTS {
+        must(node, &format!("PUT vhosts/{path} {{}}"));
+        must(node, &format!(r#"PUT exchanges/{path}/e {{"type":"fanout","durable":true}}"#));
+        must(node, &format!(r#"PUT queues/{path}/q {{"durable":true}}"#));
+        must(node, &format!(r#"PUT queues/{path}/s {{"durable":true,"arguments":{{"x-queue-type":"stream"}}}}"#));
+        must(node, &format!("POST bindings/{path}/e/e/q/q {{}}"));
+        must(node, &format!("POST bindings/{path}/e/e/q/s {{}}"));
+        must(node, &format!(r#"PUT policies/{path}/p {{"pattern":"^q","definition":{{"max-length":1}}}}"#));
+        AmqpClient::connect_to(node.amqp(), vhost).publish("q", b"evicted");
+        let message =
+            json!({"properties": {}, "routing_key": "", "payload": body(vhost), "payload_encoding": "string"});
+        assert_eq!(must(node, &format!("POST exchanges/{path}/e/publish {message}"))["routed"], true);
+    }
+}
+
+fn check(node: &Node) {
+    for (vhost, _) in VHOSTS {
+        let mut client = AmqpClient::connect_to(node.amqp(), vhost);
+        assert_eq!(client.get("q").unwrap().1, body(vhost));
+        assert_eq!(client.get("q"), None);
+        client.ask(1, BasicQos { prefetch_count: 10, ..BasicQos::default() });
+        let arguments = TableWriter::new().field("x-stream-offset", &Value::I64(0)).table();
+        client.ask(1, BasicConsume { queue: "s".into(), arguments, ..BasicConsume::default() });
+        let said = client.hear();
+        assert!(matches!(&said, Said::Content(_, heard) if *heard == body(vhost)), "{said:?}");
+    }
+    assert_eq!(must(node, "GET queues").as_array().unwrap().len(), 6);
+    assert_eq!(queues_and_topics(node), [[1, 1]; 3]);
+}
+
+#[test]
+fn each_vhost_lives_on_its_own_shard_and_survives_a_kill_and_a_stop() {
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    fill(&node);
+    check(&node);
+    node.kill();
+    node = start(&dir);
+    check(&node);
+    assert_eq!(node.terminate(), 0);
+    check(&start(&dir));
+}
+
+#[test]
+fn permissions_hold_on_another_shard() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    must(&node, "PUT vhosts/one {}");
+    must(&node, r#"PUT permissions/one/guest {"configure":"^mine","write":"","read":""}"#);
+    let mut client = AmqpClient::connect_to(node.amqp(), "one");
+    assert_eq!(client.declare("mine"), 0);
+    let answer = client.ask(1, QueueDeclare { queue: "other".into(), ..QueueDeclare::default() });
+    assert!(matches!(&answer, Method::ChannelClose(close) if close.reply_code == 403), "{answer:?}");
+}
+
+#[test]
+fn deleting_a_vhost_frees_its_queues_and_streams() {
+    let dir = TestDir::new();
+    let mut node = start(&dir);
+    fill(&node);
+    must(&node, "DELETE vhosts/one");
+    node.kill();
+    let node = start(&dir);
+    must(&node, "PUT vhosts/one {}");
+    assert_eq!(must(&node, "GET queues/one"), json!([]));
+    assert_eq!(queues_and_topics(&node), [[1, 1], [0, 0], [1, 1]]);
+}
+
+#[test]
+fn a_binding_to_a_topic_on_another_shard_is_refused_at_once() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    // Partitions go round the shards, so the second topic lands outside shard 0.
+    let mut kafka = Client::connect(node.kafka);
+    kafka.make_topic("first");
+    kafka.make_topic("orders");
+    must(&node, r#"PUT exchanges/%2F/orders {"type":"topic"}"#);
+    let mut client = AmqpClient::connect(node.amqp());
+    client.declare("q");
+    let answer = client.ask(1, QueueBind { queue: "q".into(), exchange: "orders".into(), ..QueueBind::default() });
+    let Method::ChannelClose(close) = answer else { panic!("{answer:?}") };
+    assert_eq!(close.reply_code, 406);
+    assert!(close.reply_text.to_string().contains("partitions on other shards"), "{close:?}");
+}
