@@ -125,6 +125,9 @@ impl Asked<'_> {
                 errand.ask(QueueDelete { queue: (&*queue.queue.name).into(), ..QueueDelete::default() }).await?;
             }
         }
+        for stream in self.streams(&vhost) {
+            errand.ask(QueueDelete { queue: (&*stream.name).into(), ..QueueDelete::default() }).await?;
+        }
         for exchange in self.surveyed_exchanges(&vhost).await? {
             if !exchange.name.starts_with("amq.") {
                 errand.ask(ExchangeDelete { exchange: (&*exchange.name).into(), ..ExchangeDelete::default() }).await?;
