@@ -5,19 +5,19 @@
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
+use contract::{Event, Session, Stream, Submission, login};
 use head_amqp::Settings;
-use head_amqp::connection::{Connection, Question};
+use head_amqp::connection::Connection;
 use head_amqp::wire::Method;
 use head_amqp::wire::frame::PROTOCOL_HEADER;
 use head_amqp::wire::methods::{ConnectionOpen, ConnectionStartOk, ConnectionTuneOk};
-use kernel::auth::Principal;
 use kernel::command::Origin;
 use kernel::queue::{Declared, Delivery, RoutedTopic, Lease, Queue, QueueError, Routed, TakenRecord};
 use kernel::subscription::{ConsumerId, Handle};
 use kernel::{Catalog, Command, Reply};
 use libfuzzer_sys::fuzz_target;
 use model::batch::{self, Records};
-use model::{HolderId, NamespaceId, Now, PartitionId};
+use model::{HolderId, Now, PartitionId};
 use std::sync::Arc;
 
 fuzz_target!(|data: &[u8]| {
@@ -45,7 +45,7 @@ fuzz_target!(|data: &[u8]| {
     }
     for _ in 0..4 {
         now.mono_us += 40_000_000;
-        connection.handle_timeout(now);
+        connection.handle_timeout(now, &catalog);
         kernel.serve(&mut connection, now);
     }
 });
@@ -73,26 +73,22 @@ struct Kernel {
 impl Kernel {
     /// True: something was asked or said.
     fn serve(&mut self, connection: &mut Connection, now: Now) -> bool {
+        let catalog = Catalog::default();
         let mut is_any = false;
         loop {
             let mut is_more = false;
             while let Some(question) = connection.poll_question() {
                 is_more = true;
-                match question {
-                    Question::Login(_) => connection.handle_login(now, Some(Principal::Anonymous)),
-                    Question::Open { .. } => {
-                        connection.handle_open(now, &Catalog::default(), Ok(NamespaceId::DEFAULT));
-                    }
-                    Question::Secret { .. } => connection.handle_secret(now, true),
-                }
+                let verdict = login::trust(&question, connection.ctx(), &catalog);
+                connection.handle_event(now, &catalog, Event::Verdict(verdict));
             }
-            while let Some((_, ticket, command)) = connection.poll_command() {
+            while let Some(Submission { ticket, command, .. }) = connection.poll_command() {
                 is_more = true;
                 let mut comes = None;
                 if let Some(reply) = self.answer(command, &mut comes) {
-                    connection.handle_reply(now, &Catalog::default(), ticket, reply);
+                    connection.handle_event(now, &catalog, Event::Reply(ticket, reply));
                 }
-                connection.handle_deliveries(now, comes.into_iter().collect());
+                connection.handle_event(now, &catalog, Event::Records(comes.into_iter().collect()));
             }
             while connection.poll_output(now).is_some() {
                 is_more = true;

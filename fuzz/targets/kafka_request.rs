@@ -5,6 +5,7 @@
 #![no_main]
 
 use bytes::BytesMut;
+use contract::{Event, Session as _, Stream, Submission};
 use head_kafka::Settings;
 use head_kafka::coordinator::{self, GroupSettings};
 use head_kafka::session::Session;
@@ -29,10 +30,11 @@ fuzz_target!(|data: &[u8]| {
     let mut input = BytesMut::new();
     for piece in [first, second] {
         input.extend_from_slice(piece);
-        if session.handle_input(now, &catalog, &mut input).is_err() {
+        session.handle_input(now, &catalog, &mut input);
+        if session.poll_close().is_some() {
             break;
         }
-        while let Some((_, ticket, command)) = session.poll_command() {
+        while let Some(Submission { ticket, command, .. }) = session.poll_command() {
             if let Command::Coordinator { which, input } = command
                 && let Some(machine) = machines.iter_mut().find(|machine| machine.which() == which)
             {
@@ -42,15 +44,15 @@ fuzz_target!(|data: &[u8]| {
         }
         now.mono_us += 1000;
     }
-    while session.poll_output().is_some() {}
+    while session.poll_output(now).is_some() {}
     // An hour of silence: waits end, or the connection does.
     now.mono_us += 3_600_000_000;
     for machine in &mut machines {
         let decision = machine.handle_timeout(now);
         answer(&mut session, &mut **machine, now, &catalog, decision);
     }
-    let _ = session.handle_timeout(now, &catalog);
-    while session.poll_output().is_some() {}
+    session.handle_timeout(now, &catalog);
+    while session.poll_output(now).is_some() {}
     for (machine, mut again) in machines.iter().zip(coordinator::machines(&settings)) {
         let written = snapshot(&**machine);
         written.iter().for_each(|note| again.apply(note));
@@ -72,7 +74,7 @@ fn topic() -> Topic {
 fn answer(session: &mut Session, machine: &mut dyn Coordinator, now: Now, catalog: &Catalog, decision: Decision) {
     decision.notes.iter().for_each(|note| machine.apply(note));
     for (_, ticket, answer) in decision.replies {
-        session.handle_reply(now, catalog, ticket, Reply::Coordinated(Ok(answer)));
+        session.handle_event(now, catalog, Event::Reply(ticket, Reply::Coordinated(Ok(answer))));
     }
 }
 

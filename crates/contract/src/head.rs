@@ -9,6 +9,7 @@ use core::net::{IpAddr, Ipv4Addr};
 use kernel::Ctx;
 use kernel::auth::Principal;
 use kernel::coordinator::Coordinator;
+use kernel::origin::Origin;
 use model::{HolderId, NamespaceId, Now};
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -20,6 +21,8 @@ pub struct Protocol {
     pub name: &'static str,
     /// The name in sentences.
     pub title: &'static str,
+    /// Marks the records that the head writes. A test of the node checks that no two protocols share an origin.
+    pub origin: Origin,
     /// The head's settings, each named `<name>.<key>`. The node itself reads two keys:
     /// - `bind` (required) is the default listener. If its kind allows `off`, a taken default port only causes a warning.
     /// - `advertise` (optional) is the address for [`Head::advertise`].
@@ -34,6 +37,13 @@ pub struct Protocol {
     pub start_note: &'static str,
     /// Shell commands printed at start under "Try it". The node fills in `{address}`.
     pub try_it: &'static [&'static str],
+}
+
+impl Protocol {
+    /// Finds the declaration of `<name>.<key>`.
+    pub fn setting(&self, key: &str) -> Option<&'static Declaration> {
+        self.settings.iter().find(|setting| setting.name.split_once('.') == Some((self.name, key)))
+    }
 }
 
 /// A configured protocol. The node makes one head and clones it for each listener.

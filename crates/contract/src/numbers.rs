@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The numbers that heads write to storage, in one place so that no two heads pick the same.
+//! The numbers of coordinators, in one table so that no two heads write the same number to storage.
 //!
 //! Invariant: a number never changes and is never reused. The compiler rejects a duplicate.
 

@@ -7,7 +7,7 @@
 //! requests <-> Machine -+           +-> Question  -> driver -+
 //! ```
 //! A driver follows four rules:
-//! 1. After any `handle_*`, it drains questions, commands, output and served requests. Draining one can refill another.
+//! 1. After any `handle_*` it drains questions, commands, output and served requests. Taking output can yield commands.
 //! 2. It hands commands to their shards before it sends output that the session produced later.
 //! 3. It offers input only while `wants_input` is true, and offers leftover input again when that turns true.
 //! 4. When the client leaves, it sends [`Command::Gone`] to every shard.

@@ -11,13 +11,9 @@
 //! ```
 //! Everything goes to the vhost's cell, in the order in which the client said it; but what concerns topics with partitions (`connection/logs.rs`),
 //! which goes to their shards.
-//!
-//! Driver: after every call of a `handle_*` take [`Connection::poll_question`], `poll_command` and `poll_output` until none gives anything: what is taken
-//! of one can bring something new of another. Hand commands to their shard before output that came after them is sent: a close is answered at
-//! once, and whoever sees that may ask for what it gave back. Then look at `poll_timeout`, `wants_input` and `poll_close`; when `wants_input` turns
-//! true, call `handle_input` again, with or without new bytes. When the socket ends, tell the cell [`Command::Gone`].
 
 mod consumers;
+mod driver;
 mod logs;
 
 use crate::Settings;
@@ -27,54 +23,33 @@ use crate::map::policy::Policies;
 use crate::map::record::Writer;
 use crate::session::confirms::Outcome;
 use crate::session::login::Credentials;
-use crate::session::{ChannelKey, Close, Content, Delivery, Opened, Publish, PublishTicket, Request, Session};
+use crate::session::{ChannelKey, Content, Delivery, Publish, PublishTicket, Request, Session};
+use crate::stored_policies::PolicyCache;
 use crate::verbs::basic_consume::{self, Limits};
 use crate::verbs::{self, Cx, Finished, Names, Running, Started};
 use crate::wire::methods::{
     BasicConsume, BasicConsumeOk, BasicGet, BasicPublish, BasicRecoverOk, TxCommit, TxCommitOk,
 };
 use crate::wire::{Method, MethodId, ShortString};
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use consumers::Consumers;
-use contract::Tickets;
-use contract::view::{ClientView, ConsumerView};
+use contract::login::{Proof, Question};
+use contract::{Served, Tickets};
+use driver::NACKED;
 use kernel::auth::Principal;
 use kernel::catalog::Topic;
 use kernel::command::{self};
 use kernel::error::PublishError;
-use kernel::queue::{self, Atomic, Credit, How, Lease, Notice, QueueError, Routed, Settle};
+use kernel::queue::{self, Atomic, Credit, How, Lease, QueueError, Routed, Settle};
 use kernel::subscription::ConsumerId;
 use kernel::{Catalog, Command, Ctx, Reply};
 use logs::Logs;
 use model::batch::Batch;
 use model::random::Random;
-use model::{HolderId, NamespaceId, Now, PartitionId, ShardId, Ticket};
+use model::{HolderId, NamespaceId, Now, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
-
-/// What whoever drives the connection is asked. The connection is not read until it is answered.
-#[derive(Debug)]
-pub enum Question {
-    /// Who is this? [`Connection::handle_login`].
-    Login(Credentials),
-    /// May that user use that vhost, and which namespace is it? [`Connection::handle_open`].
-    Open { user: ShortString, virtual_host: ShortString },
-}
-
-/// Why a vhost is not opened.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OpenError {
-    NoSuchVhost,
-    NoAccess,
-    /// So many connections are there already, and may be.
-    VhostFull {
-        limit: u64,
-    },
-    UserFull {
-        limit: u64,
-    },
-}
 
 /// What a reply is to.
 #[derive(Debug)]
@@ -131,14 +106,21 @@ impl Asked {
 #[derive(Debug)]
 pub struct Connection {
     session: Session,
-    ctx: Ctx,
+    ctx: Arc<Ctx>,
+    /// True once the client has opened its vhost.
+    has_entered: bool,
     cell: ShardId,
     random: Random,
     policies: Arc<Policies>,
+    policy_cache: Arc<PolicyCache>,
     names: BTreeMap<ChannelKey, Names>,
     consumers: Consumers,
     logs: Logs,
-    asked: Tickets<Asked>,
+    /// Commands in flight, each with the `began_us` of its method.
+    asked: Tickets<(Asked, u64)>,
+    /// The arrival time of the method that is being handled.
+    began_us: u64,
+    served: VecDeque<Served>,
     writer: Writer,
     /// The publishes that are in it.
     open: Option<PublishTicket>,
@@ -159,13 +141,17 @@ impl Connection {
         let mut random = Random::new(seed);
         Connection {
             consumers: Consumers::new(settings.output_bytes_max as u64),
+            policy_cache: settings.policy_cache.clone(),
             session: Session::new(settings, random.u64(), now),
-            ctx: Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder },
+            ctx: Arc::new(Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder }),
+            has_entered: false,
             cell: ShardId::META,
             random,
             policies: Arc::default(),
             names: BTreeMap::new(),
             asked: Tickets::default(),
+            began_us: now.mono_us,
+            served: VecDeque::new(),
             writer: Writer::default(),
             open: None,
             open_log: None,
@@ -178,178 +164,17 @@ impl Connection {
         }
     }
 
-    /// Who asks. It is what it is from the first command on.
-    pub fn ctx(&self) -> &Ctx {
-        &self.ctx
-    }
-
-    /// What is known of the client.
-    pub fn session(&self) -> &Session {
-        &self.session
-    }
-
-    /// For operators.
-    pub fn view(&self) -> ClientView {
-        let consumers = self.consumers.iter().filter_map(|(id, channel, number)| {
-            let tag = self.session.consumer_tag(channel, number)?.to_string();
-            Some(ConsumerView { id, channel: channel.number, tag })
-        });
-        ClientView { consumers: consumers.collect(), ..self.session.view() }
-    }
-
-    /// Bytes on their way to the client.
-    pub fn held_bytes(&self) -> usize {
-        self.session.output_bytes() + self.logs.waiting_bytes()
-    }
-
-    /// Takes all whole frames out of `input` (as slices, not copies) and leaves the rest. Stops early when a bound is reached.
-    pub fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
-        loop {
-            self.session.handle_input(now, input);
-            if !self.serve(now, Some(catalog)) {
-                return;
-            }
-        }
-    }
-
-    /// A shard answered a command.
-    pub fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
-        if let Some(asked) = self.asked.take(ticket) {
-            self.to_logs -= usize::from(asked.is_to_log());
-            self.answer(now, catalog, asked, reply);
-            self.serve(now, Some(catalog));
-            self.leave(now);
-        }
-    }
-
-    /// A watch fired.
-    pub fn handle_wake(&mut self, now: Now, watch: u64) {
-        self.log_grew(PartitionId(watch));
-        self.serve(now, None);
-    }
-
-    /// Records for this connection's consumers.
-    pub fn handle_deliveries(&mut self, now: Now, deliveries: Vec<queue::Delivery>) {
-        let unwanted = deliveries.into_iter().filter_map(|delivery| self.deliver(delivery)).collect();
-        self.settle(unwanted, How::Release);
-        self.serve(now, None);
-    }
-
-    /// The cell says something that was not asked.
-    pub fn handle_notice(&mut self, now: Now, notice: Notice) {
-        match notice {
-            Notice::ConsumerGone(consumer) => {
-                if let Some((channel, number)) = self.consumers.remove(consumer) {
-                    self.forget_reply_to(channel, number);
-                    self.session.handle_consumer_cancelled(channel, number);
-                }
-            }
-            Notice::Late { lease, lease_ms_max, .. } => {
-                if let Some(channel) = self.session.channel_with(lease) {
-                    let refusal = Refusal::ConsumerTimeout { channel: channel.number, ms: lease_ms_max };
-                    self.session.handle_refusal(now, channel, MethodId::NONE, refusal);
-                }
-            }
-        }
-        self.serve(now, None);
-    }
-
-    /// `poll_timeout` came due.
-    pub fn handle_timeout(&mut self, now: Now) {
-        self.session.handle_timeout(now);
-        self.serve(now, None);
-    }
-
-    /// Who it is; `None`: nobody that is let in.
-    pub fn handle_login(&mut self, now: Now, principal: Option<Principal>) {
-        let is_let_in = principal.is_some();
-        self.ctx.principal = principal.unwrap_or(Principal::Anonymous);
-        self.session.handle_login(now, is_let_in);
-        self.serve(now, None);
-    }
-
-    /// The client has shown a certificate of this user, before it said anything.
-    pub fn handle_vouched(&mut self, user: ShortString) {
-        self.session.handle_vouched(user);
-    }
-
-    /// What the user may do is known, or has changed: the next command goes by it.
-    pub fn set_principal(&mut self, principal: Principal) {
-        self.ctx.principal = principal;
-    }
-
-    /// Which namespace the vhost is. Everything after that goes to its cell.
-    pub fn handle_open(&mut self, now: Now, catalog: &Catalog, opened: Result<NamespaceId, OpenError>) {
-        let opened = match opened {
-            Ok(namespace) => {
-                self.ctx.namespace = namespace;
-                self.cell = catalog.cell(namespace);
-                let commands: Vec<Command> = map::predeclare(&mut self.random, &self.policies).collect();
-                commands.into_iter().for_each(|command| self.ask(command, Asked::Nothing));
-                Opened::Yes
-            }
-            Err(OpenError::NoSuchVhost) => Opened::NoSuchVhost,
-            Err(OpenError::NoAccess) => Opened::NoAccess,
-            Err(OpenError::VhostFull { limit }) => Opened::VhostFull { limit },
-            Err(OpenError::UserFull { limit }) => Opened::UserFull { limit },
-        };
-        self.session.handle_open(now, opened);
-        self.serve(now, None);
-    }
-
-    /// What operators have said of the vhost: counts for what is declared from now on.
-    pub fn set_policies(&mut self, policies: Arc<Policies>) {
-        self.policies = policies;
-    }
-
     /// Resources are short, or no longer: who publishes is told so if it can be told, and is not read.
     pub fn handle_blocked(&mut self, now: Now, reason: Option<&str>) {
         self.session.handle_blocked(now, reason);
         self.serve(now, None);
     }
 
-    /// The connection must go: an operator says so, its vhost is deleted, the node stops.
-    pub fn handle_forced_close(&mut self, now: Now, reason: &str) {
-        self.session.handle_forced_close(now, reason);
-        self.serve(now, None);
-    }
-
-    pub fn poll_question(&mut self) -> Option<Question> {
-        self.questions.pop_front()
-    }
-
-    /// The next command for a shard.
-    pub fn poll_command(&mut self) -> Option<(ShardId, Ticket, Command)> {
-        if self.commands.is_empty() {
-            self.give_room();
-        }
-        self.commands.pop_front()
-    }
-
-    /// The next bytes to be sent, in order. Take them only as the peer does: what is not taken keeps more from coming.
-    pub fn poll_output(&mut self, now: Now) -> Option<Bytes> {
-        self.session.poll_output(now)
-    }
-
-    /// When `handle_timeout` wants to be called (monotonic microseconds).
-    pub fn poll_timeout(&self) -> Option<u64> {
-        self.session.poll_timeout()
-    }
-
-    /// Set once the connection is over: send what is in `poll_output`, then close the socket.
-    pub fn poll_close(&self) -> Option<&Close> {
-        self.session.poll_close()
-    }
-
-    /// False while a bound is reached, or an answer decides how to go on: the driver then reads no more from the socket.
-    pub fn wants_input(&self) -> bool {
-        self.session.wants_input()
-    }
-
     // What the session asks.
 
     /// True: something was asked, and perhaps answered at once.
     fn serve(&mut self, now: Now, catalog: Option<&Catalog>) -> bool {
+        self.began_us = now.mono_us;
         let mut is_any = false;
         while let Some(request) = self.session.poll_request() {
             is_any = true;
@@ -361,9 +186,13 @@ impl Connection {
 
     fn request(&mut self, now: Now, catalog: Option<&Catalog>, request: Request) {
         match request {
-            Request::Login(credentials) => self.questions.push_back(Question::Login(credentials)),
+            Request::Login(Credentials { user, password }) => {
+                let proof = password
+                    .map_or(Proof::Certificate, |password| Proof::Password { user: user.to_string().into(), password });
+                self.questions.push_back(Question::Login(proof));
+            }
             Request::Open { virtual_host } => {
-                self.questions.push_back(Question::Open { user: self.session.user().clone(), virtual_host });
+                self.questions.push_back(Question::Enter { namespace: Some(virtual_host.to_string().into()) });
             }
             Request::Method { channel, method } => self.start(now, channel, method),
             Request::Consume { channel, consumer, method, prefetch, shared } => {
@@ -436,7 +265,7 @@ impl Connection {
     fn ask_of(&mut self, shard: ShardId, command: Command, asked: Asked) {
         self.send_publishes();
         self.to_logs += usize::from(asked.is_to_log());
-        let ticket = self.asked.put(asked);
+        let ticket = self.asked.put((asked, self.began_us));
         self.commands.push_back((shard, ticket, command));
     }
 
@@ -463,12 +292,13 @@ impl Connection {
             Ok(Started::Asked(command, running)) => {
                 self.ask(command, Asked::Method { channel, method: id, is_silent, running });
             }
-            Ok(Started::Answered(answer)) => self.say(now, channel, is_silent, &answer),
-            Err(refusal) => self.session.handle_refusal(now, channel, id, refusal),
+            Ok(Started::Answered(answer)) => self.say(now, channel, id, is_silent, &answer),
+            Err(refusal) => self.refuse(now, channel, id, refusal),
         }
     }
 
-    fn say(&mut self, now: Now, channel: ChannelKey, is_silent: bool, answer: &Method) {
+    fn say(&mut self, now: Now, channel: ChannelKey, method: MethodId, is_silent: bool, answer: &Method) {
+        self.count(now, method, 1, 0);
         match is_silent {
             true => self.session.handle_done(channel),
             false => self.session.handle_answer(now, channel, answer),
@@ -489,7 +319,7 @@ impl Connection {
             }
             Err(refusal) => {
                 self.consumers.remove(consumer);
-                self.session.handle_refusal(now, channel, BasicConsume::ID, refusal);
+                self.refuse(now, channel, BasicConsume::ID, refusal);
             }
         }
     }
@@ -566,10 +396,10 @@ impl Connection {
     }
 
     /// No queue is called so, but a topic: its partition for all that this connection sends.
-    fn publish_to_log(&mut self, ticket: PublishTicket, topic: &Topic, batch: Batch) {
+    fn publish_to_log(&mut self, now: Now, ticket: PublishTicket, topic: &Topic, batch: Batch) {
         let at = self.ctx.holder.0 as usize % topic.partitions.len().max(1);
         let Some(placement) = topic.partitions.get(at) else {
-            return self.session.handle_published(ticket, Outcome::Accepted);
+            return self.published(now, ticket, Outcome::Accepted);
         };
         // The key is the topic's name, or another.
         let (partition, has_keys, origin) = (placement.partition, true, crate::ORIGIN);
@@ -577,8 +407,13 @@ impl Connection {
         self.ask_of(placement.shard, Command::Publish(publish), Asked::Log(ticket, topic.name.clone()));
     }
 
+    fn published(&mut self, now: Now, ticket: PublishTicket, outcome: Outcome) {
+        self.count(now, BasicPublish::ID, ticket.count, if outcome == Outcome::Accepted { 0 } else { NACKED });
+        self.session.handle_published(ticket, outcome);
+    }
+
     fn refuse_publish(&mut self, now: Now, ticket: PublishTicket, refusal: Refusal) {
-        self.session.handle_refusal(now, ticket.channel, BasicPublish::ID, refusal);
+        self.refuse(now, ticket.channel, BasicPublish::ID, refusal);
         self.session.handle_published(ticket, Outcome::Rejected);
     }
 
@@ -600,7 +435,7 @@ impl Connection {
         let mut routes = Vec::with_capacity(publishes.len());
         for publish in &publishes {
             if let Err(refusal) = self.write(now, publish) {
-                return self.session.handle_refusal(now, channel, TxCommit::ID, refusal);
+                return self.refuse(now, channel, TxCommit::ID, refusal);
             }
             routes.extend(self.writer.finish());
         }
@@ -621,12 +456,12 @@ impl Connection {
             Asked::Method { channel, method, is_silent, running } => {
                 let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, Some(catalog));
                 match running.finish(&mut cx, reply) {
-                    Ok(Finished::Answer(answer)) => self.say(now, channel, is_silent, &answer),
+                    Ok(Finished::Answer(answer)) => self.say(now, channel, method, is_silent, &answer),
                     Ok(Finished::Got(taken)) => self.got(now, channel, taken),
                     Ok(Finished::Asked(command, running)) => {
                         self.ask(command, Asked::Method { channel, method, is_silent, running });
                     }
-                    Err(refusal) => self.session.handle_refusal(now, channel, method, refusal),
+                    Err(refusal) => self.refuse(now, channel, method, refusal),
                 }
             }
             Asked::Consume { channel, consumer, number, method, prefetch } => {
@@ -635,7 +470,7 @@ impl Connection {
                 let consumed = match (reply, log) {
                     (Reply::Done(Ok(_)), _) => {
                         let answer = BasicConsumeOk { consumer_tag: method.consumer_tag };
-                        self.say(now, channel, method.nowait, &answer.into());
+                        self.say(now, channel, BasicConsume::ID, method.nowait, &answer.into());
                         Ok(())
                     }
                     (Reply::Done(Err(QueueError::NoQueue)), Some(topic)) => {
@@ -646,7 +481,7 @@ impl Connection {
                 };
                 if let Err(refusal) = consumed {
                     self.consumers.remove(consumer);
-                    self.session.handle_refusal(now, channel, BasicConsume::ID, refusal);
+                    self.refuse(now, channel, BasicConsume::ID, refusal);
                 }
             }
             Asked::Cancel(id) => {
@@ -660,7 +495,7 @@ impl Connection {
             Asked::Log(ticket, topic) => match reply {
                 // It may have gone meanwhile, as a queue may.
                 Reply::Published(Ok(_) | Err(PublishError::NotFound)) => {
-                    self.session.handle_published(ticket, Outcome::Accepted);
+                    self.published(now, ticket, Outcome::Accepted);
                 }
                 Reply::Published(Err(error)) => match of_publish(error, topic) {
                     Some(error) => self.publish_failed(now, ticket, "", error),
@@ -673,15 +508,15 @@ impl Connection {
             Asked::Publish { ticket, exchange, returned, log } => match reply {
                 Reply::Routed(Ok(Routed { queues: 0, refused: 0 })) if log.is_some() => {
                     if let Some(log) = log {
-                        self.publish_to_log(ticket, &log.0, log.1);
+                        self.publish_to_log(now, ticket, &log.0, log.1);
                     }
                 }
                 Reply::Routed(Ok(routed)) => {
                     self.return_if_nowhere(ticket.channel, routed, returned.as_deref());
                     let (taken, refused) = ticket.part(ticket.count.saturating_sub(routed.refused));
-                    self.session.handle_published(taken, Outcome::Accepted);
+                    self.published(now, taken, Outcome::Accepted);
                     if refused.count > 0 {
-                        self.session.handle_published(refused, Outcome::Rejected);
+                        self.published(now, refused, Outcome::Rejected);
                     }
                 }
                 Reply::Routed(Err(error)) => self.publish_failed(now, ticket, &exchange, error),
@@ -692,16 +527,16 @@ impl Connection {
                     for (publish, routed) in publishes.iter().zip(routed) {
                         self.return_if_nowhere(channel, routed, Some(publish));
                     }
-                    self.session.handle_answer(now, channel, &TxCommitOk {}.into());
+                    self.say(now, channel, TxCommit::ID, false, &TxCommitOk {}.into());
                 }
                 Reply::Committed(Err(error)) => {
                     // Which of them it was is not told; most transactions publish to one exchange. The one without a name is always there.
                     let named = publishes.iter().map(|(publish, _)| &publish.exchange).find(|name| !name.is_empty());
                     let exchange = named.cloned().unwrap_or_default();
                     let refusal = of_kernel(error, &About { exchange, ..self.about() });
-                    self.session.handle_refusal(now, channel, TxCommit::ID, refusal);
+                    self.refuse(now, channel, TxCommit::ID, refusal);
                 }
-                _ => self.session.handle_refusal(now, channel, TxCommit::ID, verbs::STRANGE_REPLY),
+                _ => self.refuse(now, channel, TxCommit::ID, verbs::STRANGE_REPLY),
             },
         }
     }
@@ -724,24 +559,28 @@ impl Connection {
     fn publish_failed(&mut self, now: Now, ticket: PublishTicket, exchange: &str, error: QueueError) {
         let may_pass = matches!(error, QueueError::Overloaded { .. } | QueueError::StorageFull);
         if may_pass && ticket.confirm.is_some() {
-            return self.session.handle_published(ticket, Outcome::Rejected);
+            return self.published(now, ticket, Outcome::Rejected);
         }
         let refusal = of_kernel(error, &About { exchange: exchange.into(), ..self.about() });
         self.refuse_publish(now, ticket, refusal);
     }
 
     fn got(&mut self, now: Now, channel: ChannelKey, taken: Option<Box<queue::TakenRecord>>) {
-        let Some(taken) = taken else { return self.session.handle_got(now, channel, None) };
+        let Some(taken) = taken else {
+            self.count(now, BasicGet::ID, 1, 0);
+            return self.session.handle_got(now, channel, None);
+        };
         let lease = taken.delivery.lease;
         let Some(delivery) = self.message(&taken.delivery) else {
             self.settle(vec![lease], How::Reject);
             let refusal = Refusal::Internal { what: "a record cannot be read" };
-            return self.session.handle_refusal(now, channel, BasicGet::ID, refusal);
+            return self.refuse(now, channel, BasicGet::ID, refusal);
         };
         if !self.session.is_waiting(channel) {
             // Closed meanwhile.
             return self.settle(vec![lease], How::Release);
         }
+        self.count(now, BasicGet::ID, 1, 0);
         let left = u32::try_from(taken.ready).unwrap_or(u32::MAX);
         self.session.handle_got(now, channel, Some((delivery, left)));
     }

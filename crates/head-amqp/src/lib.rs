@@ -8,6 +8,7 @@
 
 pub mod connection;
 pub mod errors;
+mod head;
 pub mod json;
 mod map;
 mod random;
@@ -19,6 +20,7 @@ pub mod wire;
 #[cfg(test)]
 mod tests;
 
+pub use head::Amqp;
 pub use map::policy::{Applied, Policies, Policy, WrittenPolicy};
 
 use std::sync::Arc;
@@ -68,6 +70,8 @@ pub struct Settings {
     pub unacked_max: usize,
     /// Of a channel. Beyond: the connection is closed (506).
     pub consumers_max: usize,
+    /// The parsed policies of each vhost, shared by all connections.
+    pub policy_cache: Arc<stored_policies::PolicyCache>,
 }
 
 impl Default for Settings {
@@ -103,6 +107,7 @@ impl Default for Settings {
             confirm_window_max: 1_000_000,
             unacked_max: 1_000_000,
             consumers_max: 10_000,
+            policy_cache: Arc::default(),
         }
     }
 }

@@ -14,6 +14,7 @@ mod config;
 pub mod coordinator;
 mod errors;
 mod fetch_session;
+mod head;
 mod map;
 mod metadata_cache;
 mod random;
@@ -25,6 +26,7 @@ pub mod wire;
 mod tests;
 
 use contract::Volume;
+pub use head::Kafka;
 pub use metadata_cache::MetadataCache;
 use std::sync::Arc;
 
@@ -50,6 +52,8 @@ pub struct Settings {
     pub inflight_requests_max: usize,
     /// Answers that are made in one go, before the driver takes them and lets others have their turn; the last may exceed it.
     pub output_bytes_max: usize,
+    /// The driver stops reading while more than this many bytes of answers wait for the socket.
+    pub unsent_bytes_max: usize,
     /// A fetch answers with at most this much, whatever the client would take (the first batch always fits).
     pub fetch_bytes_max: u32,
     /// Incremental fetch sessions and partitions remembered for one connection.
@@ -82,6 +86,7 @@ impl Default for Settings {
             inflight_bytes_max: 8 * 1024 * 1024,
             inflight_requests_max: 64,
             output_bytes_max: 64 * 1024,
+            unsent_bytes_max: 1024 * 1024,
             fetch_bytes_max: 55 * 1024 * 1024,
             fetch_session_partitions_max: 100_000,
             request_bytes_per_s_min: 1024,

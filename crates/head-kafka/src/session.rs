@@ -12,10 +12,6 @@
 //! Bounds: `inflight_requests_max` and `inflight_bytes_max` (requests not yet answered, as sent and as decoded, and answers not yet taken);
 //! `output_bytes_max` of answers alone, so that few short requests make no heap of long answers and do not hold the thread for all of them. At a bound the connection is not read.
 //! One request of up to `request_bytes_max` may pass the byte bound, and one answer the other.
-//!
-//! Driver: after every call of a `handle_*`, take `poll_command`, `poll_output`, `poll_served` until they give nothing, then look
-//! at `poll_timeout` and `wants_input`. When `wants_input` turns true, call `handle_input` again, with or without new bytes.
-//! When the connection ends, tell every shard `Command::Gone`.
 
 use crate::Settings;
 use crate::verbs::fetch::FetchMemory;
@@ -23,38 +19,24 @@ use crate::verbs::{self, Cx, Outcome, Request, Running};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
 use bytes::{Bytes, BytesMut};
+use contract::view::ClientView;
+use contract::{Close, Event, Served, Session as _, Stream, Submission};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::random::Random;
 use model::{Now, PartitionId, ShardId, Ticket};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Why the connection must be closed, for one log line. What is already in `poll_output` should still be sent.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Close {
-    pub reason: String,
-}
-
-/// One request that was served, for the figures.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Served {
-    pub api_key: i16,
-    pub api_version: i16,
-    /// The first error number in the answer, or 0.
-    pub error_code: i16,
-    /// From its last byte to its answer.
-    pub took_us: u64,
-}
-
-/// The protocol's name of a kind of request.
-pub fn api_name(api_key: i16) -> &'static str {
-    ApiKey::from_number(api_key).map_or("Unknown", ApiKey::name)
-}
+/// A session keeps this much of its client id; the protocol allows 32 KiB.
+const CLIENT_ID_CHARS_MAX: usize = 255;
 
 /// See the module.
 pub struct Session {
     settings: Arc<Settings>,
-    ctx: Ctx,
+    ctx: Arc<Ctx>,
+    /// The client id of the first request, for operators.
+    client_id: String,
+    has_served: bool,
     client_host: Arc<str>,
     random: Random,
     fetches: FetchMemory,
@@ -102,41 +84,11 @@ struct Arriving {
     bytes: usize,
 }
 
-impl Session {
-    /// `client_host` is where the client is, as group descriptions show it: `/127.0.0.1`, as Apache Kafka writes addresses.
-    /// `seed` feeds the session's random bits (topic ids, member ids, fetch session ids), so that the driver decides what is random.
-    pub fn new(settings: Arc<Settings>, ctx: Ctx, client_host: Arc<str>, seed: u64, now: Now) -> Session {
-        Session {
-            settings,
-            ctx,
-            client_host,
-            random: Random::new(seed),
-            fetches: FetchMemory::default(),
-            queue: VecDeque::new(),
-            front: 0,
-            started: 0,
-            queue_bytes: 0,
-            commands: VecDeque::new(),
-            output: VecDeque::new(),
-            output_bytes: 0,
-            served: VecDeque::new(),
-            arriving: None,
-            active_us: now.mono_us,
-            closing: None,
-        }
-    }
+impl Stream for Session {
+    // Clients ask for every answer, so `Settings::unsent_bytes_max` throttles their requests instead.
+    const OUTPUT_AHEAD_BYTES_MAX: usize = usize::MAX;
 
-    /// Who is connected.
-    pub fn ctx(&self) -> &Ctx {
-        &self.ctx
-    }
-
-    /// Takes all whole requests out of `input` (as slices, not copies) and leaves the rest. Stops early when a bound is reached;
-    /// call again when `wants_input` is true.
-    ///
-    /// # Errors
-    /// [`Close`]: what came is not this protocol, or is over a bound.
-    pub fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) -> Result<(), Close> {
+    fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
         while self.wants_input() {
             let frame = match frame::next(input, self.settings.request_bytes_max) {
                 Ok(Some(frame)) => frame,
@@ -145,44 +97,40 @@ impl Session {
             };
             self.arriving = None;
             self.active_us = now.mono_us;
-            self.enqueue(now, frame)?;
+            self.enqueue(now, frame);
             self.advance(now, catalog);
         }
         self.note_arrival(now, input.len());
-        match &self.closing {
-            Some(close) => Err(close.clone()),
-            None => Ok(()),
+    }
+
+    fn poll_output(&mut self, _now: Now) -> Option<Bytes> {
+        let piece = self.output.pop_front()?;
+        self.output_bytes -= piece.len();
+        Some(piece)
+    }
+}
+
+impl contract::Session for Session {
+    fn ctx(&self) -> &Arc<Ctx> {
+        &self.ctx
+    }
+
+    fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
+        match event {
+            Event::Reply(ticket, reply) => self.handle_reply(now, catalog, ticket, reply),
+            Event::Wake(watch) => self.handle_wake(now, catalog, watch),
+            Event::MemoryPressure => self.answer_fetch_early(now, catalog),
+            Event::Disconnect(reason) => self.close(reason.to_string()),
+            // Kafka clients consume from no queue.
+            Event::Records(_) | Event::Notice(_) => {}
+            // Kafka clients stay anonymous.
+            Event::Certificate(_) | Event::Verdict(_) | Event::Access(_) => {}
         }
     }
 
-    /// A shard answered a command of this session.
-    pub fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
-        let (sequence, part) = ((ticket.0 >> 32) as u32, ticket.0 as u32);
-        let at = sequence.wrapping_sub(self.front) as usize;
-        self.step(now, catalog, at, |running, cx| running.reply(cx, part, reply));
-        self.advance(now, catalog);
-    }
-
-    /// A watch fired.
-    pub fn handle_wake(&mut self, now: Now, catalog: &Catalog, watch: u64) {
-        let partition = PartitionId(watch);
-        self.fetches.wake(partition);
-        if let Some(at) = self.running_fetch() {
-            self.step(now, catalog, at, |running, cx| match running {
-                Running::Fetch(fetch) => fetch.wake(cx, partition),
-                _ => None,
-            });
-            self.advance(now, catalog);
-        }
-    }
-
-    /// `poll_timeout` came due.
-    ///
-    /// # Errors
-    /// [`Close`]: idle too long, or a request that does not arrive.
-    pub fn handle_timeout(&mut self, now: Now, catalog: &Catalog) -> Result<(), Close> {
-        if let Some(close) = &self.closing {
-            return Err(close.clone());
+    fn handle_timeout(&mut self, now: Now, catalog: &Catalog) {
+        if self.closing.is_some() {
+            return;
         }
         if let Some(at) = self.running_fetch() {
             self.step(now, catalog, at, |running, cx| match running {
@@ -202,61 +150,22 @@ impl Session {
             self.arriving = Some(Arriving { give_up_us, ..arriving });
         }
         if self.is_quiet() && now.mono_us >= self.idle_deadline_us() {
-            return self.close("no request for too long".to_owned());
-        }
-        Ok(())
-    }
-
-    /// A request is under way that is answered when others do something, perhaps much later: a member that waits for its group.
-    /// When its client goes, it need not be waited for.
-    pub fn waits_for_others(&self) -> bool {
-        self.queue
-            .iter()
-            .take(self.started)
-            .any(|queued| matches!(&queued.state, State::Running(running) if running.waits_for_others()))
-    }
-
-    /// Bytes of records that a fetch holds while it waits for more.
-    pub fn fetched_bytes(&self) -> usize {
-        match self.running_fetch().map(|at| &self.queue[at].state) {
-            Some(State::Running(Running::Fetch(fetch))) => fetch.bytes(),
-            _ => 0,
+            self.close("no request for too long".to_owned());
         }
     }
 
-    /// A fetch that waits for more answers with what it has: the driver needs the memory.
-    pub fn answer_fetch_early(&mut self, now: Now, catalog: &Catalog) {
-        if let Some(at) = self.running_fetch() {
-            self.step(now, catalog, at, |running, cx| match running {
-                Running::Fetch(fetch) => fetch.answer_early(cx),
-                _ => None,
-            });
-            self.advance(now, catalog);
-        }
+    fn poll_command(&mut self) -> Option<Submission> {
+        let (shard, ticket, command) = self.commands.pop_front()?;
+        Some(Submission { shard, ctx: self.ctx.clone(), ticket, command })
     }
 
-    /// The next command for a shard.
-    pub fn poll_command(&mut self) -> Option<(ShardId, Ticket, Command)> {
-        self.commands.pop_front()
-    }
-
-    /// The next bytes to be sent, in order: many small pieces or slices of record batches, to be gathered by the driver. Take
-    /// them only as the peer does: what is not taken counts as under way.
-    pub fn poll_output(&mut self) -> Option<Bytes> {
-        let piece = self.output.pop_front()?;
-        self.output_bytes -= piece.len();
-        Some(piece)
-    }
-
-    /// The next request that was served since the last call.
-    pub fn poll_served(&mut self) -> Option<Served> {
+    fn poll_served(&mut self) -> Option<Served> {
         self.served.pop_front()
     }
 
-    /// When `handle_timeout` wants to be called (monotonic microseconds).
-    pub fn poll_timeout(&self) -> Option<u64> {
+    fn poll_timeout(&self) -> Option<u64> {
         if self.closing.is_some() {
-            return Some(0);
+            return None;
         }
         let fetch = self.running_fetch().and_then(|at| match &self.queue[at].state {
             State::Running(Running::Fetch(fetch)) => fetch.deadline_us(),
@@ -267,9 +176,93 @@ impl Session {
         [fetch, arrival, idle].into_iter().flatten().min()
     }
 
-    /// False while a bound on what is under way is reached: the driver then reads no more from the socket.
-    pub fn wants_input(&self) -> bool {
+    fn poll_close(&self) -> Option<Close> {
+        self.closing.clone()
+    }
+
+    fn wants_input(&self) -> bool {
         self.closing.is_none() && !self.at_bound()
+    }
+
+    fn is_established(&self) -> bool {
+        self.has_served
+    }
+
+    fn view(&self) -> ClientView {
+        ClientView { name: self.client_id.clone(), ..ClientView::default() }
+    }
+
+    fn held_bytes(&self) -> usize {
+        match self.running_fetch().map(|at| &self.queue[at].state) {
+            Some(State::Running(Running::Fetch(fetch))) => fetch.bytes(),
+            _ => 0,
+        }
+    }
+
+    fn waits_for_others(&self) -> bool {
+        self.queue
+            .iter()
+            .take(self.started)
+            .any(|queued| matches!(&queued.state, State::Running(running) if running.waits_for_others()))
+    }
+}
+
+impl Session {
+    /// `client_host` is where the client is, as group descriptions show it: `/127.0.0.1`, as Apache Kafka writes addresses.
+    /// `seed` feeds the session's random bits (topic ids, member ids, fetch session ids), so that the driver decides what is random.
+    pub fn new(settings: Arc<Settings>, ctx: Ctx, client_host: Arc<str>, seed: u64, now: Now) -> Session {
+        Session {
+            settings,
+            ctx: Arc::new(ctx),
+            client_id: String::new(),
+            has_served: false,
+            client_host,
+            random: Random::new(seed),
+            fetches: FetchMemory::default(),
+            queue: VecDeque::new(),
+            front: 0,
+            started: 0,
+            queue_bytes: 0,
+            commands: VecDeque::new(),
+            output: VecDeque::new(),
+            output_bytes: 0,
+            served: VecDeque::new(),
+            arriving: None,
+            active_us: now.mono_us,
+            closing: None,
+        }
+    }
+
+    /// A shard answered a command of this session.
+    pub(crate) fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
+        let (sequence, part) = ((ticket.0 >> 32) as u32, ticket.0 as u32);
+        let at = sequence.wrapping_sub(self.front) as usize;
+        self.step(now, catalog, at, |running, cx| running.reply(cx, part, reply));
+        self.advance(now, catalog);
+    }
+
+    /// A watch fired.
+    pub(crate) fn handle_wake(&mut self, now: Now, catalog: &Catalog, watch: u64) {
+        let partition = PartitionId(watch);
+        self.fetches.wake(partition);
+        if let Some(at) = self.running_fetch() {
+            self.step(now, catalog, at, |running, cx| match running {
+                Running::Fetch(fetch) => fetch.wake(cx, partition),
+                _ => None,
+            });
+            self.advance(now, catalog);
+        }
+    }
+
+    /// A fetch that waits for more answers with what it has: the driver needs the memory.
+    fn answer_fetch_early(&mut self, now: Now, catalog: &Catalog) {
+        if let Some(at) = self.running_fetch() {
+            self.step(now, catalog, at, |running, cx| match running {
+                Running::Fetch(fetch) => fetch.answer_early(cx),
+                _ => None,
+            });
+            self.advance(now, catalog);
+        }
     }
 
     fn at_bound(&self) -> bool {
@@ -287,10 +280,8 @@ impl Session {
         self.active_us.saturating_add(self.settings.idle_ms_max.saturating_mul(1000))
     }
 
-    fn close(&mut self, reason: String) -> Result<(), Close> {
-        let close = Close { reason };
-        self.closing = Some(close.clone());
-        Err(close)
+    fn close(&mut self, reason: String) {
+        self.closing.get_or_insert(Close::Fault(reason));
     }
 
     /// Notes how much of the next request is there.
@@ -301,13 +292,16 @@ impl Session {
             (bytes > 0).then(|| Arriving { give_up_us: give_up_us(&self.settings, now, before, fresh), bytes });
     }
 
-    fn enqueue(&mut self, now: Now, frame: Frame) -> Result<(), Close> {
+    fn enqueue(&mut self, now: Now, frame: Frame) {
         let Frame { key, version, correlation_id, client_id, body, bytes } = frame;
         let format = Format { version, flexible: key.is_flexible(version) };
         let (request, bytes) = match Request::read(key, format, body) {
             Ok((request, decoded_bytes)) => (request, bytes + decoded_bytes),
             Err(malformed) => return self.close(format!("{key:?} version {version}: {malformed}")),
         };
+        if !self.has_served {
+            self.client_id = client_id.as_str().chars().take(CLIENT_ID_CHARS_MAX).collect();
+        }
         self.queue_bytes += bytes;
         self.queue.push_back(Queued {
             key,
@@ -317,7 +311,6 @@ impl Session {
             arrived_us: now.mono_us,
             state: State::Waiting(request, client_id),
         });
-        Ok(())
     }
 
     /// Where the running fetch stands in the queue. There is at most one, and nothing is started behind it.
@@ -396,16 +389,17 @@ impl Session {
             Outcome::Answer { pieces, error_code } => (pieces, error_code),
             Outcome::Silent => (Vec::new(), 0),
             Outcome::Close(reason) => {
-                self.closing.get_or_insert(Close { reason });
+                self.close(reason);
                 (Vec::new(), 0)
             }
         };
         let queued = &mut self.queue[at];
         queued.state = State::Answered(pieces);
+        self.has_served = true;
         self.served.push_back(Served {
-            api_key: queued.key.number(),
-            api_version: queued.format.version,
-            error_code,
+            api: queued.key.name(),
+            error_code: error_code.into(),
+            count: 1,
             took_us: now.mono_us.saturating_sub(queued.arrived_us),
         });
     }

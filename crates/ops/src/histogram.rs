@@ -21,8 +21,13 @@ pub struct Histogram {
 impl Histogram {
     /// Adds one duration.
     pub fn add_us(&self, us: u64) {
-        self.counts[bucket(us)].fetch_add(1, Ordering::Relaxed);
-        self.sum_us.fetch_add(us, Ordering::Relaxed);
+        self.add_many_us(us, 1);
+    }
+
+    /// Records `count` events of the same duration.
+    pub fn add_many_us(&self, us: u64, count: u64) {
+        self.counts[bucket(us)].fetch_add(count, Ordering::Relaxed);
+        self.sum_us.fetch_add(us.saturating_mul(count), Ordering::Relaxed);
     }
 
     /// Sum in seconds, count, and (upper bound in seconds, count in that bucket alone).

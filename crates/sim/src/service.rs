@@ -1,135 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The process as its clients see it: connections as byte streams, and one session of a head at the end of each.
+//! The simulator's driver for protocol heads: connections as byte streams, with one session at the end of each.
 //!
-//! Owns: the connections, what a node's driver does with a session, what a death does to connections. Must not know: what clients
-//! want, how requests are encoded.
-//!
-//! [`End`] is what the heads' sessions have in common; [`Service::new`] is for Kafka's, [`Service::of_amqp`] for AMQP's.
+//! Owns: the connections, and the effect of a crash on them. Every login succeeds.
+//! Must not know: any protocol. Heads are driven through the `contract` traits, as in the node.
 
 use crate::network::{Arrival, Manner, Pipe};
 use crate::process::Output;
 use crate::rng::Rng;
 use crate::world::{Death, World};
 use bytes::{Bytes, BytesMut};
-use head_amqp::connection::{Connection, Question};
-use head_kafka::Settings;
-use head_kafka::session::Session;
-use kernel::auth::Principal;
-use kernel::{Catalog, Command, Ctx};
-use model::{HolderId, NamespaceId, Now, ShardId, Ticket};
+use contract::{Close, Event, Head, Peer, Session, Stream, Submission, login};
+use kernel::{Catalog, Command};
+use model::{HolderId, ShardId, Ticket};
 use std::collections::BTreeMap;
-use std::sync::Arc;
-
-/// The server's end of a connection, as a node's driver runs it.
-pub trait End {
-    /// # Errors
-    /// In words, why the connection ends.
-    fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) -> Result<(), String>;
-
-    /// # Errors
-    /// The same.
-    fn handle_timeout(&mut self, now: Now, catalog: &Catalog) -> Result<(), String>;
-
-    /// Something that left a shard.
-    fn take(&mut self, now: Now, catalog: &Catalog, output: Output);
-
-    fn poll_command(&mut self) -> Option<(ShardId, Ticket, Command)>;
-    fn poll_output(&mut self, now: Now) -> Option<Bytes>;
-    fn poll_timeout(&self) -> Option<u64>;
-    fn wants_input(&self) -> bool;
-
-    /// It has said its last word.
-    fn is_over(&self) -> Option<String>;
-}
-
-impl End for Session {
-    fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) -> Result<(), String> {
-        Session::handle_input(self, now, catalog, input).map_err(|close| close.reason)
-    }
-
-    fn handle_timeout(&mut self, now: Now, catalog: &Catalog) -> Result<(), String> {
-        Session::handle_timeout(self, now, catalog).map_err(|close| close.reason)
-    }
-
-    fn take(&mut self, now: Now, catalog: &Catalog, output: Output) {
-        match output {
-            Output::Reply { ticket, reply, .. } => self.handle_reply(now, catalog, ticket, reply),
-            Output::Wake { watch, .. } => self.handle_wake(now, catalog, watch),
-            // No request of Kafka's consumes from a queue.
-            Output::Deliver { .. } | Output::Notice { .. } => {}
-        }
-    }
-
-    fn poll_command(&mut self) -> Option<(ShardId, Ticket, Command)> {
-        Session::poll_command(self)
-    }
-
-    fn poll_output(&mut self, _: Now) -> Option<Bytes> {
-        while self.poll_served().is_some() {}
-        Session::poll_output(self)
-    }
-
-    fn poll_timeout(&self) -> Option<u64> {
-        Session::poll_timeout(self)
-    }
-
-    fn wants_input(&self) -> bool {
-        Session::wants_input(self)
-    }
-
-    fn is_over(&self) -> Option<String> {
-        None
-    }
-}
-
-impl End for Connection {
-    /// Everybody is let in, and there is one vhost.
-    fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) -> Result<(), String> {
-        Connection::handle_input(self, now, catalog, input);
-        while let Some(question) = self.poll_question() {
-            match question {
-                Question::Login(_) => self.handle_login(now, Some(Principal::Anonymous)),
-                Question::Open { .. } => self.handle_open(now, catalog, Ok(NamespaceId::DEFAULT)),
-            }
-            Connection::handle_input(self, now, catalog, input);
-        }
-        Ok(())
-    }
-
-    fn handle_timeout(&mut self, now: Now, _: &Catalog) -> Result<(), String> {
-        Connection::handle_timeout(self, now);
-        Ok(())
-    }
-
-    fn take(&mut self, now: Now, catalog: &Catalog, output: Output) {
-        match output {
-            Output::Reply { ticket, reply, .. } => self.handle_reply(now, catalog, ticket, reply),
-            Output::Deliver { deliveries, .. } => self.handle_deliveries(now, deliveries),
-            Output::Notice { notice, .. } => self.handle_notice(now, notice),
-            Output::Wake { watch, .. } => self.handle_wake(now, watch),
-        }
-    }
-
-    fn poll_command(&mut self) -> Option<(ShardId, Ticket, Command)> {
-        Connection::poll_command(self)
-    }
-
-    fn poll_output(&mut self, now: Now) -> Option<Bytes> {
-        Connection::poll_output(self, now)
-    }
-
-    fn poll_timeout(&self) -> Option<u64> {
-        Connection::poll_timeout(self)
-    }
-
-    fn wants_input(&self) -> bool {
-        Connection::wants_input(self)
-    }
-
-    fn is_over(&self) -> Option<String> {
-        self.poll_close().map(|close| close.reason.clone())
-    }
-}
 
 struct Link<S> {
     manner: Manner,
@@ -149,7 +32,7 @@ struct Server<S> {
     blocked: bool,
 }
 
-impl<S: End> Link<S> {
+impl<S: Stream> Link<S> {
     /// Something is to be done at the server's end.
     fn has_work(&self, now_us: u64) -> bool {
         self.up.next_due_us().is_some_and(|due| due <= now_us)
@@ -162,11 +45,11 @@ impl<S: End> Link<S> {
 }
 
 /// See the module.
-pub struct Service<S = Session> {
-    links: BTreeMap<u64, Link<S>>,
+pub struct Service<H: Head> {
+    links: BTreeMap<u64, Link<H::Stream>>,
     next_link: u64,
     net: Rng,
-    make: Box<dyn Fn(Ctx, u64, Now) -> S>,
+    head: H,
     manners: Vec<Manner>,
     /// What was under way when a client cut its connection may arrive all the same.
     late: bool,
@@ -176,37 +59,37 @@ pub struct Service<S = Session> {
 /// A connection's input may hold so much, or four times of what came.
 const INPUT_ROOM_BYTES_MAX: usize = 64 * 1024;
 
-fn ctx(link: u64) -> Ctx {
-    Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(link) }
+/// Answers the questions of a session of either layer and submits its commands. Returns true if there were any.
+pub fn drive(world: &mut World, session: &mut impl Session) -> bool {
+    let mut busy = false;
+    while let Some(question) = session.poll_question() {
+        let catalog = world.process().catalog().clone();
+        let verdict = login::trust(&question, session.ctx(), &catalog);
+        session.handle_event(world.clock.now(), &catalog, Event::Verdict(verdict));
+        busy = true;
+    }
+    while let Some(Submission { shard, ctx, ticket, command }) = session.poll_command() {
+        world.process().submit(shard, &ctx, ticket, command);
+        busy = true;
+    }
+    while session.poll_served().is_some() {}
+    busy
 }
 
-impl Service {
-    /// No connections yet; each will have one of these manners.
-    pub fn new(seed: u64, settings: Settings, manners: Vec<Manner>, late: bool, shard_count: u32) -> Service {
-        let settings = Arc::new(settings);
-        let make = move |ctx, seed, now| Session::new(settings.clone(), ctx, "/127.0.0.1".into(), seed, now);
-        Service::with(seed, Box::new(make), manners, late, shard_count)
+/// Turns a shard's output into the event for a session, and names that session.
+pub fn event(output: Output) -> (HolderId, Event) {
+    match output {
+        Output::Reply { holder, ticket, reply } => (holder, Event::Reply(ticket, reply)),
+        Output::Wake { holder, watch } => (holder, Event::Wake(watch)),
+        Output::Deliver { holder, deliveries } => (holder, Event::Records(deliveries)),
+        Output::Notice { holder, notice } => (holder, Event::Notice(notice)),
     }
 }
 
-impl Service<Connection> {
-    /// The same for AMQP's clients.
-    pub fn of_amqp(seed: u64, manners: Vec<Manner>, late: bool, shard_count: u32) -> Service<Connection> {
-        let settings = Arc::new(head_amqp::Settings::default());
-        let make = move |ctx: Ctx, seed, now| Connection::new(settings.clone(), ctx.holder, seed, now);
-        Service::with(seed, Box::new(make), manners, late, shard_count)
-    }
-}
-
-impl<S: End> Service<S> {
-    fn with(
-        seed: u64,
-        make: Box<dyn Fn(Ctx, u64, Now) -> S>,
-        manners: Vec<Manner>,
-        late: bool,
-        shard_count: u32,
-    ) -> Service<S> {
-        Service { links: BTreeMap::new(), next_link: 1, net: Rng::of(seed, 102), make, manners, late, shard_count }
+impl<H: Head> Service<H> {
+    /// Starts without connections. Each new connection picks one of `manners`.
+    pub fn new(seed: u64, head: H, manners: Vec<Manner>, late: bool, shard_count: u32) -> Service<H> {
+        Service { links: BTreeMap::new(), next_link: 1, net: Rng::of(seed, 102), head, manners, late, shard_count }
     }
 
     // The clients' end.
@@ -216,7 +99,7 @@ impl<S: End> Service<S> {
         let id = self.next_link;
         self.next_link += 1;
         let manner = self.net.pick(&self.manners);
-        let session = (self.make)(ctx(id), self.net.bits(), world.clock.now());
+        let session = self.head.open(&Peer::local(HolderId(id), self.net.bits(), world.clock.now()));
         let server = Some(Server { session, input: BytesMut::new(), input_bytes_max: 0, fresh: true, blocked: false });
         let link = Link { manner, up: Pipe::default(), down: Pipe::default(), server, half_open: false };
         world.clock.note(44, [id, client as u64, 0], format_args!("client {client} opens connection {id}"));
@@ -319,14 +202,11 @@ impl<S: End> Service<S> {
         let now = world.clock.now();
         let catalog = world.process().catalog().clone();
         for output in outputs {
-            let (Output::Reply { holder, .. }
-            | Output::Wake { holder, .. }
-            | Output::Deliver { holder, .. }
-            | Output::Notice { holder, .. }) = &output;
+            let (holder, event) = event(output);
             let Some(server) = self.links.get_mut(&holder.0).and_then(|link| link.server.as_mut()) else {
                 continue;
             };
-            server.session.take(now, &catalog, output);
+            server.session.handle_event(now, &catalog, event);
             server.fresh = true;
         }
     }
@@ -365,11 +245,8 @@ impl<S: End> Service<S> {
                     server.input.extend_from_slice(&bytes);
                     server.input_bytes_max = server.input_bytes_max.max(server.input.len());
                     server.fresh = true;
-                    if server.session.wants_input()
-                        && let Err(reason) = server.session.handle_input(now, catalog, &mut server.input)
-                    {
-                        close = Some(reason);
-                        break;
+                    if server.session.wants_input() {
+                        server.session.handle_input(now, catalog, &mut server.input);
                     }
                     server.blocked = !server.session.wants_input();
                     let (room, came) = (server.input.capacity(), server.input_bytes_max);
@@ -380,7 +257,7 @@ impl<S: End> Service<S> {
                     }
                 }
                 Arrival::End => {
-                    close = Some("the client left".into());
+                    close = Some(Close::Done);
                     break;
                 }
             }
@@ -389,30 +266,29 @@ impl<S: End> Service<S> {
             if server.blocked && server.session.wants_input() && close.is_none() {
                 server.fresh = true;
                 busy = true;
-                if let Err(reason) = server.session.handle_input(now, catalog, &mut server.input) {
-                    close = Some(reason);
-                }
+                server.session.handle_input(now, catalog, &mut server.input);
                 server.blocked = !server.session.wants_input();
             }
             if server.session.poll_timeout().is_some_and(|due| due <= now.mono_us) && close.is_none() {
                 server.fresh = true;
                 busy = true;
-                if let Err(reason) = server.session.handle_timeout(now, catalog) {
-                    close = Some(reason);
-                } else if server.session.poll_timeout().is_some_and(|due| due <= now.mono_us) {
+                server.session.handle_timeout(now, catalog);
+                if server.session.poll_close().is_none()
+                    && server.session.poll_timeout().is_some_and(|due| due <= now.mono_us)
+                {
                     return Err("a session asks for a time-out in the past again".into());
                 }
             }
         }
         busy |= self.flush(world, id);
-        let over = self.links.get(&id).and_then(|link| link.server.as_ref()?.session.is_over());
+        let over = self.links.get(&id).and_then(|link| link.server.as_ref()?.session.poll_close());
         if let Some(reason) = close.or(over) {
-            world.clock.note(40, [id, 0, 0], format_args!("connection {id} closed by the server: {reason}"));
+            world.clock.note(40, [id, 0, 0], format_args!("connection {id} closed by the server: {reason:?}"));
             let Some(link) = self.links.get_mut(&id) else { return Ok(true) };
-            if link.server.take().is_some() {
+            if let Some(server) = link.server.take() {
                 link.down.end(now.mono_us, link.manner, &mut self.net);
                 for shard in 0..self.shard_count {
-                    world.process().submit(ShardId(shard), &ctx(id), Ticket(0), Command::Gone);
+                    world.process().submit(ShardId(shard), server.session.ctx(), Ticket(0), Command::Gone);
                 }
             }
             busy = true;
@@ -435,11 +311,7 @@ impl<S: End> Service<S> {
         server.fresh = false;
         let mut busy = false;
         loop {
-            let mut is_any = false;
-            while let Some((shard, ticket, command)) = server.session.poll_command() {
-                world.process().submit(shard, &ctx(id), ticket, command);
-                is_any = true;
-            }
+            let mut is_any = drive(world, &mut server.session);
             while let Some(bytes) = server.session.poll_output(world.clock.now()) {
                 let length = bytes.len() as u64;
                 world.clock.note(41, [id, length, 0], format_args!("connection {id} <- {length} bytes"));

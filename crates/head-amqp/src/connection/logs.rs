@@ -159,7 +159,7 @@ impl Connection {
         if let Some(method) = reader.asked.take() {
             let answer = BasicConsumeOk { consumer_tag: method.consumer_tag };
             let channel = reader.channel;
-            self.say(now, channel, method.nowait, &answer.into());
+            self.say(now, channel, BasicConsume::ID, method.nowait, &answer.into());
         }
         self.read_on(consumer);
     }
@@ -207,7 +207,7 @@ impl Connection {
         match reader.asked {
             Some(method) => {
                 let object = crate::errors::About { queue: method.queue, ..self.about() }.queue();
-                self.session.handle_refusal(now, reader.channel, BasicConsume::ID, Refusal::None { object });
+                self.refuse(now, reader.channel, BasicConsume::ID, Refusal::None { object });
             }
             None => self.session.handle_consumer_cancelled(reader.channel, reader.number),
         }

@@ -16,13 +16,14 @@ use super::golden::play;
 use super::lines;
 use super::plain_kernel::{Out, PlainKernel};
 use crate::Settings;
-use crate::connection::{Connection, OpenError, Question};
+use crate::connection::Connection;
 use crate::wire::methods::{ChannelOpen, ConnectionOpen, ConnectionStartOk, ConnectionTuneOk};
 use crate::wire::{Method, TableWriter, Value, frame};
 use bytes::{Bytes, BytesMut};
+use contract::login::{self, Proof, Question, Refusal, Verdict};
+use contract::{Event, Session, Stream, Submission};
 use kernel::Command;
-use kernel::auth::Principal;
-use model::{HolderId, NamespaceId, Now, Ticket};
+use model::{HolderId, Now, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -116,23 +117,19 @@ impl Broker {
                 }
                 while let Some(question) = connection.poll_question() {
                     is_any = true;
-                    match question {
-                        Question::Login(credentials) => {
-                            let is_let_in = credentials.password.is_some_and(|password| &password.0[..] == b"guest");
-                            connection.handle_login(now, is_let_in.then_some(Principal::Anonymous));
+                    let verdict = match &question {
+                        Question::Login(Proof::Password { password, .. }) if password.0 != "guest" => {
+                            Verdict::Refused(Refusal::Credentials)
                         }
-                        Question::Open { virtual_host, .. } => {
-                            let is_known = virtual_host == "/";
-                            let opened = if is_known { Ok(NamespaceId::DEFAULT) } else { Err(OpenError::NoSuchVhost) };
-                            connection.handle_open(now, &catalog, opened);
-                        }
-                    }
+                        question => login::trust(question, connection.ctx(), &catalog),
+                    };
+                    connection.handle_event(now, &catalog, Event::Verdict(verdict));
                 }
-                while let Some((_, ticket, command)) = connection.poll_command() {
+                while let Some(Submission { ctx, ticket, command, .. }) = connection.poll_command() {
                     is_any = true;
                     match kernel::Reply::not_owner(&command).filter(|_| (self.is_elsewhere)(&command)) {
                         Some(reply) => self.kernel.out.push_back((connection.ctx().holder, Out::Reply(ticket, reply))),
-                        None => self.kernel.handle(now, connection.ctx(), ticket, command),
+                        None => self.kernel.handle(now, &ctx, ticket, command),
                     }
                 }
                 while let Some(piece) = connection.poll_output(now) {
@@ -146,14 +143,13 @@ impl Broker {
                 else {
                     continue;
                 };
-                match out {
-                    Out::Reply(ticket, reply) => {
-                        client.connection.handle_reply(now, &self.kernel.catalog, ticket, reply)
-                    }
-                    Out::Wake(watch) => client.connection.handle_wake(now, watch),
-                    Out::Deliver(deliveries) => client.connection.handle_deliveries(now, deliveries),
-                    Out::Notice(notice) => client.connection.handle_notice(now, notice),
-                }
+                let event = match out {
+                    Out::Reply(ticket, reply) => Event::Reply(ticket, reply),
+                    Out::Wake(watch) => Event::Wake(watch),
+                    Out::Deliver(deliveries) => Event::Records(deliveries),
+                    Out::Notice(notice) => Event::Notice(notice),
+                };
+                client.connection.handle_event(now, &self.kernel.catalog, event);
             }
             if !is_any {
                 break;
@@ -406,18 +402,18 @@ fn a_connection_ends_after_what_it_sent_to_a_topic() {
     connection.handle_input(broker.now, &catalog, input);
     // Asked of the queues, then of the topic, and only then all is given back.
     for _ in 0..2 {
-        let (_, ticket, command) = connection.poll_command().expect("the message on its way");
+        let Submission { ctx, ticket, command, .. } = connection.poll_command().expect("the message on its way");
         assert!(!matches!(command, Command::Gone));
         assert!(connection.poll_command().is_none());
         assert!(connection.poll_output(broker.now).is_none());
-        broker.kernel.handle(broker.now, connection.ctx(), ticket, command);
+        broker.kernel.handle(broker.now, &ctx, ticket, command);
         while let Some((_, out)) = broker.kernel.out.pop_front() {
             if let Out::Reply(ticket, reply) = out {
-                connection.handle_reply(broker.now, &catalog, ticket, reply);
+                connection.handle_event(broker.now, &catalog, Event::Reply(ticket, reply));
             }
         }
     }
-    assert!(matches!(connection.poll_command(), Some((_, _, Command::Gone))));
+    assert!(matches!(connection.poll_command(), Some(Submission { command: Command::Gone, .. })));
     assert!(connection.poll_output(broker.now).is_some());
     assert_eq!(broker.kernel.read("t:log"), ["0/0 log last"]);
 }
@@ -443,21 +439,36 @@ fn partitions_of_a_topic_take_turns() {
     let mut reads_at_once = 0;
     loop {
         let commands: Vec<_> = std::iter::from_fn(|| connection.poll_command()).collect();
-        reads_at_once =
-            commands.iter().filter(|(.., command)| matches!(command, Command::Read(_))).count().max(reads_at_once);
+        reads_at_once = commands
+            .iter()
+            .filter(|Submission { command, .. }| matches!(command, Command::Read(_)))
+            .count()
+            .max(reads_at_once);
         if commands.is_empty() {
             break;
         }
-        for (_, ticket, command) in commands {
-            broker.kernel.handle(broker.now, connection.ctx(), ticket, command);
+        for Submission { ctx, ticket, command, .. } in commands {
+            broker.kernel.handle(broker.now, &ctx, ticket, command);
         }
         while let Some((_, out)) = broker.kernel.out.pop_front() {
             if let Out::Reply(ticket, reply) = out {
-                connection.handle_reply(broker.now, &catalog, ticket, reply);
+                connection.handle_event(broker.now, &catalog, Event::Reply(ticket, reply));
             }
         }
     }
     assert_eq!(reads_at_once, 4);
     let heard = broker.run();
     assert_eq!(heard.iter().filter(|line| line.contains("basic.deliver")).count(), 100);
+}
+
+#[test]
+fn methods_are_counted_by_name_and_reply_code() {
+    let mut broker = Broker::new();
+    for line in ["a 1 queue.declare queue=q", "a 1 basic.get queue=q", "a 1 basic.get queue=missing"] {
+        broker.send(line);
+    }
+    let connection = &mut broker.clients.get_mut("a").unwrap().connection;
+    let served: Vec<_> =
+        std::iter::from_fn(|| connection.poll_served()).map(|served| (served.api, served.error_code)).collect();
+    assert_eq!(served, [("queue.declare", 0), ("basic.get", 0), ("basic.get", 404)]);
 }

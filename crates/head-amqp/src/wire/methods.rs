@@ -116,6 +116,16 @@ macro_rules! methods {
             }
         }
 
+        impl MethodId {
+            /// The method's name in the specification, or `unknown`.
+            pub fn name(self) -> &'static str {
+                match (self.class_id, self.method_id) {
+                    $( ($class, $number) => $name, )*
+                    _ => "unknown",
+                }
+            }
+        }
+
         #[cfg(test)]
         impl Method {
             /// One of each.

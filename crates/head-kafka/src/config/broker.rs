@@ -67,11 +67,8 @@ pub const DOES: &[(&str, &str)] = &[
     ("log.retention.bytes", "Acts. The retention.bytes of every topic that was given none."),
     ("log.retention.check.interval.ms", "Acts. The node's retention.check_ms."),
     ("log.retention.ms", "Acts. The retention.ms of every topic that was given none."),
-    ("max.connections", "The node's kafka.connections_max acts; a value given while it runs does not."),
-    (
-        "max.connections.per.ip",
-        "The node's kafka.connections_per_address_max acts; a value given while it runs does not.",
-    ),
+    ("max.connections", "The node's connections.max acts; a value given while it runs does not."),
+    ("max.connections.per.ip", "The node's connections.per_address_max acts; a value given while it runs does not."),
     ("message.max.bytes", "Acts. The max.message.bytes of every topic that was given none; at most 16 MiB."),
     ("node.id", "Acts. This node's number."),
     ("num.partitions", "Acts. The node's kafka.default_partitions."),

@@ -3,9 +3,10 @@
 
 use super::plain_kernel::{PlainKernel, who};
 use crate::Settings;
-use crate::session::{Close, Session};
+use crate::session::Session;
 use crate::wire::{ApiKey, Field, Format, Reader, Writer};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use contract::{Close, Session as _, Stream, Submission};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use kernel::{Catalog, Command, Ctx, Reply};
@@ -43,7 +44,7 @@ pub struct Client<K = PlainKernel> {
     pub output: BytesMut,
     /// How many pieces the output came in.
     pub pieces: Vec<Bytes>,
-    pub closed: Option<Close>,
+    pub closed: Option<String>,
     correlation_id: i32,
 }
 
@@ -133,11 +134,12 @@ impl<K: Kernel> Client<K> {
         loop {
             let before = self.input.len();
             let catalog = self.kernel.catalog();
-            if let Err(close) = self.session.handle_input(self.now, &catalog, &mut self.input) {
-                self.closed = Some(close);
+            self.session.handle_input(self.now, &catalog, &mut self.input);
+            if let Some(Close::Fault(reason)) = self.session.poll_close() {
+                self.closed = Some(reason);
             }
             let mut moved = self.input.len() != before;
-            while let Some((shard, ticket, command)) = self.session.poll_command() {
+            while let Some(Submission { shard, ticket, command, .. }) = self.session.poll_command() {
                 self.kernel.submit(self.now, shard, ticket, command);
                 moved = true;
             }
@@ -149,7 +151,7 @@ impl<K: Kernel> Client<K> {
                 }
                 moved = true;
             }
-            while let Some(piece) = self.session.poll_output() {
+            while let Some(piece) = self.session.poll_output(self.now) {
                 self.output.extend_from_slice(&piece);
                 self.pieces.push(piece);
                 moved = true;
@@ -166,10 +168,7 @@ impl<K: Kernel> Client<K> {
         while let Some(due) = self.session.poll_timeout().filter(|due| *due <= until) {
             let step_us = due.max(self.now.mono_us) - self.now.mono_us;
             self.pass(step_us);
-            if let Err(close) = self.session.handle_timeout(self.now, &self.kernel.catalog()) {
-                self.closed = Some(close);
-                return;
-            }
+            self.session.handle_timeout(self.now, &self.kernel.catalog());
             self.run();
         }
         self.pass(until - self.now.mono_us);

@@ -36,7 +36,7 @@ fn play(script: &str) {
             }
             "x" => {
                 let close = client.closed.as_ref().unwrap_or_else(|| panic!("line {at}: still open"));
-                assert!(close.reason.contains(rest.trim()), "line {at}: {}", close.reason);
+                assert!(close.contains(rest.trim()), "line {at}: {}", close);
             }
             _ => {}
         }

@@ -11,6 +11,7 @@ use crate::coordinator::messages::{
 use crate::wire::messages::{offset_commit, offset_fetch};
 use crate::wire::{ApiKey, Text};
 use bytes::{BufMut, Bytes, BytesMut};
+use contract::Session;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -425,7 +426,7 @@ fn a_string_of_65536_letters_ends_the_connection_as_in_apache_kafka() {
         a.input.put_i32(frame.len() as i32);
         a.input.extend_from_slice(&frame);
         a.run();
-        assert!(a.closed.is_some_and(|close| close.reason.contains("length")), "{key:?}");
+        assert!(a.closed.is_some_and(|close| close.contains("length")), "{key:?}");
     }
 }
 
@@ -684,5 +685,5 @@ fn offsets_of_more_partitions_than_anybody_has_end_the_connection() {
         OffsetFetchRequestTopic::default().with_name(text("t").into()).with_partition_indexes((0..200_000).collect());
     client.send(1, &OffsetFetchRequest::default().with_topics(Some(vec![topic])));
     assert!(client.output.is_empty());
-    assert!(client.closed.unwrap().reason.contains("names 200001 things"), "the topic counts, too");
+    assert!(client.closed.unwrap().contains("names 200001 things"), "the topic counts, too");
 }

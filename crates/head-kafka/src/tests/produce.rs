@@ -3,6 +3,7 @@
 
 use super::client::{Client, WALL_MS, batch_of, produce_request, text};
 use bytes::Bytes;
+use contract::Session;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
@@ -168,14 +169,14 @@ fn acks_0_that_fails_ends_the_connection() {
     let mut client = Client::with_topic("t", 1);
     client.send(9, &produce_request("nothing", 0, 0, Some(batch_of(&["a"]))));
     assert!(client.output.is_empty());
-    assert!(client.closed.unwrap().reason.contains("acks 0"));
+    assert!(client.closed.unwrap().contains("acks 0"));
 
     let mut client = Client::with_topic("t", 1);
     client.kernel.instead.push_back(Reply::Published(Err(PublishError::StorageFull)));
     client.send(9, &produce_request("t", 0, 0, Some(batch_of(&["a"]))));
     assert!(!client.session.wants_input());
     client.advance_ms(0);
-    assert!(client.closed.unwrap().reason.contains("error 56"));
+    assert!(client.closed.unwrap().contains("error 56"));
 }
 
 #[test]

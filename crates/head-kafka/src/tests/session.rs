@@ -3,8 +3,8 @@
 
 use super::client::{Client, batch_of, produce_request};
 use crate::Settings;
-use crate::session::Served;
 use bytes::BufMut;
+use contract::{Served, Session as _, Stream};
 use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, MetadataRequest, ProduceRequest};
 
 fn closes(input: &[u8]) -> String {
@@ -13,7 +13,7 @@ fn closes(input: &[u8]) -> String {
     client.run();
     assert!(client.output.is_empty());
     assert!(!client.session.wants_input(), "nothing more is read from it");
-    client.closed.expect("closed").reason
+    client.closed.expect("closed")
 }
 
 fn head(length: i32, key: i16, version: i16) -> Vec<u8> {
@@ -134,9 +134,10 @@ fn bytes_under_way_are_bounded_in_both_directions() {
     for _ in 0..20 {
         client.write(4, 4, &MetadataRequest::default().with_topics(None));
     }
-    client.session.handle_input(client.now, &catalog, &mut client.input).unwrap();
+    client.session.handle_input(client.now, &catalog, &mut client.input);
+    assert_eq!(client.session.poll_close(), None);
     assert!(!client.session.wants_input());
-    while client.session.poll_output().is_some() {}
+    while client.session.poll_output(client.now).is_some() {}
     assert!(client.session.wants_input());
 }
 
@@ -150,9 +151,10 @@ fn no_further_answer_is_made_for_a_client_that_takes_none() {
     }
     let (catalog, request_bytes) = (client.kernel.catalog.clone(), client.input.len() / all);
     for answered in 1..=all {
-        client.session.handle_input(client.now, &catalog, &mut client.input).unwrap();
+        client.session.handle_input(client.now, &catalog, &mut client.input);
+        assert_eq!(client.session.poll_close(), None);
         assert_eq!(client.input.len(), request_bytes * (all - answered), "one answer is longer than the bound");
-        while client.session.poll_output().is_some() {}
+        while client.session.poll_output(client.now).is_some() {}
     }
 }
 
@@ -165,7 +167,7 @@ fn a_request_that_does_not_arrive_ends_the_connection() {
     client.advance_ms(1000 + 79);
     assert!(client.closed.is_none());
     client.advance_ms(1);
-    assert!(client.closed.unwrap().reason.contains("does not arrive"), "8 bytes are worth 80 ms");
+    assert!(client.closed.unwrap().contains("does not arrive"), "8 bytes are worth 80 ms");
 
     // One byte a second is too slow; the pace itself is not.
     let mut client = Client::with(settings.clone());
@@ -198,7 +200,7 @@ fn most_of_a_large_request_buys_no_more_than_a_second_grace() {
     client.advance_ms(1999);
     assert!(client.closed.is_none());
     client.advance_ms(1);
-    assert!(client.closed.expect("closed").reason.contains("does not arrive"));
+    assert!(client.closed.expect("closed").contains("does not arrive"));
 }
 
 #[test]
@@ -234,7 +236,7 @@ fn a_silent_connection_is_closed_and_a_waiting_one_is_not() {
     client.advance_ms(59_999);
     assert!(client.closed.is_none());
     client.advance_ms(1);
-    assert!(client.closed.unwrap().reason.contains("too long"));
+    assert!(client.closed.unwrap().contains("too long"));
 
     let mut client = Client::with(settings);
     client.make_topic("t", 1);
@@ -258,8 +260,8 @@ fn every_request_is_counted_with_its_first_error_and_its_time() {
     let waiting = FetchRequest::default().with_replica_id((-1).into()).with_session_epoch(-1);
     client.call(7, &waiting);
     let served: Vec<Served> = std::iter::from_fn(|| client.session.poll_served()).collect();
-    let rows: Vec<_> = served.iter().map(|served| (served.api_key, served.api_version, served.error_code)).collect();
-    assert_eq!(rows, [(18, 4, 0), (0, 9, 3), (1, 7, 0)]);
+    let rows: Vec<_> = served.iter().map(|served| (served.api, served.error_code)).collect();
+    assert_eq!(rows, [("ApiVersions", 0), ("Produce", 3), ("Fetch", 0)]);
 
     client.kernel.holding = true;
     client.send(9, &produce_request("t", 0, -1, Some(batch_of(&["a"]))));

@@ -508,7 +508,7 @@ fn topics_are_deleted_by_id_in_version_6() {
 #[test]
 fn every_announced_kind_has_a_name() {
     for key in ApiKey::ALL {
-        assert_eq!(crate::session::api_name(key.number()), format!("{key:?}"));
+        assert_eq!(crate::wire::ApiKey::from_number(key.number()).unwrap().name(), format!("{key:?}"));
     }
-    assert_eq!(crate::session::api_name(99), "Unknown");
+    assert_eq!(crate::wire::ApiKey::from_number(99), None);
 }

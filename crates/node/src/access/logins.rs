@@ -54,6 +54,11 @@ impl Logins {
         self.right.lock().get(name).is_some_and(|right| passwords::is_same(right, &seal))
     }
 
+    /// A stable, unguessable salt for a user without a SCRAM credential, so that a challenge does not reveal the gap.
+    pub fn decoy_salt(&self, name: &str, mechanism: &str) -> Vec<u8> {
+        self.seal(name, &Account::default(), mechanism.as_bytes())[..passwords::SALT_BYTES].to_vec()
+    }
+
     fn seal(&self, name: &str, account: &Account, password: &[u8]) -> [u8; 32] {
         let Ok(mut mac) = <Hmac<Sha256> as KeyInit>::new_from_slice(&self.key) else { return random::bytes() };
         let texts = account.credentials.iter().map(|credential| credential.as_bytes());

@@ -4,6 +4,8 @@
 //! Must not know: the wire format of a login.
 
 pub mod connection_limits;
+pub mod gate;
 pub mod logins;
 pub mod passwords;
 pub mod policies;
+mod sasl;

@@ -20,8 +20,8 @@ use sha2::{Digest, Sha256, Sha512};
 use std::sync::Arc;
 
 /// As RFC 7677 asks for at least.
-const SCRAM_ROUNDS: u32 = 4096;
-const SALT_BYTES: usize = 16;
+pub const SCRAM_ROUNDS: u32 = 4096;
+pub const SALT_BYTES: usize = 16;
 /// Before the hash that RabbitMQ exports.
 const RABBITMQ_SALT_BYTES: usize = 4;
 const RABBITMQ_SHA256: &str = "rabbitmq-sha256$";

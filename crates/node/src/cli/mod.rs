@@ -28,7 +28,7 @@ use crate::offline::CannotRun;
 use crate::offline::fsck::{self, FsckReport};
 use crate::offline::inspect::{self, Inspected};
 use crate::offline::salvage::{self, SalvageReport};
-use crate::settings::list::LIST;
+use crate::settings::list;
 use crate::settings::{self, Loaded, SettingsError, Sources};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand, value_parser};
 use clap_complete::Shell;
@@ -197,7 +197,7 @@ fn with_settings(mut command: Command) -> Command {
             .arg(Arg::new("ready-json").long("ready-json").value_name("FD").value_parser(value_parser!(u32)).help(
                 "Writes one line of JSON to this file descriptor once the node serves: addresses, pid, cluster id",
             ));
-    for setting in LIST {
+    for setting in list::all() {
         let Some((flag, value_name)) = setting.flag else { continue };
         let default =
             if setting.default.is_empty() { String::new() } else { format!(" [default: {}]", setting.default) };
@@ -236,7 +236,7 @@ fn load(matches: &ArgMatches) -> Result<Loaded, SettingsError> {
         })?),
     };
     let mut flags = Vec::new();
-    for setting in LIST {
+    for setting in list::all() {
         if setting.flag.is_none() {
             continue;
         }
@@ -373,7 +373,7 @@ mod tests {
     fn the_command_line_is_consistent_and_every_flag_is_shown() {
         command().debug_assert();
         let help = command().render_long_help().to_string();
-        for (flag, _) in LIST.iter().filter_map(|setting| setting.flag) {
+        for (flag, _) in list::all().filter_map(|setting| setting.flag) {
             assert!(help.contains(&format!("--{flag}")), "{flag}\n{help}");
         }
     }

@@ -1,90 +1,101 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the drivers of sockets need of a protocol, whichever it is.
+//! The table of the protocols that this binary serves. `docs/internals/adding-a-protocol.md` explains how to add one.
 //!
-//! Owns: the two traits between `accept.rs`, `connection.rs` and the heads' sessions; a file for each head that puts them on. Must not
-//! know: sockets' bytes, what a request means.
-//!
-//! `Door` makes a session for who comes in; `Session` is one connection's machine: bytes and what the shards say go in, commands and
-//! bytes come out. Kafka's clients ask for everything; AMQP's consumers are sent records as there is room, so the driver takes a session's
-//! output only up to [`Session::OUTPUT_AHEAD_BYTES_MAX`] before the socket has taken it, and what is left there keeps more from coming.
+//! Settings, listeners, coordinators, metrics and start lines all derive from this table.
 
-pub mod amqp;
-pub mod kafka;
-
-use crate::net::outbox::{Delivery, Outbox};
-use bytes::{Bytes, BytesMut};
-use kernel::{Catalog, Command, Ctx};
-use model::{HolderId, Now, ShardId, Ticket};
-use ops::Metrics;
-use ops::metrics::Protocol;
-use std::net::IpAddr;
+use crate::net::accept::{self, Shared};
+use crate::net::listener::Bound;
+use contract::settings::Values;
+use contract::{Head, Protocol};
+use kernel::coordinator::Coordinator;
 use std::sync::Arc;
-use tokio::net::TcpStream;
 
-/// Who has come in.
-pub struct Guest<'a> {
-    pub stream: &'a TcpStream,
-    pub peer: IpAddr,
-    pub holder: HolderId,
-    pub outbox: &'a Arc<Outbox>,
-    pub now: Now,
+#[rustfmt::skip]
+pub static HEADS: &[Row] = &[
+    Row::of::<head_kafka::Kafka>(),
+    Row::of::<head_amqp::Amqp>(),
+];
+
+/// One head with its type erased. Connections still run on the concrete type, without dynamic dispatch.
+pub struct Row {
+    pub protocol: &'static Protocol,
+    coordinators: fn(&Values) -> Vec<Box<dyn Coordinator>>,
+    pub serve: Serve,
 }
 
-/// A place where clients of one protocol come in.
-pub trait Door: Send + 'static {
-    type Session: Session;
+/// Configures a head and starts to accept clients on its listeners. An error says why a listener is unsuitable.
+type Serve = fn(&Values, Vec<Bound>, &Arc<Shared>) -> Result<(), String>;
 
-    /// The session of a new connection.
-    fn open(&mut self, guest: &Guest<'_>) -> Self::Session;
-}
-
-/// Why a session is over.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Over {
-    /// As the protocol has it.
-    Done,
-    /// What came was not the protocol, or not in time.
-    Fault(String),
-}
-
-/// One connection's machine.
-///
-/// The driver calls `handle_*` as things happen, then takes `poll_command` and `poll_output` until they give nothing, and then looks at `poll_over`,
-/// `poll_timeout` and `wants_input`. When `wants_input` turns true, it calls `handle_input` again, with or without new bytes.
-pub trait Session: Send + 'static {
-    const PROTOCOL: Protocol;
-    /// Output that the driver takes before the socket has taken what it has.
-    const OUTPUT_AHEAD_BYTES_MAX: usize;
-
-    /// Who asks, from now on.
-    fn ctx(&self) -> &Ctx;
-    /// Before the first input: the client has shown a certificate of somebody of this name.
-    fn handle_vouched(&mut self, _name: &str) {}
-    fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut);
-    fn handle_delivery(&mut self, now: Now, catalog: &Catalog, delivery: Delivery);
-    fn handle_timeout(&mut self, now: Now, catalog: &Catalog);
-    /// The node stops. True: the session takes its leave, and is over when it has. False: once what is under way is answered, it can be
-    /// ended at any time.
-    fn handle_stop(&mut self, now: Now) -> bool;
-    fn poll_command(&mut self) -> Option<(ShardId, Ticket, Command)>;
-    fn poll_output(&mut self, now: Now) -> Option<Bytes>;
-    /// The session is over: what is in `poll_output` should still be sent.
-    fn poll_over(&self) -> Option<Over>;
-    fn poll_timeout(&self) -> Option<u64>;
-    fn wants_input(&self) -> bool;
-    /// Counts what was served since the last call. True: the client has shown that it is one.
-    fn count_served(&mut self, metrics: &Metrics) -> bool;
-
-    /// Memory of what the client has sent, taken out of the input and not yet handed on: it counts as the input does.
-    fn arriving_bytes(&self) -> usize {
-        0
+impl Row {
+    const fn of<H: Head>() -> Row {
+        Row {
+            protocol: H::PROTOCOL,
+            coordinators: H::coordinators,
+            serve: |values, listeners, shared| {
+                accept::spawn(&H::new(values, &shared.info), listeners, shared);
+                Ok(())
+            },
+        }
     }
-    /// Bytes of records that the session holds for its client.
-    fn held_bytes(&self) -> usize;
-    /// Something is under way that is answered when others do something, perhaps much later: when the client goes, it need not be waited for.
-    fn waits_for_others(&self) -> bool {
-        false
+}
+
+pub fn protocols() -> impl Iterator<Item = &'static Protocol> {
+    HEADS.iter().map(|row| row.protocol)
+}
+
+/// Makes the coordinators of all heads for one shard.
+pub fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
+    HEADS.iter().flat_map(|row| (row.coordinators)(values)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::{self, Sources};
+    use std::collections::BTreeSet;
+
+    fn are_distinct<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {
+        let mut seen = BTreeSet::new();
+        items.all(|item| seen.insert(item))
     }
-    /// Others wait for memory: what the session holds until there is more should go out now.
-    fn hurry(&mut self, _now: Now, _catalog: &Catalog) {}
+
+    #[test]
+    fn heads_share_no_name_origin_coordinator_or_setting() {
+        assert!(are_distinct(protocols().map(|protocol| protocol.name)));
+        assert!(are_distinct(protocols().map(|protocol| protocol.origin.0)));
+        assert!(are_distinct(coordinators(&settings::defaults()).iter().map(|coordinator| coordinator.which())));
+        for protocol in protocols() {
+            assert!(protocol.setting("bind").is_some(), "{}", protocol.name);
+            for setting in protocol.settings {
+                assert!(setting.name.starts_with(&format!("{}.", protocol.name)), "{}", setting.name);
+            }
+        }
+    }
+
+    /// Loads the settings that the variables in a file of `deploy/` produce.
+    fn deployed(file: &str) -> settings::Loaded {
+        let words = file.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
+        let variables = words.filter_map(|word| word.trim_start_matches("Environment=").split_once('='));
+        let env = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        settings::load(&Sources { env, ..Sources::default() }).unwrap()
+    }
+
+    #[test]
+    fn deploy_serves_every_protocol_of_the_binary() {
+        let containerfile = include_str!("../../../../deploy/Containerfile");
+        let container = deployed(containerfile);
+        let unit = deployed(include_str!("../../../../deploy/systemd/polylog.service"));
+        for Protocol { name, .. } in protocols().filter(|protocol| !protocol.is_example) {
+            assert!(unit.listeners_of(name).next().is_some(), "the systemd unit does not serve {name}");
+            assert!(container.listeners_of(name).next().is_some(), "the container does not serve {name}");
+        }
+        let http = [container.settings.http_bind].into_iter().chain(container.settings.amqp_management_bind);
+        let mut bound = BTreeSet::new();
+        for address in container.listeners.iter().map(|listener| listener.bind).chain(http) {
+            assert!(address.ip().is_unspecified(), "{address} is unreachable from outside the container");
+            bound.insert(address.port());
+        }
+        let exposed = containerfile.lines().filter_map(|line| line.strip_prefix("EXPOSE "));
+        assert_eq!(bound, exposed.flat_map(str::split_whitespace).map(|port| port.parse().unwrap()).collect());
+    }
 }

@@ -62,7 +62,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             output_bytes: pages.metrics.output.get(),
             fetch_bytes: pages.metrics.fetch_memory.get(),
         },
-        connections: pages.metrics.connections.get(),
+        connections: pages.metrics.connections(),
     }
 }
 

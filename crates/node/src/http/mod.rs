@@ -37,7 +37,7 @@ use lag::Lag;
 use ops::api::shapes::ListenerShape;
 use ops::api::{self, Operation};
 use ops::health::Phase;
-use ops::metrics::{self, DiskLevels, Levels, Protocol};
+use ops::metrics::{self, DiskLevels, Levels, ProtocolMetrics};
 use ops::{Health, Metrics};
 use std::io;
 use std::net::SocketAddr;
@@ -253,7 +253,7 @@ impl Listener for BoundedListener {
             match self.listener.accept().await {
                 Ok((stream, peer)) => {
                     let life = Box::pin(tokio::time::sleep(LIFE_MAX));
-                    let metrics = self.metrics.clone();
+                    let metrics = self.metrics.protocol("http");
                     return (BoundedStream { stream, life, metrics, _permit: permit }, peer);
                 }
                 Err(_) => tokio::time::sleep(REST_AFTER_ERROR).await,
@@ -270,7 +270,7 @@ impl Listener for BoundedListener {
 struct BoundedStream {
     stream: TcpStream,
     life: Pin<Box<Sleep>>,
-    metrics: Arc<Metrics>,
+    metrics: Arc<ProtocolMetrics>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -285,7 +285,7 @@ impl AsyncRead for BoundedStream {
         }
         let before = buffer.filled().len();
         let outcome = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.metrics.received(Protocol::Http).add((buffer.filled().len() - before) as u64);
+        self.metrics.received.add((buffer.filled().len() - before) as u64);
         outcome
     }
 }
@@ -297,7 +297,7 @@ impl AsyncWrite for BoundedStream {
         }
         let outcome = Pin::new(&mut self.stream).poll_write(context, bytes);
         if let Poll::Ready(Ok(count)) = outcome {
-            self.metrics.sent(Protocol::Http).add(count as u64);
+            self.metrics.sent.add(count as u64);
         }
         outcome
     }

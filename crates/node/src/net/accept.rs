@@ -4,14 +4,17 @@
 //! Owns: how sockets listen, the choice at the bounds (`admission.rs`). Must not know: what is spoken (`heads/`).
 //! The loop never waits for anything but the next connection; when the system is out of file descriptors it makes room and rests.
 
-use crate::heads::{Door, Guest, Session};
 use crate::net::admission::{Admission, Verdict};
 use crate::net::connection::{Bounds, Connection, End, Outcome};
+use crate::net::driver::{Arrival, Driver};
 use crate::net::fetch_memory::FetchMemory;
+use crate::net::listener::{Advertiser, Bound, Endpoint};
 use crate::net::request_memory::RequestMemory;
 use crate::net::tls::Tls;
 use crate::node::Node;
-use ops::metrics::{CloseReason, Protocol};
+use crate::process::random;
+use contract::{Head, NodeInfo, Peer, Session, Stream};
+use ops::metrics::CloseReason;
 use rustls::ServerConfig;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -32,30 +35,52 @@ pub struct Shared {
     pub admission: Admission,
     pub memory: Arc<RequestMemory>,
     pub fetch_memory: Arc<FetchMemory>,
+    pub info: NodeInfo,
+    pub write_stall_us: u64,
+    pub admits_remote_guest: bool,
+    /// Turns true when the listeners must close.
+    pub stop: watch::Sender<bool>,
 }
 
-/// What is asked of everybody who comes in at one place.
-#[derive(Clone)]
-pub struct Terms {
-    pub bounds: Bounds,
-    pub tls: Option<Arc<ServerConfig>>,
+/// An admitted connection whose session is open.
+pub struct Accepted<S: Session> {
+    pub stream: TcpStream,
+    pub driver: Driver<S>,
+    pub counted: Counted,
 }
 
-/// Accepts until `stop` turns true.
-pub async fn run(
-    socket: TcpListener,
-    mut door: impl Door,
-    terms: Terms,
+/// Serves the stream layer of a head on each listener.
+pub fn spawn<H: Head>(head: &H, listeners: Vec<Bound>, shared: &Arc<Shared>) {
+    let bounds = Bounds { output_bytes_max: head.unsent_bytes_max(), write_stall_us: shared.write_stall_us };
+    for listener in listeners {
+        let tls = listener.endpoint.tls.clone();
+        let serve = move |accepted| start(accepted, tls.as_ref(), bounds);
+        shared.node.runtime.spawn(run(listener, head.clone(), H::open, serve, shared.clone()));
+    }
+}
+
+/// Accepts clients until the node stops. `open` makes the session of each admitted client, and `serve` runs it.
+pub async fn run<H: Head, S: Session>(
+    Bound { socket, endpoint }: Bound,
+    head: H,
+    open: fn(&H, &Peer) -> S,
+    serve: impl Fn(Accepted<S>),
     shared: Arc<Shared>,
-    mut stop: watch::Receiver<bool>,
 ) {
+    let mut advertiser = Advertiser::new(head, endpoint.clone());
+    let mut stop = shared.stop.subscribe();
     loop {
         let accepted = tokio::select! {
             accepted = socket.accept() => accepted,
             _ = stop.wait_for(|stop| *stop) => return,
         };
         match accepted {
-            Ok((stream, peer)) => start(&shared, &mut door, &terms, stream, peer.ip()),
+            Ok((stream, peer)) => {
+                let open = |local, peer: &Peer| open(&advertiser.head_at(local), peer);
+                if let Some(accepted) = admit(&shared, &endpoint, stream, peer, open) {
+                    serve(accepted);
+                }
+            }
             Err(error) => {
                 shared.node.metrics.accept_failures.add(1);
                 // A connection that is gone before it was accepted is no reason to rest.
@@ -95,51 +120,61 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-fn start<D: Door>(shared: &Arc<Shared>, door: &mut D, terms: &Terms, stream: TcpStream, peer: IpAddr) {
+/// Applies the connection limits. `None` means that the node refused the client.
+fn admit<S: Session>(
+    shared: &Arc<Shared>,
+    endpoint: &Arc<Endpoint>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    open: impl FnOnce(IpAddr, &Peer) -> S,
+) -> Option<Accepted<S>> {
     let node = &shared.node;
+    let local = stream.local_addr().unwrap_or(endpoint.address);
     let (holder, outbox) = node.holders.join();
-    match shared.admission.enter(peer, &outbox) {
+    match shared.admission.enter(peer.ip(), &outbox) {
         Verdict::Admitted => {}
         Verdict::AdmittedInstead => node.metrics.connections_evicted.add(1),
         Verdict::Refused => {
             node.holders.leave(holder);
             node.metrics.connections_refused.add(1);
-            return;
+            return None;
         }
     }
     node.metrics.connections_accepted.add(1);
-    // Answers are small and wanted at once.
+    let counted = Counted { shared: shared.clone(), peer: peer.ip(), outbox: outbox.clone() };
+    // Nagle's algorithm would delay small answers.
     let _ = stream.set_nodelay(true);
-    let session = door.open(&Guest { stream: &stream, peer, holder, outbox: &outbox, now: node.clock.now() });
-    let memory = (shared.memory.share(), shared.fetch_memory.share());
-    let protocol = D::Session::PROTOCOL;
-    node.metrics.open(protocol);
-    let counted = Counted { shared: shared.clone(), peer, protocol, outbox: outbox.clone() };
-    let tls = terms.tls.as_ref().and_then(Tls::new).map(Box::new);
-    if terms.tls.is_some() && tls.is_none() {
-        // Never in the clear instead.
-        return node.holders.leave(holder);
-    }
-    let bounds = terms.bounds;
+    let now = node.clock.now();
+    let session = open(local.ip(), &Peer { holder, address: peer.ip(), seed: random::seed(), now });
+    let admits_guest = shared.admits_remote_guest || peer.ip().to_canonical().is_loopback();
+    let arrival = Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms, admits_guest };
+    Some(Accepted { stream, driver: Driver::new(node.clone(), session, outbox, arrival), counted })
+}
+
+fn start<S: Stream>(
+    Accepted { stream, driver, counted }: Accepted<S>,
+    tls: Option<&Arc<ServerConfig>>,
+    bounds: Bounds,
+) {
+    let tls = match tls.map(Tls::new) {
+        None => None,
+        Some(Some(tls)) => Some(Box::new(tls)),
+        Some(None) => return counted.ended(End::Fault("cannot set up TLS".to_owned())),
+    };
+    let shared = counted.shared.clone();
+    let (node, memory) = (shared.node.clone(), (shared.memory.share(), shared.fetch_memory.share()));
+    // A socket must register with the event loop that will poll it.
     let stream = stream.into_std();
-    node.loops.carry(async move {
-        let node = counted.shared.node.clone();
-        // A socket belongs to the loop that waits for it.
+    shared.node.loops.carry(async move {
         match stream.and_then(TcpStream::from_std) {
-            Ok(stream) => {
-                let connection = Connection::new(node, (stream, tls), session, (holder, outbox), bounds, memory);
-                carry_on(counted, connection).await;
-            }
-            Err(error) => {
-                node.holders.leave(holder);
-                counted.ended(End::Socket(error));
-            }
+            Ok(stream) => carry_on(counted, Connection::new(node, (stream, tls), driver, bounds, memory)).await,
+            Err(error) => counted.ended(End::Socket(error)),
         }
     });
 }
 
 /// Runs a connection, here and wherever else it is sent.
-fn carry_on<S: Session>(counted: Counted, connection: Connection<S>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+fn carry_on<S: Stream>(counted: Counted, connection: Connection<S>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
         match connection.run().await {
             Outcome::Ended(end) => counted.ended(end),
@@ -157,15 +192,14 @@ fn carry_on<S: Session>(counted: Counted, connection: Connection<S>) -> Pin<Box<
 }
 
 /// Takes the connection out of the counts, however it ends.
-struct Counted {
+pub struct Counted {
     shared: Arc<Shared>,
     peer: IpAddr,
-    protocol: Protocol,
     outbox: Arc<crate::net::outbox::Outbox>,
 }
 
 impl Counted {
-    fn ended(self, end: End) {
+    pub fn ended(self, end: End) {
         let (metrics, peer) = (&self.shared.node.metrics, self.peer);
         match end {
             End::Closed => metrics.closed(CloseReason::Done),
@@ -185,6 +219,5 @@ impl Counted {
 impl Drop for Counted {
     fn drop(&mut self) {
         self.shared.admission.leave(self.peer, &self.outbox);
-        self.shared.node.metrics.gone(self.protocol);
     }
 }

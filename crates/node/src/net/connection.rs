@@ -15,16 +15,17 @@
 //!   less than `MOVED_BYTES_MIN` in `HOLD_US_MAX` is disconnected.
 //! - A panic ends this connection only; it is counted, and the shards are told that the holder is gone.
 
-use crate::heads::{Over, Session};
+use crate::net::driver::Driver;
 use crate::net::fetch_memory::FetchShare;
-use crate::net::outbox::{Delivery, Outbox};
+use crate::net::outbox::Delivery;
 use crate::net::request_memory::{STEP_BYTES, Share};
 use crate::net::tls::Tls;
 use crate::node::Node;
-use crate::shards::shard_cell::{MAILBOX_BYTES_MAX, Mail};
+use crate::shards::shard_cell::MAILBOX_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kernel::{Command, Ctx, Reply};
-use model::{HolderId, Now, ShardId, Ticket};
+use contract::{Close, Stream, Submission};
+use kernel::{Command, Reply};
+use model::Now;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
@@ -82,24 +83,20 @@ pub enum End {
 }
 
 /// How a loop is done with a connection.
-pub enum Outcome<S: Session> {
+pub enum Outcome<S: Stream> {
     Ended(End),
     /// It goes on at another.
     Leaves(Box<Connection<S>>),
 }
 
 /// One connection, from its acceptance to its end.
-pub struct Connection<S: Session> {
+pub struct Connection<S: Stream> {
     node: Arc<Node>,
     stream: TcpStream,
     tls: Option<Box<Tls>>,
     /// What came and is not opened yet.
     sealed: BytesMut,
-    session: S,
-    /// The session's, shared with the commands under way.
-    ctx: Arc<Ctx>,
-    holder: HolderId,
-    outbox: Arc<Outbox>,
+    driver: Driver<S>,
     /// See `loops.rs`.
     look: usize,
     bounds: Bounds,
@@ -128,8 +125,6 @@ pub struct Connection<S: Session> {
     read_held: bool,
     /// Commands that will be answered and are not yet.
     unanswered: usize,
-    /// Some shard has heard of this holder.
-    spoke: bool,
     /// The node has asked for the end.
     stop_seen: bool,
     /// The node stops, or the client has ended its side: what is under way is answered, nothing more is begun.
@@ -137,15 +132,13 @@ pub struct Connection<S: Session> {
     /// The reason, and when even the last answers are given up.
     closing: Option<(End, u64)>,
     deliveries: Vec<Delivery>,
-    /// Shards that got mail since the last drain.
-    mailed: Vec<ShardId>,
 }
 
 /// Records on their way to this client, as `fetch_memory.rs` counts them.
 struct Fetching {
     share: FetchShare,
     /// One wave of the session's reads that waits for memory.
-    waiting: Vec<(ShardId, Ticket, Command)>,
+    waiting: Vec<Submission>,
     waiting_bytes: usize,
     /// Reads that were sent and are not answered, what they may bring, and since when.
     under_way: usize,
@@ -190,25 +183,20 @@ enum Event {
     Timer,
 }
 
-impl<S: Session> Connection<S> {
+impl<S: Stream> Connection<S> {
     pub fn new(
         node: Arc<Node>,
         (stream, tls): (TcpStream, Option<Box<Tls>>),
-        session: S,
-        (holder, outbox): (HolderId, Arc<Outbox>),
+        driver: Driver<S>,
         bounds: Bounds,
         (share, fetch_share): (Share, FetchShare),
     ) -> Connection<S> {
-        let ctx = Arc::new(session.ctx().clone());
         Connection {
             node,
             stream,
             tls,
             sealed: BytesMut::new(),
-            session,
-            ctx,
-            holder,
-            outbox,
+            driver,
             look: 0,
             bounds,
             share,
@@ -226,12 +214,10 @@ impl<S: Session> Connection<S> {
             moved_since_us: None,
             read_held: false,
             unanswered: 0,
-            spoke: false,
             stop_seen: false,
             finishing: false,
             closing: None,
             deliveries: Vec::new(),
-            mailed: Vec::new(),
         }
     }
 
@@ -257,6 +243,7 @@ impl<S: Session> Connection<S> {
             let now = self.node.clock.now();
             self.take_deliveries(now);
             self.take_input(now);
+            self.driver.answer_questions(now);
             self.answer_early(now);
             self.send_commands(now);
             // What is taken of the output makes room for more, and that is said before the next wait.
@@ -311,13 +298,13 @@ impl<S: Session> Connection<S> {
 
     fn take_deliveries(&mut self, now: Now) {
         let mut deliveries = std::mem::take(&mut self.deliveries);
-        let pending = self.outbox.take(&mut deliveries);
+        let pending = self.driver.outbox.take(&mut deliveries);
         if pending.close_asked {
             // Whatever was still to be said: the demand stands until the task ends.
             self.closing = Some((self.closing.take().map_or(End::Evicted, |(end, _)| end), now.mono_us));
         }
         if pending.finish_asked && !std::mem::replace(&mut self.stop_seen, true) {
-            self.finishing |= !self.session.handle_stop(now);
+            self.finishing |= !self.driver.session.handle_stop(now);
         }
         if pending.deliveries {
             let catalog = self.node.catalog.load();
@@ -337,7 +324,7 @@ impl<S: Session> Connection<S> {
                     | Delivery::Look(_)
                     | Delivery::Close(_) => {}
                 }
-                self.session.handle_delivery(now, &catalog, delivery);
+                self.driver.deliver(now, &catalog, delivery);
             }
         }
         self.deliveries = deliveries;
@@ -348,7 +335,7 @@ impl<S: Session> Connection<S> {
         self.closing.is_none()
             && !self.finishing
             && self.output_bytes <= self.bounds.output_bytes_max
-            && self.session.wants_input()
+            && self.driver.session.wants_input()
     }
 
     /// Would the session find something new in the input?
@@ -360,8 +347,9 @@ impl<S: Session> Connection<S> {
         if self.input_wanted() {
             self.input_fresh = false;
             let catalog = self.node.catalog.load();
-            self.session.handle_input(now, &catalog, &mut self.input);
-            self.input_held = !self.session.wants_input();
+            self.driver.renew_access(now, &catalog);
+            self.driver.session.handle_input(now, &catalog, &mut self.input);
+            self.input_held = !self.driver.session.wants_input();
         }
         if self.input_ended && !self.finishing && !self.input_wanted() && self.may_take_input() {
             self.finishing = true;
@@ -371,21 +359,21 @@ impl<S: Session> Connection<S> {
     /// Others wait for memory: a fetch that waits for more records answers with those it has.
     fn answer_early(&mut self, now: Now) {
         let waits = self.fetch.under_way == 0 && self.fetch.waiting.is_empty();
-        if waits && self.fetch.share.is_wanted() && self.session.held_bytes() > 0 {
+        if waits && self.fetch.share.is_wanted() && self.driver.session.held_bytes() > 0 {
             let catalog = self.node.catalog.load();
-            self.session.hurry(now, &catalog);
+            self.driver.session.handle_event(now, &catalog, contract::Event::MemoryPressure);
         }
     }
 
     fn send_commands(&mut self, now: Now) {
-        while let Some((shard, ticket, command)) = self.session.poll_command() {
-            self.unanswered += usize::from(command.is_answered());
-            if let Command::Read(read) = &command {
-                // A wave's reads together stay within what one answer may have.
+        while let Some(submission) = self.driver.session.poll_command() {
+            self.unanswered += usize::from(submission.command.is_answered());
+            if let Command::Read(read) = &submission.command {
+                // The reads of one wave together fit into one answer.
                 self.fetch.waiting_bytes += read.bytes_max as usize;
-                self.fetch.waiting.push((shard, ticket, command));
+                self.fetch.waiting.push(submission);
             } else {
-                self.mail(shard, ticket, command);
+                self.driver.submit(submission);
             }
         }
         if !self.fetch.waiting.is_empty() && self.fetch.share.may_read(self.fetch.waiting_bytes) {
@@ -394,36 +382,9 @@ impl<S: Session> Connection<S> {
             }
             self.fetch.under_way += self.fetch.waiting.len();
             self.fetch.under_way_bytes += std::mem::take(&mut self.fetch.waiting_bytes);
-            let mut wave = std::mem::take(&mut self.fetch.waiting);
-            for (shard, ticket, command) in wave.drain(..) {
-                self.mail(shard, ticket, command);
-            }
-            // Its room is used again.
-            self.fetch.waiting = wave;
+            self.fetch.waiting.drain(..).for_each(|read| self.driver.submit(read));
         }
-        for shard in self.mailed.drain(..) {
-            if let Some(cell) = self.node.shard(shard) {
-                cell.drain(&self.node);
-            }
-        }
-    }
-
-    /// Puts a command into its shard's mailbox, or answers `NotOwner` if the shard is not on this node.
-    fn mail(&mut self, shard: ShardId, ticket: Ticket, command: Command) {
-        let Some(cell) = self.node.shard(shard) else {
-            if let Some(reply) = Reply::not_owner(&command) {
-                self.outbox.tell(Delivery::Reply(ticket, reply));
-            }
-            return;
-        };
-        if *self.ctx != *self.session.ctx() {
-            self.ctx = Arc::new(self.session.ctx().clone());
-        }
-        self.spoke = true;
-        cell.put(Mail::Command { ctx: self.ctx.clone(), ticket, command });
-        if !self.mailed.contains(&shard) {
-            self.mailed.push(shard);
-        }
+        self.driver.flush();
     }
 
     /// A read was answered.
@@ -445,7 +406,7 @@ impl<S: Session> Connection<S> {
             if self.output_is_ahead {
                 break;
             }
-            let Some(piece) = self.session.poll_output(now) else { break };
+            let Some(piece) = self.driver.session.poll_output(now) else { break };
             if piece.is_empty() {
                 continue;
             }
@@ -457,15 +418,13 @@ impl<S: Session> Connection<S> {
                 }
             }
         }
-        let held_bytes = self.session.held_bytes();
+        let held_bytes = self.driver.session.held_bytes();
         if held_bytes == 0 && (self.fetch.came || self.fetch.held_bytes > 0) {
             self.fetch.leaving_bytes = self.output_bytes;
             self.fetch.leaving_us = now.mono_us;
         }
         (self.fetch.held_bytes, self.fetch.came) = (held_bytes, false);
-        if self.session.count_served(&self.node.metrics) {
-            self.outbox.set_established();
-        }
+        self.driver.report();
         self.output_bytes > before
     }
 
@@ -492,7 +451,7 @@ impl<S: Session> Connection<S> {
             && tls.is_established()
             && let Some(name) = tls.client_name()
         {
-            self.session.handle_vouched(&name);
+            self.driver.certify(self.node.clock.now(), name.into());
         }
         let now = self.node.clock.now();
         self.put_sealed(now);
@@ -505,11 +464,11 @@ impl<S: Session> Connection<S> {
 
     fn look_whether_over(&mut self, now: Now) {
         if self.closing.is_none()
-            && let Some(over) = self.session.poll_over()
+            && let Some(over) = self.driver.session.poll_close()
         {
             let end = match over {
-                Over::Done => End::Closed,
-                Over::Fault(reason) => End::Fault(reason),
+                Close::Done => End::Closed,
+                Close::Fault(reason) => End::Fault(reason),
             };
             self.closing = Some((end, now.mono_us + LAST_WORDS_US));
             if let Some(tls) = &mut self.tls {
@@ -529,7 +488,7 @@ impl<S: Session> Connection<S> {
             match self.stream.try_write_vectored(&slices[..count]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
-                    self.node.metrics.sent(S::PROTOCOL).add(written as u64);
+                    self.driver.metrics.sent.add(written as u64);
                     self.output_moved_us = now.mono_us;
                     self.note_written(written);
                     room -= written;
@@ -546,7 +505,8 @@ impl<S: Session> Connection<S> {
         fetch.leaving_bytes = fetch.leaving_bytes.min(self.output_bytes);
         fetch.share.set(fetch.under_way_bytes + fetch.held_bytes + fetch.leaving_bytes);
         // Records are counted there and not here: consumers that take nothing are no reason for producers to wait.
-        self.share.set(self.input.len() + self.session.arriving_bytes(), self.output_bytes - fetch.leaving_bytes);
+        self.share
+            .set(self.input.len() + self.driver.session.arriving_bytes(), self.output_bytes - fetch.leaving_bytes);
         match (self.holds_memory(), self.moved_since_us) {
             (true, None) => (self.moved_bytes, self.moved_since_us) = (0, Some(now.mono_us)),
             (false, Some(_)) => self.moved_since_us = None,
@@ -588,7 +548,7 @@ impl<S: Session> Connection<S> {
             return None;
         }
         // A member that waits for its group may wait for minutes: when its client has gone, or the node goes, it is left.
-        let unanswered = self.unanswered > 0 && !self.session.waits_for_others();
+        let unanswered = self.unanswered > 0 && !self.driver.session.waits_for_others();
         (self.finishing && !unanswered && self.output.is_empty()).then_some(End::Closed)
     }
 
@@ -601,7 +561,7 @@ impl<S: Session> Connection<S> {
             // The session is past its time-outs: it would ask for the next one at once, again and again.
             return *give_up_us;
         }
-        let mut next_us = self.session.poll_timeout().unwrap_or(u64::MAX);
+        let mut next_us = self.driver.session.poll_timeout().unwrap_or(u64::MAX);
         if !self.output.is_empty() {
             next_us = next_us.min(self.output_moved_us.saturating_add(self.bounds.write_stall_us));
         }
@@ -640,14 +600,14 @@ impl<S: Session> Connection<S> {
             }
             let reason = "takes its records too slowly while others wait for memory".to_owned();
             self.closing = Some((End::Fault(reason), now.mono_us));
-        } else if self.session.poll_timeout().is_some_and(|at| at <= now.mono_us) {
+        } else if self.driver.session.poll_timeout().is_some_and(|at| at <= now.mono_us) {
             let catalog = self.node.catalog.load();
-            self.session.handle_timeout(now, &catalog);
+            self.driver.session.handle_timeout(now, &catalog);
         }
     }
 
     fn note_read(&mut self, count: usize) {
-        self.node.metrics.received(S::PROTOCOL).add(count as u64);
+        self.driver.metrics.received.add(count as u64);
         self.input_fresh = true;
         self.moved_bytes += count;
         if count >= self.read_bytes {
@@ -668,12 +628,12 @@ impl<S: Session> Connection<S> {
         }
         let wants_read = !self.input_ended && self.may_take_input();
         let wants_write = !self.output.is_empty();
-        let Connection { outbox, stream, tls, sealed, share, fetch, input, stop_seen, read_bytes, read_held, .. } =
+        let Connection { driver, stream, tls, sealed, share, fetch, input, stop_seen, read_bytes, read_held, .. } =
             self;
         let input = if tls.is_some() { sealed } else { input };
         *read_held = false;
         poll_fn(|context| {
-            if outbox.poll(context, *stop_seen).is_ready() {
+            if driver.outbox.poll(context, *stop_seen).is_ready() {
                 return Poll::Ready(Event::Delivered);
             }
             if !fetch.waiting.is_empty() && fetch.share.wait(context, fetch.waiting_bytes) {
@@ -707,22 +667,6 @@ impl<S: Session> Connection<S> {
             sleep.as_mut().poll(context).map(|()| Event::Timer)
         })
         .await
-    }
-}
-
-impl<S: Session> Drop for Connection<S> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.node.metrics.connection_panics.add(1);
-        }
-        self.node.holders.leave(self.holder);
-        if self.spoke {
-            for cell in &self.node.shards {
-                cell.put(Mail::Command { ctx: self.ctx.clone(), ticket: Ticket(0), command: Command::Gone });
-                // Not here: this may be a panic's unwinding.
-                cell.drain_soon(&self.node);
-            }
-        }
     }
 }
 

@@ -269,14 +269,15 @@ impl Loops {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::heads::kafka::KafkaListener;
-    use crate::net::accept::{self, Shared, Terms};
+    use crate::net::accept::{self, Shared};
     use crate::net::admission::Admission;
-    use crate::net::connection::Bounds;
     use crate::net::fetch_memory::FetchMemory;
+    use crate::net::listener::Bound;
     use crate::net::request_memory::RequestMemory;
     use crate::settings::Listener;
     use crate::shards::shard_cell::tests::{Rig, rig_with};
+    use contract::{Head, NodeInfo};
+    use head_kafka::Kafka;
     use std::io::{Read, Write};
     use std::net::TcpStream;
     use tokio::sync::watch;
@@ -286,18 +287,21 @@ mod tests {
         let Rig { runtime, node } = rig_with(Loops::start(2).unwrap());
         let _entered = runtime.enter();
         let bind = "127.0.0.1:0".parse().unwrap();
-        let listener = Listener { name: String::new(), bind, advertise: None, is_wanted: true, tls: None };
-        let listener = KafkaListener::listen(&listener, &head_kafka::Settings::default()).unwrap();
-        let mut client = TcpStream::connect(listener.address).unwrap();
+        let listener =
+            Listener { protocol: "kafka", name: String::new(), bind, advertise: None, is_wanted: true, tls: None };
+        let listener = Bound::bind(Kafka::PROTOCOL, &listener).unwrap();
+        let mut client = TcpStream::connect(listener.endpoint.address).unwrap();
         let shared = Shared {
             node: node.clone(),
             admission: Admission::new(9, 9),
             memory: RequestMemory::new(1 << 20, node.metrics.clone()),
             fetch_memory: FetchMemory::new(1 << 20, node.metrics.clone()),
+            info: NodeInfo::default(),
+            write_stall_us: u64::MAX,
+            admits_remote_guest: false,
+            stop: watch::Sender::new(false),
         };
-        let terms = Terms { bounds: Bounds { output_bytes_max: 1 << 20, write_stall_us: u64::MAX }, tls: None };
-        let ((socket, door), (_stop, stopped)) = (listener.into_door(), watch::channel(false));
-        runtime.spawn(accept::run(socket, door, terms, Arc::new(shared), stopped));
+        accept::spawn(&Kafka(Arc::default()), vec![listener], &Arc::new(shared));
         let mut ask = |correlation: u8| {
             // ApiVersions, version 0, of a client without a name.
             client.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, correlation, 0xff, 0xff]).unwrap();

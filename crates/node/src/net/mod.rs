@@ -6,8 +6,10 @@
 pub mod accept;
 pub mod admission;
 pub mod connection;
+pub mod driver;
 pub mod fetch_memory;
 pub mod holders;
+pub mod listener;
 pub mod loops;
 pub mod outbox;
 pub mod request_memory;

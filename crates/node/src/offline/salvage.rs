@@ -22,8 +22,8 @@ use super::batches::{self, Kept};
 use super::directory::{Directory, blobs_of, lent_to, place_of, read_block};
 use super::fsck::partition_name;
 use super::{CannotRun, Finding, bytes, count, thousands};
+use crate::{heads, settings};
 use bytes::Bytes;
-use head_kafka::coordinator::{self, GroupSettings};
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{Origin, TopicSettings};
 use kernel::coordinator::{Coordinator, Decision, Note};
@@ -958,7 +958,7 @@ fn prove(blobs: &mut dyn Blobs, one: &OneShard) -> Result<(), CannotRun> {
 
 /// The head's own machine where there is one, because it knows which of its notes go with a topic that is deleted in the log.
 fn machine(which: u8) -> Box<dyn Coordinator> {
-    let known = coordinator::machines(&GroupSettings::default()).into_iter().find(|machine| machine.which() == which);
+    let known = heads::coordinators(&settings::defaults()).into_iter().find(|machine| machine.which() == which);
     known.unwrap_or_else(|| Box::new(NoteKeeper { which, notes: BTreeMap::new() }))
 }
 

@@ -5,8 +5,10 @@
 //! wins (`mod.rs`).
 
 use super::SettingsError;
-use super::list::LIST;
+use super::list;
+use crate::heads;
 use crate::text::nearest::nearest;
+use contract::Protocol;
 use contract::settings::Kind;
 use std::ops::Range;
 use std::path::Path;
@@ -24,7 +26,7 @@ pub struct Entry {
 /// One `[[kafka.listener]]` or its like, not yet looked at: `(key, text, line)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerTable {
-    pub kind: &'static ListenerKind,
+    pub protocol: &'static str,
     pub line: usize,
     pub entries: Vec<(&'static str, String, usize)>,
 }
@@ -36,21 +38,7 @@ pub struct File {
     pub listeners: Vec<ListenerTable>,
 }
 
-/// A kind of listener that the file may have several of.
-#[derive(Debug, PartialEq, Eq)]
-pub struct ListenerKind {
-    /// The section of settings that speaks of the first of them.
-    pub section: &'static str,
-    pub keys: &'static [&'static str],
-}
-
-pub static KAFKA: ListenerKind = ListenerKind {
-    section: "kafka",
-    keys: &["name", "bind", "advertise", "tls_certificate", "tls_key", "tls_client_ca"],
-};
-pub static AMQP: ListenerKind =
-    ListenerKind { section: "amqp", keys: &["name", "bind", "tls_certificate", "tls_key", "tls_client_ca"] };
-static LISTENER_KINDS: [&ListenerKind; 2] = [&KAFKA, &AMQP];
+const LISTENER_KEYS: [&str; 5] = ["name", "bind", "tls_certificate", "tls_key", "tls_client_ca"];
 
 /// Reads the file's text; `path` is for messages.
 ///
@@ -79,25 +67,25 @@ impl Reader<'_> {
             let name =
                 if prefix.is_empty() { key.get_ref().to_string() } else { format!("{prefix}.{}", key.get_ref()) };
             match value.get_ref() {
-                DeValue::Array(array) if listener_kind(&name).is_some() => {
+                DeValue::Array(array) if listener_protocol(&name).is_some() => {
                     for listener in array.iter() {
                         self.listener(line, &name, listener)?;
                     }
                 }
                 DeValue::Table(inner) => {
                     let known = |setting: &str| setting.strip_prefix(&name).is_some_and(|rest| rest.starts_with('.'));
-                    if !LIST.iter().any(|setting| known(setting.name)) {
+                    if !list::all().any(|setting| known(setting.name)) {
                         return Err(self.unknown(line, "table of settings", &name, sections()));
                     }
                     self.table(&name, inner)?;
                 }
                 value => {
-                    let Some(setting) = LIST.iter().find(|setting| setting.name == name) else {
+                    let Some(setting) = list::all().find(|setting| setting.name == name) else {
                         return Err(self.unknown(
                             line,
                             "setting",
                             &name,
-                            LIST.iter().map(|setting| setting.name.to_owned()),
+                            list::all().map(|setting| setting.name.to_owned()),
                         ));
                     };
                     let text = self.scalar(line, &name, setting.kind, value)?;
@@ -109,16 +97,17 @@ impl Reader<'_> {
     }
 
     fn listener(&mut self, line: usize, name: &str, listener: &Spanned<DeValue<'_>>) -> Result<(), SettingsError> {
-        let (Some(kind), DeValue::Table(table)) = (listener_kind(name), listener.get_ref()) else {
+        let (Some(protocol), DeValue::Table(table)) = (listener_protocol(name), listener.get_ref()) else {
             return Err(self.error(line, format!("{name}: write each listener as a table under [[{name}]]")));
         };
-        let mut found = ListenerTable { kind, line, entries: Vec::new() };
+        let keys = || LISTENER_KEYS.into_iter().chain(protocol.setting("advertise").map(|_| "advertise"));
+        let mut found = ListenerTable { protocol: protocol.name, line, entries: Vec::new() };
         // A table's own span is its header line; its keys know better when there is none.
         found.line = table.keys().map(|key| self.line(&key.span())).min().unwrap_or(line);
         for (key, value) in table {
             let line = self.line(&key.span());
-            let Some(known) = kind.keys.iter().copied().find(|known| known == key.get_ref()) else {
-                let names = kind.keys.iter().map(|known| format!("{name}.{known}"));
+            let Some(known) = keys().find(|known| known == key.get_ref()) else {
+                let names = keys().map(|known| format!("{name}.{known}"));
                 return Err(self.unknown(line, "setting", &format!("{name}.{}", key.get_ref()), names));
             };
             let text = self.scalar(line, &format!("{name}.{known}"), Kind::Path, value.get_ref())?;
@@ -154,9 +143,10 @@ impl Reader<'_> {
     }
 }
 
-fn listener_kind(name: &str) -> Option<&'static ListenerKind> {
-    let section = name.strip_suffix(".listener")?;
-    LISTENER_KINDS.into_iter().find(|kind| kind.section == section)
+/// Finds the protocol of a `[[PROTOCOL.listener]]` table.
+fn listener_protocol(table: &str) -> Option<&'static Protocol> {
+    let name = table.strip_suffix(".listener")?;
+    heads::protocols().find(|protocol| protocol.name == name)
 }
 
 fn wanted(kind: Kind) -> &'static str {
@@ -171,5 +161,5 @@ fn wanted(kind: Kind) -> &'static str {
 }
 
 fn sections() -> impl Iterator<Item = String> {
-    LIST.iter().filter_map(|setting| setting.name.rsplit_once('.').map(|(section, _)| section.to_owned()))
+    list::all().filter_map(|setting| setting.name.rsplit_once('.').map(|(section, _)| section.to_owned()))
 }

@@ -1,18 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The list of settings: each is declared once, here, as data.
+//! The node's own settings, joined with the settings that each head declares.
 //!
-//! Owns: name, kind with range, default, flag, meaning. From this list come the flags and their help, the reading of the file and
-//! of the environment, `polylog settings`, and the typed [`Settings`] that the rest of the node uses.
-//! Must not know: how values are read or which source wins.
-//!
-//! A name says its unit (`_bytes`, `_ms`), a bound ends in `_max`. The environment variable of `kafka.default_partitions` is
-//! `POLYLOG_KAFKA_DEFAULT_PARTITIONS`.
+//! Must not know: how values are parsed, or which source wins.
 
-use contract::settings::{DAY, Declaration, GIB, KIB, Kind, MIB, SECOND, TIB};
+use crate::heads;
+use contract::settings::{DAY, Declaration, GIB, Kind, MIB, SECOND, TIB};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-pub static LIST: &[Declaration] = Settings::LIST;
+/// Every setting of this binary: the node's own, then those of each head.
+pub fn all() -> impl Iterator<Item = &'static Declaration> {
+    Settings::LIST.iter().chain(heads::protocols().flat_map(|protocol| protocol.settings))
+}
+
+/// The settings that `polylog settings` shows. Debug and release builds show the same list.
+pub fn shown() -> impl Iterator<Item = &'static Declaration> {
+    let protocols = heads::protocols().filter(|protocol| !protocol.is_example);
+    Settings::LIST.iter().chain(protocols.flat_map(|protocol| protocol.settings))
+}
 
 contract::declare_settings! {
     pub struct Settings;
@@ -26,66 +31,17 @@ contract::declare_settings! {
     insecure_allow_anonymous: bool = "insecure_allow_anonymous", Kind::Switch, "false", Some(("insecure-allow-anonymous", "")),
         "Lets clients without credentials reach this node from other machines.";
 
-    kafka_bind: SocketAddr = "kafka.bind", Kind::Address, "127.0.0.1:9092", Some(("kafka", "ADDR")),
-        "Where Kafka clients connect: the address of the first listener.";
-    kafka_advertise: String = "kafka.advertise", Kind::Host, "", Some(("advertise", "HOST")),
-        "Host, or host:port, that the first listener tells its clients to connect to. Empty = the address it is bound to, or, if bound to all, the one the client came to.";
-    kafka_default_partitions: u64 = "kafka.default_partitions", Kind::Count { min: 1, max: 100_000 }, "1", None,
-        "Partitions of a topic whose maker did not say.";
-    kafka_auto_create_topics: bool = "kafka.auto_create_topics", Kind::Switch, "true", None,
-        "Makes a topic when a client first names it.";
-    kafka_accept_any_replication_factor: bool = "kafka.accept_any_replication_factor", Kind::Switch, "false", None,
-        "Takes replication factors other than 1 and -1, and means 1.";
-    kafka_request_bytes_max: u64 = "kafka.request_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "100MiB", None,
-        "Largest request; a client that announces more is disconnected.";
-    kafka_fetch_bytes_max: u64 = "kafka.fetch_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "55MiB", None,
-        "Most that one fetch is answered with, whatever the client would take; one batch always fits.";
-    kafka_fetch_session_partitions_max: u64 = "kafka.fetch_session_partitions_max", Kind::Count { min: 0, max: 10_000_000 }, "100000", None,
-        "Partitions remembered in the fetch session of one connection; beyond, the client sends them each time.";
-    kafka_inflight_requests_max: u64 = "kafka.inflight_requests_max", Kind::Count { min: 1, max: 10_000 }, "64", None,
-        "Requests of one connection under way at once; beyond, no more is read from it until one is answered.";
-    kafka_inflight_bytes_max: u64 = "kafka.inflight_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "8MiB", None,
-        "The same in bytes; one request of any size is always taken.";
-    kafka_output_bytes_max: u64 = "kafka.output_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "1MiB", None,
-        "Answers waiting to be sent on one connection; beyond, no more is read from it until the client takes some.";
-    kafka_request_bytes_per_s_min: u64 = "kafka.request_bytes_per_s_min", Kind::Size { min: 0, max: GIB }, "1KiB", None,
-        "A request that has begun must arrive at this pace, after kafka.request_grace_ms, or its connection is closed.";
-    kafka_request_grace_ms: u64 = "kafka.request_grace_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "30s", None,
-        "How long a request may take to arrive before its pace is looked at.";
-    kafka_idle_ms_max: u64 = "kafka.idle_ms_max", Kind::Time { min_ms: 10, max_ms: 30 * DAY }, "10m", None,
-        "A connection without a request for this long is closed.";
-    kafka_write_stall_ms: u64 = "kafka.write_stall_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "1m", None,
-        "A client that takes nothing of its answer for this long is disconnected.";
-    kafka_connections_max: u64 = "kafka.connections_max", Kind::Count { min: 1, max: 10_000_000 }, "10000", None,
-        "Open connections of all listeners; beyond, the oldest that never made a request is closed, or else the new one. Never more than the limit on open files allows.";
-    kafka_connections_per_address_max: u64 = "kafka.connections_per_address_max", Kind::Count { min: 1, max: 10_000_000 }, "5000", None,
-        "Open connections from one address; beyond, the oldest of them that never made a request is closed, or else the new one.";
-    kafka_group_session_timeout_ms_min: u64 = "kafka.group_session_timeout_ms_min", Kind::Time { min_ms: 1, max_ms: DAY }, "1s", None,
-        "Shortest session time-out that a member of a consumer group may ask for (group.min.session.timeout.ms).";
-    kafka_group_session_timeout_ms_max: u64 = "kafka.group_session_timeout_ms_max", Kind::Time { min_ms: 1, max_ms: DAY }, "30m", None,
-        "Longest session time-out that a member of a consumer group may ask for (group.max.session.timeout.ms).";
-    kafka_group_members_max: u64 = "kafka.group_members_max", Kind::Count { min: 1, max: 1_000_000 }, "10000", None,
-        "Members of one consumer group; beyond, a client that wants to join is refused (group.max.size).";
-    kafka_groups_max: u64 = "kafka.groups_max", Kind::Count { min: 1, max: 10_000_000 }, "100000", None,
-        "Consumer groups; beyond, what would make another is refused until one is deleted or forgotten.";
-    kafka_offsets_retention_ms: u64 = "kafka.offsets_retention_ms", Kind::Time { min_ms: 1, max_ms: 3650 * DAY }, "7d", None,
-        "How long a group without members keeps what it committed (offsets.retention.minutes).";
-    kafka_offsets_check_ms: u64 = "kafka.offsets_check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "10m", None,
-        "How often offsets past kafka.offsets_retention_ms are looked for (offsets.retention.check.interval.ms).";
-    kafka_offset_metadata_bytes_max: u64 = "kafka.offset_metadata_bytes_max", Kind::Size { min: 0, max: 32 * KIB }, "4KiB", None,
-        "Largest text that a client may keep with a committed offset (offset.metadata.max.bytes).";
-
-    amqp_bind: Option<SocketAddr> = "amqp.bind", Kind::AddressOrOff, "127.0.0.1:5672", Some(("amqp", "ADDR")),
-        "Where AMQP 0-9-1 clients connect: the address of the first listener. off = nowhere. If nobody has set it and the port is taken, the node serves without.";
-    amqp_management_bind: Option<SocketAddr> = "amqp.management_bind", Kind::AddressOrOff, "127.0.0.1:15672", None,
-        "Where RabbitMQ's tools look for its management API, which HTTP serves as well, below /api/. off = nowhere else; a taken port is left alone.";
-    amqp_heartbeat_ms: u64 = "amqp.heartbeat_ms", Kind::Time { min_ms: 0, max_ms: 65_535 * SECOND }, "1m", None,
-        "Heartbeat that AMQP clients are offered, in whole seconds; each decides for itself. 0 = none.";
-    amqp_write_stall_ms: u64 = "amqp.write_stall_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "1m", None,
-        "A client that takes nothing of what is sent to it for this long is disconnected.";
+    connections_max: u64 = "connections.max", Kind::Count { min: 1, max: 10_000_000 }, "10000", None,
+        "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts the oldest connection without a request, or refuses the new one.";
+    connections_per_address_max: u64 = "connections.per_address_max", Kind::Count { min: 1, max: 10_000_000 }, "5000", None,
+        "Open connections from one address, enforced like connections.max.";
+    connections_write_stall_ms: u64 = "connections.write_stall_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "1m", None,
+        "The node disconnects a client that reads none of its pending output for this long.";
 
     http_bind: SocketAddr = "http.bind", Kind::Address, "127.0.0.1:7070", Some(("http", "ADDR")),
         "Where HTTP is served: /v1/node, /v1/topics, /v1/groups, /metrics, /readyz, read-only and open to whoever reaches it; and RabbitMQ's management API, which asks for a user.";
+    amqp_management_bind: Option<SocketAddr> = "amqp.management_bind", Kind::AddressOrOff, "127.0.0.1:15672", None,
+        "Where RabbitMQ's tools look for its management API, which HTTP serves as well, below /api/. off = nowhere else; a taken port is left alone.";
 
     metrics_group_lag_series_max: u64 = "metrics.group_lag_series_max", Kind::Count { min: 0, max: 100_000 }, "1000", None,
         "Pairs of group and topic whose lag is on /metrics; beyond, those later by name are left out and counted.";
@@ -127,7 +83,7 @@ mod tests {
 
     #[test]
     fn every_default_is_a_value_of_its_kind() {
-        for setting in LIST {
+        for setting in all() {
             let value = setting.kind.read(setting.default).unwrap_or_else(|why| panic!("{} {why}", setting.name));
             assert_eq!(setting.kind.write(&value), setting.default, "{}", setting.name);
         }
@@ -135,13 +91,13 @@ mod tests {
 
     #[test]
     fn names_flags_and_variables_are_unique_and_bounds_say_so() {
-        let mut names: Vec<String> = LIST.iter().map(Declaration::env).collect();
-        names.extend(LIST.iter().filter_map(|setting| setting.flag).map(|(flag, _)| flag.to_owned()));
+        let mut names: Vec<String> = all().map(Declaration::env).collect();
+        names.extend(all().filter_map(|setting| setting.flag).map(|(flag, _)| flag.to_owned()));
         let count = names.len();
         names.sort();
         names.dedup();
         assert_eq!(names.len(), count);
-        for setting in LIST {
+        for setting in all() {
             assert!(setting.meaning.ends_with('.'), "{}", setting.name);
             let says_unit = |unit: &str| setting.name.split(['.', '_']).any(|word| word == unit);
             match setting.kind {

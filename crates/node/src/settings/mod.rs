@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Settings: one list (`list.rs`), four sources, one winner each.
+//! Merges settings from four sources: a flag beats the environment, then the file, then the default.
 //!
-//! Owns: precedence (flag, then environment, then file, then default), the listeners, and the promise that a wrong setting stops
-//! the start with its place and the nearest right name. Must not know: what the node does with them.
-//!
-//! `value.rs` reads and writes one value · `file.rs` finds names and lines in the file · `show.rs` prints the list.
+//! Owns: that precedence, and the list of listeners. An error names its location and the nearest valid setting.
+//! Must not know: how the node and the heads use the values.
 
 pub mod file;
 pub mod list;
@@ -12,10 +10,10 @@ pub mod show;
 
 pub use list::Settings;
 
+use crate::heads;
 use crate::text::nearest::nearest;
+use contract::Protocol;
 use contract::settings::{Declaration, Kind, Value, Values, read_host};
-use file::ListenerKind;
-use list::LIST;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -67,9 +65,10 @@ impl fmt::Display for Source {
 /// One place where clients connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
+    pub protocol: &'static str,
     pub name: String,
     pub bind: SocketAddr,
-    /// Host, and port if it is not the bound one, that clients are told. Kafka's only.
+    /// The host that clients are told to connect to, and the port if it differs from the bound port.
     pub advertise: Option<(String, Option<u16>)>,
     /// Somebody has asked for it: without it the node does not start.
     pub is_wanted: bool,
@@ -87,16 +86,15 @@ pub struct TlsFiles {
     pub client_ca: Option<PathBuf>,
 }
 
-/// Everything that was asked for.
+/// The configuration after all sources are merged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loaded {
     pub settings: Settings,
-    /// At least one; the first is the one that `kafka.bind` and `kafka.advertise` speak of.
-    pub kafka_listeners: Vec<Listener>,
-    /// Perhaps none; the first is the one that `amqp.bind` speaks of.
-    pub amqp_listeners: Vec<Listener>,
-    /// Value and source by name, for showing.
-    pub values: BTreeMap<&'static str, (Value, Source)>,
+    /// `PROTOCOL.bind` and `PROTOCOL.advertise` apply to the first listener of each protocol.
+    pub listeners: Vec<Listener>,
+    /// The values of the node's and the heads' settings.
+    pub values: Values,
+    pub sources: BTreeMap<&'static str, Source>,
 }
 
 /// The texts to be looked at, strongest source last.
@@ -116,7 +114,7 @@ pub struct Sources<'a> {
 /// The first setting that is unknown or does not fit.
 pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
     let mut values = BTreeMap::new();
-    for setting in LIST {
+    for setting in list::all() {
         let value = read(setting, setting.default, || "built in".to_owned())?;
         values.insert(setting.name, (value, Source::Default));
     }
@@ -129,7 +127,7 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
             let value = read(declaration(entry.name), &entry.text, place)?;
             values.insert(entry.name, (value, Source::File { line: entry.line }));
             if let Some((section, key @ ("bind" | "advertise"))) = entry.name.split_once('.')
-                && file.listeners.iter().any(|table| table.kind.section == section)
+                && file.listeners.iter().any(|table| table.protocol == section)
             {
                 let why = format!(
                     "{} and [[{section}.listener]] exclude each other: write {key} in the first listener",
@@ -147,8 +145,8 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
         {
             continue;
         }
-        let Some(setting) = LIST.iter().find(|setting| setting.env() == *variable) else {
-            let names = LIST.iter().map(Declaration::env);
+        let Some(setting) = list::all().find(|setting| setting.env() == *variable) else {
+            let names = list::all().map(Declaration::env);
             let hint = nearest(variable, names).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
             return Err(SettingsError {
                 place: "environment".to_owned(),
@@ -166,40 +164,49 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
         values.insert(setting.name, (value, Source::Flag));
     }
 
-    let settings =
-        Settings::from_values(&Values(values.iter().map(|(name, (value, _))| (*name, value.clone())).collect()));
     let path = sources.file.map(|(path, _)| path);
-    let given = |name: &str| values.get(name).is_some_and(|(_, source)| *source != Source::Default);
-    let mut kafka_listeners = listeners(&file, &file::KAFKA, path)?;
-    let advertise = read_host(&settings.kafka_advertise).ok();
-    match kafka_listeners.first_mut() {
-        None => kafka_listeners.push(Listener {
-            name: "default".to_owned(),
-            bind: settings.kafka_bind,
-            advertise,
-            is_wanted: true,
-            tls: None,
-        }),
-        Some(first) => {
-            if given("kafka.bind") {
-                first.bind = settings.kafka_bind;
-            }
-            if given("kafka.advertise") {
-                first.advertise = advertise;
-            }
-        }
+    let sources = values.iter().map(|(name, (_, source))| (*name, source.clone())).collect();
+    let values = Values(values.into_iter().map(|(name, (value, _))| (name, value)).collect());
+    let mut loaded = Loaded { settings: Settings::from_values(&values), listeners: Vec::new(), values, sources };
+    for protocol in heads::protocols() {
+        loaded.add_listeners(protocol, listeners(&file, protocol.name, path)?);
     }
-    let mut amqp_listeners = listeners(&file, &file::AMQP, path)?;
-    match (amqp_listeners.first_mut(), settings.amqp_bind) {
-        (None, Some(bind)) => {
-            let is_wanted = given("amqp.bind");
-            amqp_listeners.push(Listener { name: "default".to_owned(), bind, advertise: None, is_wanted, tls: None });
+    Ok(loaded)
+}
+
+/// The default of every setting, for tools that open a data directory without serving it.
+pub fn defaults() -> Values {
+    load(&Sources::default()).expect("a test checks that every default is valid").values
+}
+
+impl Loaded {
+    /// Adds the protocol's listeners from the file, or else its default listener. A `bind` of `off` adds none.
+    fn add_listeners(&mut self, protocol: &Protocol, mut listeners: Vec<Listener>) {
+        let is_given = |setting: &Declaration| self.sources[setting.name] != Source::Default;
+        let setting = protocol.setting("bind").expect("a test checks that every protocol declares `bind`");
+        let bind: Option<SocketAddr> = self.values.get(setting.name);
+        match (listeners.first_mut(), bind) {
+            (Some(_), _) if !is_given(setting) => {}
+            (_, None) => return,
+            (Some(first), Some(bind)) => first.bind = bind,
+            (None, Some(bind)) => listeners.push(Listener {
+                protocol: protocol.name,
+                name: "default".to_owned(),
+                bind,
+                advertise: None,
+                is_wanted: is_given(setting) || setting.kind == Kind::Address,
+                tls: None,
+            }),
         }
-        (Some(_), None) => amqp_listeners.clear(),
-        (Some(first), Some(bind)) if given("amqp.bind") => first.bind = bind,
-        _ => {}
+        if let Some(advertise) = protocol.setting("advertise").filter(|setting| is_given(setting)) {
+            listeners[0].advertise = read_host(&self.values.get::<String>(advertise.name)).ok();
+        }
+        self.listeners.append(&mut listeners);
     }
-    Ok(Loaded { settings, kafka_listeners, amqp_listeners, values })
+
+    pub fn listeners_of(&self, protocol: &str) -> impl Iterator<Item = &Listener> {
+        self.listeners.iter().filter(move |listener| listener.protocol == protocol)
+    }
 }
 
 fn resolve(host_and_port: &str) -> Result<SocketAddr, String> {
@@ -208,7 +215,7 @@ fn resolve(host_and_port: &str) -> Result<SocketAddr, String> {
 }
 
 fn declaration(name: &str) -> &'static Declaration {
-    LIST.iter().find(|setting| setting.name == name).expect("only names out of the list get here")
+    list::all().find(|setting| setting.name == name).expect("only names out of the list get here")
 }
 
 fn read(setting: &Declaration, text: &str, place: impl Fn() -> String) -> Result<Value, SettingsError> {
@@ -219,14 +226,9 @@ fn read(setting: &Declaration, text: &str, place: impl Fn() -> String) -> Result
 }
 
 /// The listeners of one kind that stand in the file.
-fn listeners(
-    file: &file::File,
-    kind: &'static ListenerKind,
-    path: Option<&Path>,
-) -> Result<Vec<Listener>, SettingsError> {
-    let section = kind.section;
+fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> Result<Vec<Listener>, SettingsError> {
     let mut listeners: Vec<Listener> = Vec::new();
-    for table in file.listeners.iter().filter(|table| table.kind == kind) {
+    for table in file.listeners.iter().filter(|table| table.protocol == section) {
         let place = |line: usize| format!("{}:{line}", path.unwrap_or_else(|| Path::new("")).display());
         let (mut name, mut bind, mut advertise) = (None, None, None);
         let (mut certificate, mut key_file, mut client_ca) = (None, None, None);
@@ -267,7 +269,7 @@ fn listeners(
             (None, None) if client_ca.is_some() => return Err(missing("tls_certificate")),
             (None, None) => None,
         };
-        listeners.push(Listener { name, bind, advertise, is_wanted: true, tls });
+        listeners.push(Listener { protocol: section, name, bind, advertise, is_wanted: true, tls });
     }
     Ok(listeners)
 }
@@ -296,14 +298,14 @@ mod tests {
             flags: vec![("kafka.bind", "127.0.0.1:3".into())],
         };
         let loaded = load(&sources).unwrap();
-        assert_eq!(loaded.settings.kafka_bind.port(), 3);
+        assert_eq!(loaded.values.get::<SocketAddr>("kafka.bind").port(), 3);
         assert_eq!(loaded.settings.shards, Some(2));
-        assert_eq!(loaded.settings.kafka_default_partitions, 3);
+        assert_eq!(loaded.values.get::<u64>("kafka.default_partitions"), 3);
         assert_eq!(loaded.settings.storage, "memory");
-        assert_eq!(loaded.settings.kafka_idle_ms_max, 600_000);
-        assert_eq!(loaded.values["kafka.bind"].1, Source::Flag);
-        assert_eq!(loaded.values["kafka.default_partitions"].1, Source::File { line: 4 });
-        assert_eq!(loaded.kafka_listeners[0].bind.port(), 3);
+        assert_eq!(loaded.values.get::<u64>("kafka.idle_ms_max"), 600_000);
+        assert_eq!(loaded.sources["kafka.bind"], Source::Flag);
+        assert_eq!(loaded.sources["kafka.default_partitions"], Source::File { line: 4 });
+        assert_eq!(loaded.listeners[0].bind.port(), 3);
     }
 
     #[test]
@@ -370,12 +372,14 @@ advertise = \"broker.example:19093\"
 ";
         let flags = vec![("kafka.advertise", "localhost".to_owned())];
         let loaded = load(&Sources { file: Some((Path::new("f"), text)), flags, ..Sources::default() }).unwrap();
-        let [inside, outside] = loaded.kafka_listeners.as_slice() else { panic!("{:?}", loaded.kafka_listeners) };
+        let [inside, outside] = loaded.listeners_of("kafka").collect::<Vec<_>>()[..] else {
+            panic!("{:?}", loaded.listeners)
+        };
         assert_eq!((inside.name.as_str(), inside.bind.port()), ("inside", 9092));
         assert_eq!(inside.advertise, Some(("localhost".to_owned(), None)));
         assert_eq!(outside.advertise, Some(("broker.example".to_owned(), Some(19093))));
 
-        assert_eq!(loaded.amqp_listeners.len(), 1);
+        assert_eq!(loaded.listeners_of("amqp").count(), 1);
 
         let wrong = |text: &str| load_file(text).unwrap_err();
         assert_eq!(
@@ -398,7 +402,7 @@ advertise = \"broker.example:19093\"
             let flags = flags.iter().map(|(name, text)| (*name, (*text).to_owned())).collect();
             let loaded = load(&Sources { file: Some((Path::new("f"), text)), flags, ..Sources::default() }).unwrap();
             let shown = |listener: Listener| (listener.name, listener.bind.port(), listener.is_wanted);
-            loaded.amqp_listeners.into_iter().map(shown).collect::<Vec<_>>()
+            loaded.listeners_of("amqp").cloned().map(shown).collect::<Vec<_>>()
         };
         let one = |name: &str, port, is_wanted| vec![(name.to_owned(), port, is_wanted)];
         assert_eq!(listeners("", &[]), one("default", 5672, false));

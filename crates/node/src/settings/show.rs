@@ -2,16 +2,15 @@
 //! `polylog settings`: the list as a table for people and as JSON for programs.
 
 use super::Loaded;
-use super::list::LIST;
+use super::list;
 use serde::Serialize;
 use std::fmt::Write;
 
 /// The list as a table: a line of facts each, and the meaning under it.
 pub fn table(loaded: &Loaded) -> String {
-    let rows: Vec<[String; 4]> = LIST
-        .iter()
+    let rows: Vec<[String; 4]> = list::shown()
         .map(|setting| {
-            let (value, source) = &loaded.values[setting.name];
+            let (value, source) = (&loaded.values.0[setting.name], &loaded.sources[setting.name]);
             let mut shown = quoted(&setting.kind.write(value));
             if *source != super::Source::Default {
                 let _ = write!(shown, " ({source}; default {})", quoted(setting.default));
@@ -36,14 +35,14 @@ pub fn table(loaded: &Loaded) -> String {
         }
     };
     line(&headings, "");
-    for (row, setting) in rows.iter().zip(LIST) {
+    for (row, setting) in rows.iter().zip(list::shown()) {
         line(row, setting.meaning);
     }
     text.push_str(
         "\nA flag beats the environment, the environment beats the file (--config FILE.toml), the file beats the default.\n\
          The variable of kafka.default_partitions is POLYLOG_KAFKA_DEFAULT_PARTITIONS. Further listeners stand in the file:\n\
-         [[kafka.listener]] with name, bind and advertise, [[amqp.listener]] with name and bind. Each speaks TLS if it has tls_certificate and tls_key\n\
-         (files in PEM), and lets in only whom tls_client_ca vouches for.\n",
+         [[PROTOCOL.listener]] with name, bind and, if the protocol has that setting, advertise.\n\
+         tls_certificate and tls_key (PEM files) turn on TLS. tls_client_ca requires client certificates.\n",
     );
     text
 }
@@ -70,10 +69,9 @@ struct Row {
 /// # Errors
 /// The library's, which text never gives.
 pub fn json(loaded: &Loaded) -> Result<String, serde_json::Error> {
-    let rows: Vec<Row> = LIST
-        .iter()
+    let rows: Vec<Row> = list::shown()
         .map(|setting| {
-            let (value, source) = &loaded.values[setting.name];
+            let (value, source) = (&loaded.values.0[setting.name], &loaded.sources[setting.name]);
             Row {
                 name: setting.name,
                 unit: setting.kind.unit(),

@@ -8,9 +8,10 @@
 //!      -> identity says "made" -> hello to every shard
 //! ```
 
+use crate::heads;
 use crate::process::clock::Clock;
 use crate::process::random;
-use head_kafka::coordinator::{self, GroupSettings};
+use contract::settings::Values;
 use kernel::Shard;
 use kernel::shard::{Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
 use media::disk::real::{DirLock, RealDisk};
@@ -49,8 +50,8 @@ pub struct StorageSettings {
     pub producer_expiry_ms: u64,
     /// Over all shards.
     pub producers_max: u32,
-    /// For the machine of Kafka's groups, whose notes stand in the log.
-    pub groups: GroupSettings,
+    /// Configures the heads' coordinators.
+    pub values: Values,
 }
 
 enum Medium {
@@ -236,7 +237,7 @@ impl Storage {
         let (frames, log_bytes) =
             (opened.frames.len(), opened.frames.iter().map(|(_, body)| body.len()).sum::<usize>());
         let (objects, segments, runs) = (loaded.objects(), loaded.segments(), loaded.runs());
-        let machines = coordinator::machines(&self.settings.groups);
+        let machines = heads::coordinators(&self.settings.values);
         let opened_shard =
             Shard::open(config, loaded, opened, machines, clock.now()).map_err(|error| failed(&Told(&error)))?;
         // What a start's time depends on, beside the time: docs/internals/recovery.md has the formula.

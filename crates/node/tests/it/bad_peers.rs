@@ -104,8 +104,8 @@ fn ten_thousand_half_open_connections_harm_nobody() {
     let dir = TestDir::new();
     let connections_max = (count + 100).to_string();
     let settings = [
-        ("POLYLOG_KAFKA_CONNECTIONS_MAX", connections_max.as_str()),
-        ("POLYLOG_KAFKA_CONNECTIONS_PER_ADDRESS_MAX", connections_max.as_str()),
+        ("POLYLOG_CONNECTIONS_MAX", connections_max.as_str()),
+        ("POLYLOG_CONNECTIONS_PER_ADDRESS_MAX", connections_max.as_str()),
     ];
     let node = Node::start_with(&dir.data(), &settings);
     let mut client = Client::connect(node.kafka);
@@ -132,7 +132,7 @@ fn ten_thousand_half_open_connections_harm_nobody() {
 #[test]
 fn at_the_bound_on_connections_those_that_said_nothing_make_room() {
     let dir = TestDir::new();
-    let node = Node::start_with(&dir.data(), &[("POLYLOG_KAFKA_CONNECTIONS_MAX", "20")]);
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_CONNECTIONS_MAX", "20")]);
     let mut talking = Client::connect(node.kafka);
     talking.make_topic("t");
     let mut silent: Vec<Client> = (0..30).map(|_| Client::connect(node.kafka)).collect();
@@ -147,7 +147,7 @@ fn at_the_bound_on_connections_those_that_said_nothing_make_room() {
 #[test]
 fn a_client_that_does_not_take_its_answers_is_ended_and_memory_stays_bounded() {
     let dir = TestDir::new();
-    let settings = [("POLYLOG_KAFKA_WRITE_STALL_MS", "500ms"), ("POLYLOG_KAFKA_OUTPUT_BYTES_MAX", "1MiB")];
+    let settings = [("POLYLOG_CONNECTIONS_WRITE_STALL_MS", "500ms"), ("POLYLOG_KAFKA_OUTPUT_BYTES_MAX", "1MiB")];
     let node = Node::start_with(&dir.data(), &settings);
     let mut client = Client::connect(node.kafka);
     client.make_topic("t");
@@ -182,7 +182,7 @@ fn consumers_that_take_nothing_hold_one_budget_and_keep_nobody_out() {
         ("POLYLOG_KAFKA_DEFAULT_PARTITIONS", "16"),
         ("POLYLOG_MEMORY_TAIL_BYTES_MAX", "4MiB"),
         ("POLYLOG_MEMORY_FETCH_BYTES_MAX", "20MiB"),
-        ("POLYLOG_KAFKA_WRITE_STALL_MS", "300ms"),
+        ("POLYLOG_CONNECTIONS_WRITE_STALL_MS", "300ms"),
     ];
     let node = Node::start_with(&dir.data(), &settings);
     let mut client = Client::connect(node.kafka);

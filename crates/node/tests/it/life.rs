@@ -106,8 +106,8 @@ fn health_readiness_and_metrics_are_served() {
         "polylog_connections 1",
         "polylog_topics{shard=\"0\"} 1",
         "polylog_appended_records_total{shard=\"0\"} 2",
-        "polylog_kafka_requests_total{api=\"Produce\",error_code=\"0\"} 1",
-        "polylog_kafka_request_duration_seconds_count{api=\"Produce\"} 1",
+        "polylog_requests_total{protocol=\"kafka\",api=\"Produce\",error_code=\"0\"} 1",
+        "polylog_request_duration_seconds_count{protocol=\"kafka\",api=\"Produce\"} 1",
     ] {
         assert!(metrics.lines().any(|found| found == line), "{line} is not in:\n{metrics}");
     }

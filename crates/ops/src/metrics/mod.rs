@@ -5,25 +5,21 @@
 //! Hot paths add to an atomic each, relaxed; shards keep their own figures and are asked at a scrape, and so is whatever is a level
 //! ([`Levels`]). The page of each figure's meaning is `docs/user/metrics.md`; a test holds it to the text.
 
+mod protocol;
 mod rabbitmq;
 mod text;
 
+pub use protocol::ProtocolMetrics;
+
 use crate::histogram::Histogram;
 use kernel::shard::ShardFigures;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// The media type of [`Metrics::text`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
-
-/// Api numbers with figures of their own; the head announces fewer. What is beyond is not counted.
-const APIS_MAX: usize = 128;
-
-/// Error codes with a counter of their own, starting at `ERROR_CODE_FIRST`; a code beyond them is counted as the last one.
-const ERROR_CODES: usize = 160;
-/// The lowest wire code: "unknown server error".
-const ERROR_CODE_FIRST: i16 = -1;
 
 /// A counter that only grows.
 #[derive(Debug, Default)]
@@ -76,17 +72,6 @@ impl Gauge {
     }
 }
 
-/// What a connection speaks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Protocol {
-    Kafka = 0,
-    Http = 1,
-    Amqp = 2,
-}
-
-const PROTOCOLS: [(Protocol, &str); 3] =
-    [(Protocol::Kafka, "kafka"), (Protocol::Http, "http"), (Protocol::Amqp, "amqp")];
-
 /// Why a client's connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
@@ -138,33 +123,17 @@ pub struct Made {
     pub running: Gauge,
 }
 
-/// Figures of one api of a head.
-#[derive(Debug)]
-struct ApiFigures {
-    name: &'static str,
-    duration: Histogram,
-    by_error_code: [AtomicU64; ERROR_CODES],
-}
-
 /// Everything that is counted.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Metrics {
-    pub connections: Gauge,
-    /// By protocol: how many have come, and how many have gone.
-    opened: [Counter; PROTOCOLS.len()],
-    ended: [Counter; PROTOCOLS.len()],
     pub connections_accepted: Counter,
     /// At a bound on connections, or while out of file descriptors.
     pub connections_refused: Counter,
     /// Half-open connections asked to close to make room for new ones.
     pub connections_evicted: Counter,
     pub connection_panics: Counter,
-    /// Open channels of AMQP clients.
-    pub amqp_channels: Gauge,
     pub accept_failures: Counter,
     closed: [Counter; CLOSE_REASONS.len()],
-    received: [Counter; PROTOCOLS.len()],
-    sent: [Counter; PROTOCOLS.len()],
     /// Bytes of requests that are arriving, held for connections now.
     pub input: Gauge,
     /// The same of answers that are leaving.
@@ -192,44 +161,7 @@ pub struct Metrics {
     pub shard_drain: Histogram,
     pub shard_handovers: Counter,
     scrapes: Counter,
-    apis: [OnceLock<ApiFigures>; APIS_MAX],
-}
-
-impl Default for Metrics {
-    fn default() -> Metrics {
-        Metrics {
-            connections: Gauge::default(),
-            opened: Default::default(),
-            ended: Default::default(),
-            connections_accepted: Counter::default(),
-            connections_refused: Counter::default(),
-            connections_evicted: Counter::default(),
-            connection_panics: Counter::default(),
-            amqp_channels: Gauge::default(),
-            accept_failures: Counter::default(),
-            closed: Default::default(),
-            received: Default::default(),
-            sent: Default::default(),
-            input: Gauge::default(),
-            output: Gauge::default(),
-            fetch_memory: Gauge::default(),
-            request_memory_waits: Counter::default(),
-            fetch_memory_waits: Counter::default(),
-            wal_flush: Histogram::default(),
-            wal_append: Histogram::default(),
-            wal_frames: Counter::default(),
-            wal_written: Counter::default(),
-            fetch_read: Histogram::default(),
-            blob_read: Histogram::default(),
-            blob_read_bytes: Counter::default(),
-            blob_read_failures: Counter::default(),
-            made: Default::default(),
-            shard_drain: Histogram::default(),
-            shard_handovers: Counter::default(),
-            scrapes: Counter::default(),
-            apis: std::array::from_fn(|_| OnceLock::new()),
-        }
-    }
+    protocols: Mutex<BTreeMap<&'static str, Arc<ProtocolMetrics>>>,
 }
 
 /// What is looked at when the page is asked for, because it is a level or belongs to others.
@@ -287,31 +219,23 @@ pub struct GroupLag {
 }
 
 impl Metrics {
-    /// Bytes that came from clients.
-    pub fn received(&self, protocol: Protocol) -> &Counter {
-        &self.received[protocol as usize]
+    /// The counters of one protocol, registered on first use. Takes a lock, so hot paths keep the result.
+    pub fn protocol(&self, name: &'static str) -> Arc<ProtocolMetrics> {
+        self.protocols.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default().clone()
     }
 
-    /// Bytes that went to them.
-    pub fn sent(&self, protocol: Protocol) -> &Counter {
-        &self.sent[protocol as usize]
+    fn protocols(&self) -> BTreeMap<&'static str, Arc<ProtocolMetrics>> {
+        self.protocols.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// A client of this protocol has come in.
-    pub fn open(&self, protocol: Protocol) {
-        self.connections.add(1);
-        self.opened[protocol as usize].add(1);
-    }
-
-    /// It is gone.
-    pub fn gone(&self, protocol: Protocol) {
-        self.connections.sub(1);
-        self.ended[protocol as usize].add(1);
+    /// The number of open client connections, over all protocols.
+    pub fn connections(&self) -> u64 {
+        self.protocols().values().map(|protocol| protocol.connections()).sum()
     }
 
     /// All bytes that came from clients and went to them.
     pub fn moved_bytes(&self) -> u64 {
-        self.received.iter().chain(&self.sent).map(Counter::get).sum()
+        self.protocols().values().map(|protocol| protocol.received.get() + protocol.sent.get()).sum()
     }
 
     /// A client's connection has ended.
@@ -322,21 +246,6 @@ impl Metrics {
     /// Background work of one kind.
     pub fn made(&self, what: Making) -> &Made {
         &self.made[what as usize]
-    }
-
-    /// Counts one answered request: the head's number and name of the api, its first error code, and the time from the request's
-    /// arrival until its answer was queued.
-    pub fn served(&self, api: i16, name: &'static str, error_code: i16, took_us: u64) {
-        let Some(slot) = usize::try_from(api).ok().and_then(|api| self.apis.get(api)) else { return };
-        let figures = slot.get_or_init(|| ApiFigures {
-            name,
-            duration: Histogram::default(),
-            by_error_code: std::array::from_fn(|_| AtomicU64::new(0)),
-        });
-        figures.duration.add_us(took_us);
-        let index = i32::from(error_code) - i32::from(ERROR_CODE_FIRST);
-        let index = usize::try_from(index).unwrap_or(0).min(ERROR_CODES - 1);
-        figures.by_error_code[index].fetch_add(1, Ordering::Relaxed);
     }
 
     /// The text for a scrape.
@@ -361,21 +270,27 @@ mod tests {
         const EACH: u64 = 2_000_000;
         for threads in [1, 2, 4] {
             let metrics = Metrics::default();
+            let kafka = metrics.protocol("kafka");
             let began = Instant::now();
             std::thread::scope(|scope| {
                 for _ in 0..threads {
                     scope.spawn(|| {
                         for number in 0..EACH {
                             // All that is counted for one request with one batch, though the log's part is shared by many.
-                            metrics.received(Protocol::Kafka).add(1_000);
+                            kafka.received.add(1_000);
                             metrics.shard_drain.add_us(number % 64);
                             metrics.wal_frames.add(1);
                             metrics.wal_written.add(1_000);
                             metrics.wal_flush.add_us(number % 512);
                             metrics.wal_append.add_us(number % 512);
                             metrics.shard_drain.add_us(number % 64);
-                            metrics.served(0, "Produce", 0, number % 1_024);
-                            metrics.sent(Protocol::Kafka).add(60);
+                            kafka.count(contract::Served {
+                                api: "Produce",
+                                error_code: 0,
+                                count: 1,
+                                took_us: number % 1_024,
+                            });
+                            kafka.sent.add(60);
                         }
                     });
                 }

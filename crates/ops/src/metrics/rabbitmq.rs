@@ -6,7 +6,7 @@
 //!
 //! Source: the names on the page of RabbitMQ 4's plugin, and those that its Grafana dashboards ask for.
 
-use super::{Levels, Metrics, Protocol};
+use super::{Levels, Metrics};
 use kernel::shard::ShardFigures;
 use std::fmt::{self, Write};
 
@@ -18,7 +18,7 @@ type Figure = fn(&ShardFigures) -> u64;
 /// Writes them behind what is there.
 pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Result {
     let sum = |figure: Figure| levels.shards.iter().map(figure).sum::<u64>();
-    let (came, went) = (metrics.opened[Protocol::Amqp as usize].get(), metrics.ended[Protocol::Amqp as usize].get());
+    let amqp = metrics.protocol("amqp");
     let mut one = |name: &str, kind: &str, labels: &str, value: u64| {
         writeln!(out, "# HELP rabbitmq_{name} As RabbitMQ has it")?;
         writeln!(out, "# TYPE rabbitmq_{name} {kind}\nrabbitmq_{name}{labels} {value}")
@@ -32,8 +32,8 @@ pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Resul
     one("build_info", "untyped", &build, 1)?;
 
     let gauges = [
-        ("connections", came - went.min(came)),
-        ("channels", metrics.amqp_channels.get()),
+        ("connections", amqp.connections()),
+        ("channels", amqp.channels.get()),
         ("queues", sum(|figures| figures.queues)),
         ("consumers", sum(|figures| figures.queue_consumers)),
         ("queue_messages_ready", sum(|figures| figures.queue_ready)),
@@ -45,8 +45,8 @@ pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Resul
     for (name, value) in gauges {
         one(name, "gauge", "", value)?;
     }
-    one("connections_opened_total", "counter", "", came)?;
-    one("connections_closed_total", "counter", "", went)?;
+    one("connections_opened_total", "counter", "", amqp.opened.get())?;
+    one("connections_closed_total", "counter", "", amqp.ended.get())?;
 
     let counts: [(&str, Figure); 10] = [
         ("received", |figures| figures.queue_received),

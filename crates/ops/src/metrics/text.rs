@@ -7,10 +7,7 @@
 //! Every family is written at every scrape, with or without samples, so that the names do not depend on what has happened.
 
 use super::rabbitmq;
-use super::{
-    ApiFigures, CLOSE_REASONS, Counter, ERROR_CODE_FIRST, GroupLevels, Histogram, Levels, MAKINGS, Made, Metrics,
-    PROTOCOLS,
-};
+use super::{CLOSE_REASONS, Counter, GroupLevels, Histogram, Levels, MAKINGS, Made, Metrics};
 use kernel::shard::ShardFigures;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text};
@@ -18,8 +15,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// The text of everything.
 pub fn write(metrics: Arc<Metrics>, levels: Levels) -> Result<String, fmt::Error> {
@@ -107,7 +103,7 @@ impl Collector for Scrape {
         let page = &mut Page { encoder: &mut encoder };
         self.node(page)?;
         self.connections(page)?;
-        self.kafka(page)?;
+        self.requests(page)?;
         self.groups(page)?;
         self.memory(page)?;
         self.log(page)?;
@@ -129,7 +125,7 @@ impl Scrape {
 
     fn connections(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let metrics = &*self.metrics;
-        page.levels("connections", Of::Things, "Open connections of clients", one(metrics.connections.get()))?;
+        page.levels("connections", Of::Things, "Open connections of clients", one(metrics.connections()))?;
         let counts: [(&str, &str, &Counter); 5] = [
             ("connections_accepted", "Connections let in", &metrics.connections_accepted),
             (
@@ -150,28 +146,28 @@ impl Scrape {
         }
         let closed = CLOSE_REASONS.map(|(reason, word)| (word, metrics.closed[reason as usize].get()));
         page.counts("connections_closed", Of::Things, "Connections ended, by reason", labelled("reason", closed))?;
-        let received = PROTOCOLS.map(|(protocol, word)| (word, metrics.received(protocol).get()));
+        let received = metrics.protocols().into_iter().map(|(name, protocol)| (name, protocol.received.get()));
         page.counts("received", Of::Bytes, "Came from clients", labelled("protocol", received))?;
-        let sent = PROTOCOLS.map(|(protocol, word)| (word, metrics.sent(protocol).get()));
+        let sent = metrics.protocols().into_iter().map(|(name, protocol)| (name, protocol.sent.get()));
         page.counts("sent", Of::Bytes, "Went to clients", labelled("protocol", sent))
     }
 
-    fn kafka(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let apis: Vec<&ApiFigures> = self.metrics.apis.iter().filter_map(OnceLock::get).collect();
-        let durations = labelled("api", apis.iter().map(|figures| (figures.name, &figures.duration)));
-        let help = "Arrival of a request until its answer is queued; for Fetch and JoinGroup the wait that the client asked for is in it";
-        page.durations("kafka_request_duration", help, durations)?;
-        let mut requests = Vec::new();
-        for figures in apis {
-            for (index, count) in figures.by_error_code.iter().enumerate() {
-                let count = count.load(Ordering::Relaxed);
-                let code = index as i64 + i64::from(ERROR_CODE_FIRST);
-                if count > 0 {
-                    requests.push((vec![("api", figures.name.to_owned()), ("error_code", code.to_string())], count));
+    fn requests(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let protocols = self.metrics.protocols();
+        let (mut durations, mut requests) = (Vec::new(), Vec::new());
+        for (name, protocol) in &protocols {
+            for api in protocol.apis() {
+                let labels = vec![("protocol", (*name).to_owned()), ("api", api.name.to_owned())];
+                for (code, count) in api.outcomes() {
+                    requests.push(([&labels[..], &[("error_code", code.to_string())]].concat(), count));
                 }
+                durations.push((labels, &api.duration));
             }
         }
-        page.counts("kafka_requests", Of::Things, "Requests answered, by api and first error code", requests)?;
+        let help = "Time from the arrival of a request until its answer is queued, including any long-poll wait";
+        page.durations("request_duration", help, durations)?;
+        let help = "Requests answered, by the first error code of the protocol; 0 is success, and -1 includes nacks";
+        page.counts("requests", Of::Things, help, requests)?;
         let help = "Asking shards for records until all asked for are there; waiting for new records is not in it";
         page.durations("fetch_read", help, one(&self.metrics.fetch_read))
     }
@@ -365,7 +361,7 @@ impl Scrape {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::{CloseReason, DiskLevels, GroupLag, Making, Protocol};
+    use crate::metrics::{CloseReason, DiskLevels, GroupLag, Making};
     use std::collections::{BTreeMap, BTreeSet};
     use std::path::{Path, PathBuf};
 
@@ -375,14 +371,15 @@ mod tests {
     /// A page on which every family has a sample.
     fn full() -> String {
         let metrics = Arc::new(Metrics::default());
-        metrics.received(Protocol::Kafka).add(10);
-        metrics.connections.add(3);
-        metrics.connections.sub(1);
+        let kafka = metrics.protocol("kafka");
+        kafka.received.add(10);
+        kafka.opened.add(3);
+        kafka.ended.add(1);
         metrics.closed(CloseReason::Fault);
         metrics.wal_flush.add_us(120);
         metrics.made(Making::Checkpoint).put_bytes.add(5);
-        metrics.served(0, "Produce", 0, 900);
-        metrics.served(0, "Produce", 3, 900);
+        kafka.count(contract::Served { api: "Produce", error_code: 0, count: 1, took_us: 900 });
+        kafka.count(contract::Served { api: "Produce", error_code: 3, count: 1, took_us: 900 });
         let groups = GroupLevels {
             by_state: vec![("Stable".into(), 1)],
             lags: vec![GroupLag { group: "a \"group\"".into(), topic: "t".into(), records: 7 }],
@@ -464,8 +461,8 @@ mod tests {
             "polylog_tail_bytes{shard=\"1\"} 0",
             "polylog_memory_bytes{owner=\"tail\"} 7",
             "polylog_appended_bytes_total{shard=\"0\"} 99",
-            "polylog_kafka_requests_total{api=\"Produce\",error_code=\"3\"} 1",
-            "polylog_kafka_request_duration_seconds_count{api=\"Produce\"} 2",
+            "polylog_requests_total{protocol=\"kafka\",api=\"Produce\",error_code=\"3\"} 1",
+            "polylog_request_duration_seconds_count{protocol=\"kafka\",api=\"Produce\"} 2",
             "polylog_kafka_group_lag{group=\"a \\\"group\\\"\",topic=\"t\"} 7",
         ] {
             assert!(text.lines().any(|found| found == line), "{line} is not in:\n{text}");
@@ -603,16 +600,5 @@ mod tests {
         let fresh = Arc::new(Metrics::default()).text(Levels::default()).unwrap();
         let fresh: Vec<String> = families(&fresh).into_keys().collect();
         assert_eq!(fresh, families(&full()).into_keys().collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn no_api_and_no_error_code_is_out_of_range() {
-        let metrics = Arc::new(Metrics::default());
-        for (api, code) in [(-1, 0), (i16::MAX, 0), (1, i16::MIN), (1, i16::MAX)] {
-            metrics.served(api, "Fetch", code, 1);
-        }
-        let text = metrics.text(Levels::default()).unwrap();
-        assert!(text.contains("polylog_kafka_requests_total{api=\"Fetch\",error_code=\"-1\"} 1\n"), "{text}");
-        assert!(text.contains("polylog_kafka_requests_total{api=\"Fetch\",error_code=\"158\"} 1\n"), "{text}");
     }
 }

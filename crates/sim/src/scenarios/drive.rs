@@ -21,6 +21,7 @@ use crate::process::Output;
 use crate::service::Service;
 use crate::sometimes::Sightings;
 use crate::world::{Death, Refused, World};
+use head_kafka::Kafka;
 use std::fmt::Debug;
 
 /// What is wrong, in words, ends the run.
@@ -268,7 +269,7 @@ pub trait Wired {
     fn step(&mut self, step: Self::Step) -> Checked;
 
     /// The connections, and the process behind them.
-    fn wire(&mut self) -> (&mut Service, &mut World);
+    fn wire(&mut self) -> (&mut Service<Kafka>, &mut World);
 
     fn client_count(&self) -> usize;
 

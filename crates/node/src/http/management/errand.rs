@@ -14,7 +14,8 @@ use crate::node::Node;
 use crate::process::random;
 use crate::shards::shard_cell::Mail;
 use bytes::{Bytes, BytesMut};
-use head_amqp::connection::{Connection, Question};
+use contract::{Event, Session, Stream, Submission, login};
+use head_amqp::connection::Connection;
 use head_amqp::wire::frame::{self, ContentHeader};
 use head_amqp::wire::methods::{ChannelClose, ChannelOpen, ConnectionOpen, ConnectionStartOk, ConnectionTuneOk};
 use head_amqp::wire::{Method, Table};
@@ -97,15 +98,13 @@ impl Errand {
     fn let_in(&mut self, principal: &Principal, namespace: NamespaceId) {
         let now = self.node.clock.now();
         while let Some(question) = self.connection.poll_question() {
-            match question {
-                Question::Login(_) => self.connection.handle_login(now, Some(principal.clone())),
-                Question::Open { .. } => {
-                    let catalog = self.node.catalog.load();
-                    let settled = catalog.access.namespaces().find(|(_, known)| known.id == namespace);
-                    settled.iter().for_each(|(_, known)| self.connection.set_policies(self.node.policies.of(known)));
-                    self.connection.handle_open(now, &catalog, Ok(namespace));
-                }
-            }
+            let catalog = self.node.catalog.load();
+            let verdict = login::trust(
+                &question,
+                &Ctx { principal: principal.clone(), namespace, holder: self.holder },
+                &catalog,
+            );
+            self.connection.handle_event(now, &catalog, Event::Verdict(verdict));
         }
     }
 
@@ -186,25 +185,25 @@ impl Errand {
             let now = self.node.clock.now();
             let catalog = self.node.catalog.load();
             for delivery in self.deliveries.drain(..) {
-                match delivery {
-                    Delivery::Reply(ticket, reply) => self.connection.handle_reply(now, &catalog, ticket, reply),
-                    Delivery::Records(records) => self.connection.handle_deliveries(now, records),
-                    Delivery::Notice(notice) => self.connection.handle_notice(now, notice),
-                    Delivery::Wake(watch) => self.connection.handle_wake(now, watch),
-                    _ => {}
-                }
+                let event = match delivery {
+                    Delivery::Reply(ticket, reply) => Event::Reply(ticket, reply),
+                    Delivery::Wake(watch) => Event::Wake(watch),
+                    Delivery::Records(records) => Event::Records(records),
+                    Delivery::Notice(notice) => Event::Notice(notice),
+                    _ => continue,
+                };
+                self.connection.handle_event(now, &catalog, event);
             }
         }
     }
 
     /// Hands on what the connection asks, and takes what it says.
     fn work(&mut self) {
-        let ctx = Arc::new(self.connection.ctx().clone());
         loop {
             let mut mailed = Vec::new();
-            while let Some((shard, ticket, command)) = self.connection.poll_command() {
+            while let Some(Submission { shard, ctx, ticket, command }) = self.connection.poll_command() {
                 if let Some(cell) = self.node.shard(shard) {
-                    cell.put(Mail::Command { ctx: ctx.clone(), ticket, command });
+                    cell.put(Mail::Command { ctx, ticket, command });
                     mailed.push(shard);
                 }
             }
@@ -244,7 +243,7 @@ fn is_news(method: &Method) -> bool {
 
 impl Drop for Errand {
     fn drop(&mut self) {
-        let Ctx { principal, namespace, .. } = self.connection.ctx().clone();
+        let Ctx { principal, namespace, .. } = Ctx::clone(self.connection.ctx());
         let cell = self.node.shard(self.node.catalog.load().cell(namespace));
         if let Some(cell) = cell {
             let ctx = Arc::new(Ctx { principal, namespace, holder: self.holder });

@@ -21,7 +21,7 @@ use crate::rng::Rng;
 use crate::service::Service;
 use crate::world::{Death, World};
 use bytes::BytesMut;
-use head_amqp::connection::Connection;
+use head_amqp::Amqp;
 use head_amqp::wire::methods::{
     BasicAck, BasicConsume, BasicNack, BasicPublish, BasicQos, ConfirmSelect, ExchangeDeclare, QueueBind, QueueDeclare,
     TxCommit, TxSelect,
@@ -67,7 +67,7 @@ struct Client {
 struct Run<'a> {
     world: World,
     options: &'a Options,
-    service: Service<Connection>,
+    service: Service<Amqp>,
     clients: Vec<Client>,
     judge: Judge,
 }
@@ -128,7 +128,8 @@ impl<'a> Run<'a> {
         world.storm_one_in = storage.storm_one_in;
         world.rival_at_death = storage.odds.swarm.has(Fault::Rival);
         let late = storage.odds.swarm.has(Fault::Late);
-        let service = Service::of_amqp(setup.seed, options.manners.clone(), late, storage.settings.shard_count);
+        let service =
+            Service::new(setup.seed, Amqp::default(), options.manners.clone(), late, storage.settings.shard_count);
         let mut clients = Vec::new();
         for number in 0..options.producers + options.consumers {
             let mut rng = Rng::of(setup.seed, 2000 + u64::from(number));

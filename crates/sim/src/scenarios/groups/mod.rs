@@ -23,6 +23,7 @@ use crate::rng::{Rng, scatter};
 use crate::service::Service;
 use crate::world::{Death, World};
 use bytes::Bytes;
+use head_kafka::Kafka;
 use head_kafka::Settings;
 use judge::{Before, Credentials, Judge};
 use kafka_protocol::messages::{GroupId, TopicName};
@@ -142,7 +143,7 @@ struct Run<'a> {
     options: &'a Options,
     history: History,
     clients: Vec<Client>,
-    service: Service,
+    service: Service<Kafka>,
     judge: Judge,
     /// What the broker speaks, once known.
     spoken: BTreeMap<i16, (i16, i16)>,
@@ -197,7 +198,13 @@ impl<'a> Run<'a> {
             options,
             history: History::default(),
             clients,
-            service: Service::new(setup.seed, Settings::default(), manners, late, storage.settings.shard_count),
+            service: Service::new(
+                setup.seed,
+                Kafka(Settings::default().into()),
+                manners,
+                late,
+                storage.settings.shard_count,
+            ),
             judge: Judge::default(),
             spoken: BTreeMap::new(),
             topics: BTreeMap::new(),
@@ -537,7 +544,7 @@ impl Wired for Run<'_> {
         self.carry(step)
     }
 
-    fn wire(&mut self) -> (&mut Service, &mut World) {
+    fn wire(&mut self) -> (&mut Service<Kafka>, &mut World) {
         (&mut self.service, &mut self.world)
     }
 

@@ -24,6 +24,7 @@ use crate::service::Service;
 use crate::value;
 use crate::world::{Death, World};
 use bytes::Bytes;
+use head_kafka::Kafka;
 use head_kafka::Settings;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -112,7 +113,7 @@ struct Run<'a> {
     options: &'a Options,
     history: History,
     clients: Vec<Client>,
-    service: Service,
+    service: Service<Kafka>,
     /// Topics as clients learnt them.
     topics: BTreeMap<u32, Uuid>,
     next_values: Vec<u64>,
@@ -158,7 +159,7 @@ impl<'a> Run<'a> {
             clients,
             service: Service::new(
                 setup.seed,
-                Settings::default(),
+                Kafka(Settings::default().into()),
                 options.manners.clone(),
                 storage.odds.swarm.has(Fault::Late),
                 storage.settings.shard_count,
@@ -746,7 +747,7 @@ impl Wired for Run<'_> {
         self.carry(step)
     }
 
-    fn wire(&mut self) -> (&mut Service, &mut World) {
+    fn wire(&mut self) -> (&mut Service<Kafka>, &mut World) {
         (&mut self.service, &mut self.world)
     }
 

@@ -1,0 +1,217 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The side of a connection that its driver sees: the contract's traits, login verdicts and request metrics.
+//!
+//! Must not know: the meaning of a method.
+
+use super::{Asked, Connection};
+use crate::errors::Refusal;
+use crate::map;
+use crate::session::{ChannelKey, Opened};
+use crate::wire::{MethodId, ShortString};
+use bytes::{Bytes, BytesMut};
+use contract::login::{self, Question, Revocation, Verdict};
+use contract::view::{ClientView, ConsumerView};
+use contract::{Close, Event, Served, Stream, Submission};
+use kernel::queue::{How, Notice};
+use kernel::{Catalog, Command, Ctx, Reply};
+use model::{Now, PartitionId, Ticket};
+use std::sync::Arc;
+
+/// RabbitMQ's close reason when the broker stops.
+const STOPPING: &str = "broker forced connection closure with reason 'shutdown'";
+
+/// The error code in the metrics for a nacked publish, which has no reply code.
+pub(super) const NACKED: i32 = -1;
+
+impl Stream for Connection {
+    fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
+        loop {
+            self.session.handle_input(now, input);
+            if !self.serve(now, Some(catalog)) {
+                return;
+            }
+        }
+    }
+
+    fn poll_output(&mut self, now: Now) -> Option<Bytes> {
+        self.session.poll_output(now)
+    }
+}
+
+impl contract::Session for Connection {
+    fn ctx(&self) -> &Arc<Ctx> {
+        &self.ctx
+    }
+
+    fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
+        match event {
+            Event::Reply(ticket, reply) => return self.handle_reply(now, catalog, ticket, reply),
+            Event::Wake(watch) => self.log_grew(PartitionId(watch)),
+            Event::Records(deliveries) => {
+                let unwanted = deliveries.into_iter().filter_map(|delivery| self.deliver(delivery)).collect();
+                self.settle(unwanted, How::Release);
+            }
+            Event::Notice(notice) => self.handle_notice(now, notice),
+            Event::Certificate(name) => {
+                if let Some(user) = ShortString::new(Bytes::copy_from_slice(name.as_bytes())) {
+                    self.session.handle_vouched(user);
+                }
+            }
+            Event::Verdict(verdict) => self.handle_verdict(now, catalog, verdict),
+            Event::Access(Ok(ctx)) => self.adopt(catalog, ctx),
+            Event::Access(Err(Revocation::UserDeleted)) => {
+                let reason = format!("user '{}' is deleted", self.session.user());
+                self.session.handle_forced_close(now, &reason);
+            }
+            Event::Access(Err(Revocation::AccessWithdrawn)) => {
+                self.session.handle_forced_close(now, "access to the vhost was withdrawn");
+            }
+            Event::Disconnect(reason) => self.session.handle_forced_close(now, &reason),
+            // Deliveries never wait for more records.
+            Event::MemoryPressure => {}
+        }
+        self.serve(now, Some(catalog));
+    }
+
+    fn handle_timeout(&mut self, now: Now, catalog: &Catalog) {
+        self.session.handle_timeout(now);
+        self.serve(now, Some(catalog));
+    }
+
+    fn handle_stop(&mut self, now: Now) -> bool {
+        self.session.handle_forced_close(now, STOPPING);
+        self.serve(now, None);
+        true
+    }
+
+    fn poll_question(&mut self) -> Option<Question> {
+        self.questions.pop_front()
+    }
+
+    fn poll_command(&mut self) -> Option<Submission> {
+        if self.commands.is_empty() {
+            self.give_room();
+        }
+        let (shard, ticket, command) = self.commands.pop_front()?;
+        Some(Submission { shard, ctx: self.ctx.clone(), ticket, command })
+    }
+
+    fn poll_served(&mut self) -> Option<Served> {
+        self.served.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        self.session.poll_timeout()
+    }
+
+    fn poll_close(&self) -> Option<Close> {
+        self.session.poll_close().map(|close| match close.reason.as_str() {
+            "closed" => Close::Done,
+            reason => Close::Fault(reason.to_owned()),
+        })
+    }
+
+    fn wants_input(&self) -> bool {
+        self.session.wants_input()
+    }
+
+    fn is_established(&self) -> bool {
+        self.has_entered
+    }
+
+    fn view(&self) -> ClientView {
+        let consumers = self.consumers.iter().filter_map(|(id, channel, number)| {
+            let tag = self.session.consumer_tag(channel, number)?.to_string();
+            Some(ConsumerView { id, channel: channel.number, tag })
+        });
+        ClientView { consumers: consumers.collect(), ..self.session.view() }
+    }
+
+    fn channel_count(&self) -> usize {
+        self.session.channel_count()
+    }
+
+    fn arriving_bytes(&self) -> usize {
+        self.session.arriving_bytes()
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.session.output_bytes() + self.logs.waiting_bytes()
+    }
+}
+
+impl Connection {
+    fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
+        let Some((asked, began_us)) = self.asked.take(ticket) else { return };
+        self.began_us = began_us;
+        self.to_logs -= usize::from(asked.is_to_log());
+        self.answer(now, catalog, asked, reply);
+        self.serve(now, Some(catalog));
+        self.leave(now);
+    }
+
+    fn handle_notice(&mut self, now: Now, notice: Notice) {
+        match notice {
+            Notice::ConsumerGone(consumer) => {
+                if let Some((channel, number)) = self.consumers.remove(consumer) {
+                    self.forget_reply_to(channel, number);
+                    self.session.handle_consumer_cancelled(channel, number);
+                }
+            }
+            Notice::Late { lease, lease_ms_max, .. } => {
+                if let Some(channel) = self.session.channel_with(lease) {
+                    let refusal = Refusal::ConsumerTimeout { channel: channel.number, ms: lease_ms_max };
+                    self.session.handle_refusal(now, channel, MethodId::NONE, refusal);
+                }
+            }
+        }
+    }
+
+    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: Verdict) {
+        let opened = match verdict {
+            Verdict::LoggedIn { .. } => return self.session.handle_login(now, true),
+            // No mechanism that this head announces has a challenge.
+            Verdict::Challenge(_) | Verdict::Refused(login::Refusal::Credentials) => {
+                return self.session.handle_login(now, false);
+            }
+            Verdict::Granted(ctx) => {
+                self.has_entered = true;
+                self.cell = catalog.cell(ctx.namespace);
+                self.adopt(catalog, ctx);
+                let commands: Vec<Command> = map::predeclare(&mut self.random, &self.policies).collect();
+                commands.into_iter().for_each(|command| self.ask(command, Asked::Nothing));
+                Opened::Yes
+            }
+            Verdict::Refused(login::Refusal::NoSuchNamespace) => Opened::NoSuchVhost,
+            Verdict::Refused(login::Refusal::NoAccess) => Opened::NoAccess,
+            Verdict::Refused(login::Refusal::NamespaceFull { limit }) => Opened::VhostFull { limit },
+            Verdict::Refused(login::Refusal::UserFull { limit }) => Opened::UserFull { limit },
+        };
+        self.session.handle_open(now, opened);
+    }
+
+    /// Applies the user's current rights and the vhost's current policies to every later command.
+    fn adopt(&mut self, catalog: &Catalog, ctx: Arc<Ctx>) {
+        self.ctx = ctx;
+        if let Some(vhost) = catalog.access.namespace(&self.session.virtual_host().to_string()) {
+            // The node logs unreadable policies when it applies them.
+            self.policies = self.policy_cache.of(vhost, |_| {});
+        }
+    }
+
+    /// Refuses a method and counts the refusal.
+    pub(super) fn refuse(&mut self, now: Now, channel: ChannelKey, method: MethodId, refusal: Refusal) {
+        self.count(now, method, 1, refusal.code().number().into());
+        self.session.handle_refusal(now, channel, method, refusal);
+    }
+
+    /// Counts finished methods. Methods that began and ended together share one entry, which keeps publishing cheap.
+    pub(super) fn count(&mut self, now: Now, method: MethodId, count: u32, error_code: i32) {
+        let served =
+            Served { api: method.name(), error_code, count, took_us: now.mono_us.saturating_sub(self.began_us) };
+        match self.served.back_mut() {
+            Some(last) if Served { count, ..*last } == served => last.count = last.count.saturating_add(count),
+            _ => self.served.push_back(served),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A bound listener of any protocol, and the address that its clients are told to connect to.
+//!
+//! Must not know: any particular protocol.
+
+use crate::net::{accept, tls};
+use crate::settings::Listener;
+use contract::{Head, Protocol};
+use rustls::ServerConfig;
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use tokio::net::TcpListener;
+
+/// A host may own a whole IPv6 prefix. Beyond this many local addresses, each connection configures its own head.
+const LOCAL_ADDRESSES_MAX: usize = 64;
+
+/// A socket that listens, but does not accept yet.
+pub struct Bound {
+    pub socket: TcpListener,
+    pub endpoint: Arc<Endpoint>,
+}
+
+/// The facts about a bound listener.
+pub struct Endpoint {
+    pub protocol: &'static Protocol,
+    pub name: Arc<str>,
+    pub address: SocketAddr,
+    pub tls: Option<Arc<ServerConfig>>,
+    /// `None` advertises the address that each client connected to.
+    advertised_host: Option<String>,
+    advertised_port: u16,
+}
+
+impl Bound {
+    /// # Errors
+    /// The address cannot be bound, or the TLS files cannot be read.
+    pub fn bind(protocol: &'static Protocol, listener: &Listener) -> Result<Bound, String> {
+        let (title, bind) = (protocol.title, listener.bind);
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::AddrInUse => {
+                format!("{bind} is taken, perhaps by another {title} broker")
+            }
+            _ => format!("cannot listen on {bind} for {title} clients: {error}"),
+        };
+        let socket = accept::listen(bind).map_err(failed)?;
+        let address = socket.local_addr().map_err(failed)?;
+        let is_wildcard = address.ip().is_unspecified() && protocol.setting("advertise").is_some();
+        let (host, port) = listener.advertise.clone().unzip();
+        let endpoint = Endpoint {
+            protocol,
+            name: listener.name.as_str().into(),
+            address,
+            tls: listener.tls.as_ref().map(tls::config).transpose()?,
+            advertised_host: host.or_else(|| (!is_wildcard).then(|| address.ip().to_string())),
+            advertised_port: port.flatten().unwrap_or(address.port()),
+        };
+        Ok(Bound { socket, endpoint: Arc::new(endpoint) })
+    }
+}
+
+impl Endpoint {
+    /// Describes the advertised address for operators.
+    pub fn advertised(&self) -> String {
+        let port = self.advertised_port;
+        match &self.advertised_host {
+            None => format!("the address that a client comes to, port {port}"),
+            Some(host) if host.contains(':') => format!("[{host}]:{port}"),
+            Some(host) => format!("{host}:{port}"),
+        }
+    }
+}
+
+/// The clones of a head for one listener, each advertising the right address for one local address.
+pub struct Advertiser<H> {
+    head: H,
+    endpoint: Arc<Endpoint>,
+    by_address: HashMap<IpAddr, H>,
+}
+
+impl<H: Head> Advertiser<H> {
+    pub fn new(head: H, endpoint: Arc<Endpoint>) -> Advertiser<H> {
+        Advertiser { head, endpoint, by_address: HashMap::new() }
+    }
+
+    /// The head for a client that connected to `local`.
+    pub fn head_at(&mut self, local: IpAddr) -> H {
+        if let Some(head) = self.by_address.get(&local) {
+            return head.clone();
+        }
+        let host = self.endpoint.advertised_host.clone().unwrap_or_else(|| local.to_canonical().to_string());
+        let mut head = self.head.clone();
+        head.advertise(&host, self.endpoint.advertised_port);
+        if self.by_address.len() < LOCAL_ADDRESSES_MAX {
+            self.by_address.insert(local, head.clone());
+        }
+        head
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use head_kafka::Kafka;
+
+    #[test]
+    fn a_wildcard_listener_advertises_the_local_address_and_bounds_its_cache() {
+        let endpoint = Endpoint {
+            protocol: Kafka::PROTOCOL,
+            name: "default".into(),
+            address: "[::]:9092".parse().unwrap(),
+            tls: None,
+            advertised_host: None,
+            advertised_port: 9092,
+        };
+        let mut advertiser = Advertiser::new(Kafka(Arc::default()), Arc::new(endpoint));
+        for number in 0..1000_u16 {
+            let local = IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, number]);
+            assert_eq!(*advertiser.head_at(local).0.advertised_host, local.to_string());
+        }
+        assert_eq!(advertiser.by_address.len(), LOCAL_ADDRESSES_MAX);
+        let mapped = IpAddr::from([0, 0, 0, 0, 0, 0xffff, 0xc000, 0x0201]);
+        assert_eq!(*advertiser.head_at(mapped).0.advertised_host, *"192.0.2.1");
+    }
+}

@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Opens the listeners of every protocol in the table of heads.
+//!
+//! Owns: the rule that anonymous clients stay on loopback, and the limits that all listeners share.
+
+use crate::heads::{self, HEADS};
+use crate::net::accept::Shared;
+use crate::net::admission::Admission;
+use crate::net::fetch_memory::FetchMemory;
+use crate::net::listener::{Bound, Endpoint};
+use crate::net::request_memory::RequestMemory;
+use crate::node::Node;
+use crate::settings::{Listener, Loaded, Settings};
+use contract::{NodeInfo, Protocol};
+use ops::api::shapes::ListenerShape;
+use ops::metrics::Limits;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Open files kept for everything but clients' connections.
+const OTHER_FILES: u64 = 512;
+
+/// The listeners of one protocol.
+pub struct Listening {
+    pub protocol: &'static Protocol,
+    pub endpoints: Vec<Arc<Endpoint>>,
+    /// The reason why an optional default listener is missing.
+    pub skipped: Option<String>,
+}
+
+impl Listening {
+    pub fn shapes(&self) -> impl Iterator<Item = ListenerShape> {
+        self.endpoints.iter().map(|endpoint| ListenerShape {
+            name: endpoint.name.to_string(),
+            protocol: self.protocol.name.to_owned(),
+            address: endpoint.address.to_string(),
+            advertised: endpoint.advertised(),
+        })
+    }
+}
+
+/// From other machines only clients that prove who they are, unless the operator says otherwise.
+pub fn check_bind_rule(loaded: &Loaded) -> Result<(), String> {
+    let settings = &loaded.settings;
+    if settings.insecure_allow_anonymous {
+        return Ok(());
+    }
+    // Whom a certificate vouches for, is no stranger.
+    let is_vouched = |listener: &&Listener| listener.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+    let named = heads::protocols().filter(|protocol| !protocol.requires_login).flat_map(|protocol| {
+        let open = loaded.listeners_of(protocol.name).filter(|listener| !is_vouched(listener));
+        open.map(|listener| (format!("{} listener {:?}", protocol.title, listener.name), listener.bind))
+    });
+    let management = settings.amqp_management_bind.map(|address| ("RabbitMQ's management API".to_owned(), address));
+    for (what, address) in named.chain([("HTTP".to_owned(), settings.http_bind)]).chain(management) {
+        if !address.ip().to_canonical().is_loopback() {
+            return Err(format!(
+                "{what} would listen on {address} for clients that nobody has to vouch for: bind to a loopback address, or give \
+                 --insecure-allow-anonymous if the network itself keeps strangers out"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Sets up the connection limits and memory budgets of all listeners.
+pub fn share(
+    node: &Arc<Node>,
+    settings: &Settings,
+    info: NodeInfo,
+    limits: Limits,
+    open_files_max: u64,
+) -> Arc<Shared> {
+    let connections_max = settings.connections_max.min(open_files_max.saturating_sub(OTHER_FILES).max(16));
+    if connections_max < settings.connections_max {
+        tracing::warn!(
+            connections_max,
+            open_files_max,
+            "fewer connections than set: the limit on open files is too low"
+        );
+    }
+    Arc::new(Shared {
+        node: node.clone(),
+        admission: Admission::new(connections_max as usize, settings.connections_per_address_max as usize),
+        memory: RequestMemory::new(limits.request_bytes_max, node.metrics.clone()),
+        fetch_memory: FetchMemory::new(limits.fetch_bytes_max, node.metrics.clone()),
+        info,
+        write_stall_us: settings.connections_write_stall_ms * 1000,
+        admits_remote_guest: settings.insecure_allow_anonymous,
+        stop: watch::Sender::new(false),
+    })
+}
+
+/// Binds all listeners first and accepts afterwards, so a taken port stops the start before any client is served.
+///
+/// # Errors
+/// A required listener cannot be opened. Another broker on an optional default port only causes a warning.
+pub fn open(loaded: &Loaded, shared: &Arc<Shared>) -> Result<Vec<Listening>, String> {
+    let bound: Result<(Vec<_>, Vec<_>), String> = heads::protocols().map(|protocol| bind(protocol, loaded)).collect();
+    let (listening, sockets) = bound?;
+    for (row, sockets) in HEADS.iter().zip(sockets) {
+        // Registering makes the protocol's series appear before its first client.
+        shared.node.metrics.protocol(row.protocol.name);
+        (row.serve)(&loaded.values, sockets, shared)?;
+    }
+    Ok(listening)
+}
+
+fn bind(protocol: &'static Protocol, loaded: &Loaded) -> Result<(Listening, Vec<Bound>), String> {
+    let (mut sockets, mut skipped) = (Vec::new(), None);
+    for listener in loaded.listeners_of(protocol.name) {
+        match Bound::bind(protocol, listener) {
+            Ok(bound) => sockets.push(bound),
+            Err(why) if listener.is_wanted => return Err(why),
+            Err(why) => {
+                let flag = protocol.setting("bind").and_then(|setting| setting.flag);
+                let setting = flag.map_or_else(|| format!("{}.bind", protocol.name), |(flag, _)| format!("--{flag}"));
+                let why = format!("{why}; set {setting} to another address, or to off");
+                tracing::warn!("{} clients are not served: {why}", protocol.title);
+                skipped = Some(why);
+            }
+        }
+    }
+    let endpoints = sockets.iter().map(|bound| bound.endpoint.clone()).collect();
+    Ok((Listening { protocol, endpoints, skipped }, sockets))
+}

@@ -1,0 +1,195 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The life of a node: the order in which its parts start.
+//!
+//! HTTP starts before recovery, so that `/readyz` can report progress. The listeners open last, so no client gets an
+//! answer before everything recovered is durable.
+//!
+//! Must not know: how the parts work, or any particular protocol.
+
+mod listeners;
+mod report;
+mod stop;
+mod threads;
+
+use crate::access::logins;
+use crate::http::{self, About, Pages};
+use crate::net::loops::Loops;
+use crate::node::{Node, Parts};
+use crate::process::clock::Clock;
+use crate::process::failure::Failure;
+use crate::process::notify::Notify;
+use crate::process::{machine, spare_memory};
+use crate::settings::{Loaded, Settings};
+use crate::shards::storage::{Storage, StorageSettings};
+use crate::shards::{timers, volume};
+use contract::NodeInfo;
+use contract::settings::MIB;
+use listeners::Listening;
+use ops::health::Phase;
+use ops::metrics::Limits;
+use ops::{Health, Metrics};
+use report::Report;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use stop::Signals;
+use threads::Threads;
+use tokio::runtime::Runtime;
+
+/// What a producer takes that is remembered in one partition.
+const PRODUCER_BYTES: u64 = 350;
+
+/// Serves until the node stops, and returns the exit code.
+///
+/// # Errors
+/// The reason why the node cannot start.
+pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
+    let started = Instant::now();
+    let settings = &loaded.settings;
+    listeners::check_bind_rule(loaded)?;
+    let notify = Arc::new(Notify::from_env());
+    let open_files_max = machine::raise_open_files();
+    let runtime = runtime()?;
+    let _inside = runtime.enter();
+    let signals = Signals::listen()?;
+    let parts = parts(&runtime, notify.clone())?;
+
+    let (mut storage, limits) = open_storage(loaded)?;
+    let info = node_info(settings, &storage, &runtime);
+    let about = About {
+        node_id: info.node_id,
+        cluster_id: storage.cluster_id.clone(),
+        started_at_ms: parts.clock.now().wall_ms,
+        started,
+        storage: storage.mode().to_owned(),
+        data_dir: (storage.mode() == "local").then(|| settings.data_dir.clone()),
+        tail_bytes_max: storage.shard_tail_bytes_max(),
+        limits,
+    };
+    let (pages, http) = start_http(settings, &parts, about)?;
+
+    let recovered = storage.recover(&parts.health, parts.clock)?;
+    let node = Node::new(parts, recovered.shards);
+    let _ = pages.node.set(node.clone());
+    let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
+    start_tasks(&node);
+    runtime.block_on(logins::set_up(&node));
+    runtime.spawn(http::resume_policies(node.clone()));
+
+    let shared = listeners::share(&node, settings, info, limits, open_files_max);
+    let protocols = listeners::open(loaded, &shared)?;
+    let _ = pages.listeners.set(protocols.iter().flat_map(Listening::shapes).collect());
+    node.health.ready();
+    let report = Report {
+        cluster_id: storage.cluster_id.clone(),
+        shards: node.shards.len(),
+        storage: storage.mode().to_owned(),
+        protocols,
+        http,
+        start_ms: started.elapsed().as_millis() as u64,
+    };
+    report.log();
+    if settings.log_format == "text" {
+        report.print(settings);
+    }
+    if let Some(fd) = ready_fd {
+        report.write_to(fd)?;
+    }
+    notify.ready(&report.line());
+
+    let code = stop::wait(signals, &shared, threads, &notify, Duration::from_millis(settings.shutdown_drain_ms));
+    runtime.shutdown_background();
+    Ok(code)
+}
+
+fn runtime() -> Result<Runtime, String> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(machine::processors())
+        .thread_name("polylog-task")
+        .enable_all()
+        .build()
+        .map_err(|error| format!("cannot start threads: {error}"))
+}
+
+fn parts(runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
+    let health = Arc::new(Health::default());
+    health.tell(move |phase| {
+        // The other two are told with more to say.
+        if matches!(phase, Phase::Starting { .. } | Phase::Failed { .. }) {
+            notify.status(&phase.to_string());
+        }
+    });
+    Ok(Parts {
+        clock: Clock::start(),
+        metrics: Arc::new(Metrics::default()),
+        health: health.clone(),
+        failure: Failure::new(health.clone()),
+        runtime: runtime.handle().clone(),
+        loops: Loops::start(machine::processors()).map_err(|error| format!("cannot start threads: {error}"))?,
+    })
+}
+
+/// Derives the memory budgets from the machine's memory limit, and locks the data directory.
+fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
+    let settings = &loaded.settings;
+    let memory_bytes = machine::memory_limit_bytes();
+    let tail_bytes_max = settings.memory_tail_bytes_max.unwrap_or((memory_bytes / 8).clamp(4 * MIB, 64 * MIB));
+    let read_ahead_bytes_max = settings.memory_read_ahead_bytes_max.unwrap_or((memory_bytes / 32).min(64 * MIB));
+    let producers_max = settings.producers_max.unwrap_or((memory_bytes / 8 / PRODUCER_BYTES).clamp(1_000, 1_000_000));
+    let storage = Storage::open(&StorageSettings {
+        mode: settings.storage.clone(),
+        data_dir: settings.data_dir.clone(),
+        shards: settings.shards.map(|shards| shards as u32),
+        tail_bytes_max,
+        read_ahead_bytes_max,
+        slot_bytes: settings.wal_slot_bytes,
+        retention_check_ms: settings.retention_check_ms,
+        producer_expiry_ms: settings.producer_expiry_ms,
+        producers_max: producers_max as u32,
+        values: loaded.values.clone(),
+    })?;
+    let limits = Limits {
+        tail_bytes_max: storage.shard_tail_bytes_max() * u64::from(storage.shard_count()),
+        request_bytes_max: settings.memory_request_bytes_max.unwrap_or(memory_bytes / 8),
+        fetch_bytes_max: settings.memory_fetch_bytes_max.unwrap_or(memory_bytes / 8),
+        read_ahead_bytes_max,
+    };
+    Ok((storage, limits))
+}
+
+fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeInfo {
+    let mut info = NodeInfo {
+        cluster_id: storage.cluster_id.as_str().into(),
+        location: storage.mode().into(),
+        ..NodeInfo::default()
+    };
+    if storage.mode() == "local" {
+        let dir = std::path::absolute(&settings.data_dir).unwrap_or_else(|_| settings.data_dir.clone());
+        info.location = dir.to_string_lossy().into();
+        volume::start(runtime, dir, info.volume.clone());
+    }
+    info
+}
+
+fn start_http(settings: &Settings, parts: &Parts, about: About) -> Result<(Arc<Pages>, SocketAddr), String> {
+    let lag_series_max = settings.metrics_group_lag_series_max as usize;
+    let pages = Arc::new(Pages::new(parts.health.clone(), parts.metrics.clone(), about, lag_series_max));
+    let http_address = http::start(settings.http_bind, pages.clone())?;
+    if let Some(address) = settings.amqp_management_bind
+        && let Err(why) = http::start(address, pages.clone())
+    {
+        tracing::warn!("{why}; RabbitMQ's tools find its management API at {http_address}");
+    }
+    Ok((pages, http_address))
+}
+
+/// Starts the periodic tasks, and carries out the effects that the shards queued during recovery.
+fn start_tasks(node: &Arc<Node>) {
+    timers::start(node);
+    spare_memory::start(node);
+    let balanced = node.clone();
+    node.runtime.spawn(async move { balanced.loops.balance().await });
+    for cell in &node.shards {
+        cell.drain(node);
+    }
+}

@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Announces a started node: to the log, the terminal, the service manager and the ready line.
+//!
+//! Must not know: any particular protocol. Each head supplies its own lines through `contract::Protocol`.
+
+use super::listeners::Listening;
+use crate::net::accept;
+use crate::settings::Settings;
+use serde_json::{Value, json};
+use std::io::Write;
+use std::net::SocketAddr;
+
+pub struct Report {
+    pub cluster_id: String,
+    pub shards: usize,
+    pub storage: String,
+    pub protocols: Vec<Listening>,
+    pub http: SocketAddr,
+    pub start_ms: u64,
+}
+
+impl Report {
+    /// The status line for a service manager.
+    pub fn line(&self) -> String {
+        let mut line = "serving ".to_owned();
+        for Listening { protocol, endpoints, .. } in self.protocols.iter().filter(|one| !one.endpoints.is_empty()) {
+            let addresses: Vec<String> = endpoints.iter().map(|endpoint| endpoint.address.to_string()).collect();
+            line += &format!("{} clients on {}, ", protocol.title, addresses.join(","));
+        }
+        format!("{line}HTTP on {}", self.http)
+    }
+
+    pub fn log(&self) {
+        let endpoints = self.protocols.iter().flat_map(|listening| &listening.endpoints);
+        let listeners: Vec<String> =
+            endpoints.map(|endpoint| format!("{}://{}", endpoint.protocol.name, endpoint.address)).collect();
+        let Report { cluster_id, shards, storage, http, start_ms, .. } = self;
+        tracing::info!(listeners = listeners.join(","), %http, cluster_id, storage, shards, start_ms, "serving");
+    }
+
+    pub fn print(&self, settings: &Settings) {
+        let mut text = format!("Polylog {} serves.\n\n", crate::VERSION);
+        let kept = match self.storage.as_str() {
+            "memory" => "in memory only: all is lost at the end".to_owned(),
+            _ => format!("{} (synced before anything is acknowledged)", settings.data_dir.display()),
+        };
+        text.push_str(&format!("  data   {kept}\n"));
+        for Listening { protocol, endpoints, skipped } in &self.protocols {
+            for endpoint in endpoints {
+                let note = protocol.start_note.replace("{advertised}", &endpoint.advertised());
+                text.push_str(&format!("  {:6} {} ({note})\n", protocol.name, endpoint.address));
+            }
+            if let Some(why) = skipped {
+                text.push_str(&format!("  {:6} not served: {why}\n", protocol.name));
+            }
+        }
+        text.push_str(&format!("  http   http://{}/ (v1/node, v1/topics, v1/groups, metrics, readyz)\n", self.http));
+        text.push_str("\nTry it:\n\n");
+        for endpoint in self.protocols.iter().filter_map(|listening| listening.endpoints.first()) {
+            let address = accept::local_address(endpoint.address).to_string();
+            for command in endpoint.protocol.try_it {
+                text.push_str(&format!("  {}\n", command.replace("{address}", &address)));
+            }
+            text.push('\n');
+        }
+        let mut out = std::io::stdout().lock();
+        // Standard output may be closed; the node serves all the same.
+        let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    }
+
+    /// The descriptor was opened by whoever started the process; its name under `/proc` is the safe way to it.
+    pub fn write_to(&self, fd: u32) -> Result<(), String> {
+        let wrong =
+            |error: &dyn std::fmt::Display| format!("cannot write the ready line to file descriptor {fd}: {error}");
+        let mut line = self.json().to_string();
+        line.push('\n');
+        std::fs::OpenOptions::new()
+            .append(true)
+            .open(format!("/proc/self/fd/{fd}"))
+            .and_then(|mut file| file.write_all(line.as_bytes()))
+            .map_err(|error| wrong(&error))
+    }
+
+    fn json(&self) -> Value {
+        let mut ready = json!({
+            "event": "ready",
+            "pid": std::process::id(),
+            "version": crate::VERSION,
+            "cluster_id": self.cluster_id,
+            "shards": self.shards,
+            "storage": self.storage,
+            "http": self.http,
+            "start_ms": self.start_ms,
+        });
+        for listening in &self.protocols {
+            ready[listening.protocol.name] = listening.shapes().map(|shape| json!(shape)).collect();
+        }
+        ready
+    }
+}

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Stops a node after a signal or a failure.
+//!
+//! After a signal: close the listeners, answer the requests in flight, write a checkpoint, sync the log, exit with 0.
+//! A stop that runs out of time loses nothing, because the next start replays the log.
+//! After a failure: give the error answers a moment to leave, and exit with 70.
+
+use super::threads::Threads;
+use crate::net::accept::Shared;
+use crate::node::Node;
+use crate::process::failure;
+use crate::process::notify::Notify;
+use crate::shards::shard_cell::Mail;
+use kernel::Shard;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// A stop takes at most this long, checkpoint included.
+const STOP_MAX: Duration = Duration::from_millis(4_500);
+/// Kept of that for the log's last sync.
+const LOG_STOP: Duration = Duration::from_millis(500);
+/// How long answers may take to leave after a failure.
+const LAST_ANSWERS: Duration = Duration::from_millis(500);
+/// How often a stopping node looks whether it is done.
+pub const STOP_LOOK: Duration = Duration::from_millis(5);
+
+/// Blocks until the node has stopped, and returns the exit code. Requests in flight get `drain` to finish.
+pub fn wait(mut signals: Signals, shared: &Shared, threads: Threads, notify: &Notify, drain: Duration) -> u8 {
+    let (node, runtime) = (&shared.node, &shared.node.runtime);
+    let ending = runtime.block_on(signals.or_failure(node));
+    shared.stop.send_replace(true);
+    let code = match ending {
+        Ending::Asked(signal) => {
+            let asked_at = Instant::now();
+            tracing::info!(signal, "stopping");
+            notify.stopping(&format!("stopping after {signal}"));
+            runtime.block_on(stop_gently(node, drain, asked_at + STOP_MAX - LOG_STOP));
+            threads.stop(node, asked_at + STOP_MAX);
+            // A log that failed on the way out must not look like a clean end.
+            if node.failure.happened() { failure::EXIT_CODE } else { 0 }
+        }
+        Ending::Failed => {
+            runtime.block_on(tokio::time::sleep(LAST_ANSWERS));
+            failure::EXIT_CODE
+        }
+    };
+    tracing::info!(code, "stopped");
+    code
+}
+
+enum Ending {
+    Asked(&'static str),
+    Failed,
+}
+
+/// The signals that ask for a stop. Listened for from the start, so that one that comes during recovery is obeyed after it.
+pub struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    pub fn listen() -> Result<Signals, String> {
+        let wrong = |error: std::io::Error| format!("cannot listen for signals: {error}");
+        Ok(Signals {
+            terminate: signal(SignalKind::terminate()).map_err(wrong)?,
+            interrupt: signal(SignalKind::interrupt()).map_err(wrong)?,
+        })
+    }
+
+    async fn or_failure(&mut self, node: &Node) -> Ending {
+        tokio::select! {
+            _ = self.terminate.recv() => Ending::Asked("SIGTERM"),
+            _ = self.interrupt.recv() => Ending::Asked("SIGINT"),
+            _why = node.failure.wait() => Ending::Failed,
+        }
+    }
+}
+
+async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
+    node.health.stopping();
+    node.holders.each(|outbox| outbox.ask_finish());
+    let drained = until(Instant::now() + drain, || node.holders.count() == 0).await;
+    if !drained {
+        tracing::info!(connections = node.holders.count(), "closing connections that are not done");
+        node.holders.each(|outbox| outbox.ask_close());
+    }
+    for cell in &node.shards {
+        cell.send(node, Mail::Checkpoint);
+    }
+    let idle = || node.failure.happened() || node.shards.iter().all(|cell| cell.with(node, Shard::idle));
+    if !until(deadline, idle).await {
+        tracing::warn!("stopped before the checkpoint was written: the next start replays the log instead");
+    }
+}
+
+/// Looks until `done` or the deadline; true when done.
+async fn until(deadline: Instant, mut done: impl FnMut() -> bool) -> bool {
+    loop {
+        if done() {
+            return true;
+        }
+        if Instant::now() >= deadline {
+            return false;
+        }
+        tokio::time::sleep(STOP_LOOK).await;
+    }
+}

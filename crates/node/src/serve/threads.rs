@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Starts and stops the blocking threads: log, spill, cold reads and batch inspection.
+
+use super::stop::STOP_LOOK;
+use crate::node::Node;
+use crate::shards::storage::{self, Storage};
+use crate::shards::{jobs, wal_thread};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+/// The threads beside the runtime's.
+pub struct Threads {
+    wal: JoinHandle<()>,
+    background: JoinHandle<()>,
+    cold_reads: Vec<JoinHandle<()>>,
+    looks: JoinHandle<()>,
+}
+
+impl Threads {
+    pub fn start(
+        node: &Arc<Node>,
+        storage: &Storage,
+        wals: Vec<storage::AnyWal>,
+        cold_reads: usize,
+    ) -> Result<Threads, String> {
+        let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
+            std::thread::Builder::new()
+                .name(name.to_owned())
+                .spawn(body)
+                .map_err(|error| format!("cannot start the thread {name}: {error}"))
+        };
+        let (for_wal, for_background) = (node.clone(), node.clone());
+        let wal = spawn("polylog-wal", Box::new(move || guarded(&for_wal, "log", |node| wal_thread::run(node, wals))))?;
+        let (mut blobs, disk) = (storage.blobs_for_writing(), storage.disk());
+        let background = spawn(
+            "polylog-spill",
+            Box::new(move || {
+                guarded(&for_background, "background", |node| jobs::run(node, &node.background, &mut *blobs, disk));
+            }),
+        )?;
+        let mut readers = Vec::new();
+        for number in 0..cold_reads {
+            let (node, mut blobs) = (node.clone(), storage.blobs_for_reading());
+            readers.push(spawn(
+                &format!("polylog-read-{number}"),
+                Box::new(move || {
+                    guarded(&node, "cold read", |node| jobs::run(node, &node.cold_reads, &mut *blobs, None));
+                }),
+            )?);
+        }
+        let (for_looks, mut blobs) = (node.clone(), storage.blobs_for_reading());
+        let looks = spawn(
+            "polylog-look",
+            Box::new(move || {
+                // Whoever sends what takes long to look into waits for the others, not they for him.
+                let _ = rustix::process::setpriority_process(None, 5);
+                guarded(&for_looks, "look", |node| jobs::run(node, &node.looks, &mut *blobs, None));
+            }),
+        )?;
+        Ok(Threads { wal, background, cold_reads: readers, looks })
+    }
+
+    /// Lets them finish what they have, log last: spills may still append. What is not finished by the deadline is left: a
+    /// half-written file is cleared away at the next start.
+    pub fn stop(self, node: &Node, deadline: Instant) {
+        node.background.stop();
+        node.cold_reads.stop();
+        node.looks.stop();
+        let finished = |thread: &JoinHandle<()>| {
+            while !thread.is_finished() && Instant::now() < deadline {
+                std::thread::sleep(STOP_LOOK);
+            }
+        };
+        self.cold_reads.iter().chain([&self.background, &self.looks]).for_each(finished);
+        node.wal.stop();
+        finished(&self.wal);
+    }
+}
+
+/// A thread that ends by a panic takes the node with it: half of it would go on without answering.
+fn guarded(node: &Arc<Node>, name: &'static str, body: impl FnOnce(&Arc<Node>)) {
+    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| body(node)));
+    if outcome.is_err() {
+        node.failure.report(format!("a bug in the {name} thread: see the panic above"));
+    }
+}
