@@ -70,11 +70,12 @@ impl Tls {
         let mut rest = &sealed[..];
         let mut outcome = Ok(());
         while !rest.is_empty() && outcome.is_ok() {
-            outcome = self
-                .0
-                .read_tls(&mut rest)
-                .map_err(|error| error.to_string())
-                .and_then(|_| self.0.process_new_packets().map(drop).map_err(|error| error.to_string()));
+            outcome = match self.0.read_tls(&mut rest) {
+                // rustls consumes nothing after `close_notify`, so another attempt would loop forever.
+                Ok(0) => Err("data after close_notify".to_owned()),
+                Ok(_) => self.0.process_new_packets().map(drop).map_err(|error| error.to_string()),
+                Err(error) => Err(error.to_string()),
+            };
             let mut reader = self.0.reader();
             while let Ok(opened) = reader.fill_buf()
                 && !opened.is_empty()

@@ -2,7 +2,7 @@
 //! TLS on listeners of every protocol, and clients that must show a certificate. The keys in `testdata/tls/` are these tests' own and guard nothing.
 
 use crate::client::frame;
-use crate::process::{LONG, Node, TestDir, polylog};
+use crate::process::{LONG, Node, TestDir, polylog, serve};
 use bytes::BytesMut;
 use head_amqp::wire::methods::ConnectionStartOk;
 use head_amqp::wire::{Method, frame as amqp};
@@ -117,4 +117,27 @@ fn both_protocols_are_spoken_inside_tls_and_only_to_whom_a_certificate_vouches_f
     let mut alert = Vec::new();
     let _ = open.read_to_end(&mut alert);
     assert_eq!(alert.first(), Some(&21), "what is said in the clear is no TLS");
+}
+
+#[test]
+fn bytes_after_close_notify_close_the_connection() {
+    let dir = TestDir::new();
+    let settings = dir.path().join("polylog.toml");
+    let keys = format!("tls_certificate = {:?}\ntls_key = {:?}\n", file("server.pem"), file("server.key"));
+    fs::write(&settings, format!("[[kafka.listener]]\nname = \"k\"\nbind = \"127.0.0.1:0\"\n{keys}")).unwrap();
+    let mut command = serve(&dir.data());
+    command.arg("--config").arg(&settings);
+    let node = Node::from(command);
+
+    let StreamOwned { mut conn, mut sock } = connect(node.kafka, false);
+    conn.complete_io(&mut sock).unwrap();
+    conn.send_close_notify();
+    let mut bytes = Vec::new();
+    conn.write_tls(&mut bytes).unwrap();
+    // rustls reads 4 KiB at a time, so some of this padding is left after the alert.
+    bytes.resize(8 * 1024, 0);
+    sock.write_all(&bytes).unwrap();
+    if let Err(error) = sock.read_to_end(&mut bytes) {
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "the broker must close the connection");
+    }
 }
