@@ -93,6 +93,8 @@ enum Asked {
     Commit {
         channel: ChannelKey,
         publishes: Vec<(BasicPublish, Content)>,
+        /// The deliveries to requeue if the commit fails. The channel no longer tracks them.
+        leases: Vec<Lease>,
     },
 }
 
@@ -432,20 +434,28 @@ impl Connection {
         settled: Vec<crate::session::transaction::Settled>,
     ) {
         self.send_publishes();
+        let mut settles = Vec::with_capacity(settled.len());
+        for settled in settled {
+            let mut leases = settled.deliveries.into_iter().map(|(_, lease)| lease).collect();
+            self.take_back(&mut leases);
+            settles.push(Settle { leases, how: map::how(settled.settlement) });
+        }
+        let leases = settles.iter().flat_map(|settle| settle.leases.iter().copied()).collect();
         let mut routes = Vec::with_capacity(publishes.len());
         for publish in &publishes {
             if let Err(refusal) = self.write(now, publish) {
-                return self.refuse(now, channel, TxCommit::ID, refusal);
+                return self.fail_commit(now, channel, leases, refusal);
             }
             routes.extend(self.writer.finish());
         }
-        let settles = settled.into_iter().map(|settled| Settle {
-            leases: settled.deliveries.into_iter().map(|(_, lease)| lease).collect(),
-            how: map::how(settled.settlement),
-        });
-        let atomic = Atomic { routes, settles: settles.collect() };
+        let atomic = Atomic { routes, settles };
         let publishes = publishes.into_iter().map(|publish| (publish.method, publish.content)).collect();
-        self.ask(Command::Atomic(Box::new(atomic)), Asked::Commit { channel, publishes });
+        self.ask(Command::Atomic(Box::new(atomic)), Asked::Commit { channel, publishes, leases });
+    }
+
+    fn fail_commit(&mut self, now: Now, channel: ChannelKey, leases: Vec<Lease>, refusal: Refusal) {
+        self.refuse(now, channel, TxCommit::ID, refusal);
+        self.settle(leases, How::Release);
     }
 
     // What the kernel says.
@@ -522,7 +532,7 @@ impl Connection {
                 Reply::Routed(Err(error)) => self.publish_failed(now, ticket, &exchange, error),
                 _ => self.refuse_publish(now, ticket, verbs::STRANGE_REPLY),
             },
-            Asked::Commit { channel, publishes } => match reply {
+            Asked::Commit { channel, publishes, leases } => match reply {
                 Reply::Committed(Ok(routed)) => {
                     for (publish, routed) in publishes.iter().zip(routed) {
                         self.return_if_nowhere(channel, routed, Some(publish));
@@ -534,9 +544,9 @@ impl Connection {
                     let named = publishes.iter().map(|(publish, _)| &publish.exchange).find(|name| !name.is_empty());
                     let exchange = named.cloned().unwrap_or_default();
                     let refusal = of_kernel(error, &About { exchange, ..self.about() });
-                    self.refuse(now, channel, TxCommit::ID, refusal);
+                    self.fail_commit(now, channel, leases, refusal);
                 }
-                _ => self.refuse(now, channel, TxCommit::ID, verbs::STRANGE_REPLY),
+                _ => self.fail_commit(now, channel, leases, verbs::STRANGE_REPLY),
             },
         }
     }

@@ -146,8 +146,15 @@ impl Connection {
     pub(super) fn located(&mut self, now: Now, consumer: ConsumerId, at: usize, from: From, reply: Reply) {
         let Some(reader) = self.logs.readers.get_mut(&consumer) else { return };
         let Reply::Located(Ok(located)) = reply else { return self.give_up(now, consumer, &reply) };
-        let found = located.offset.unwrap_or_default();
         let place = &mut reader.places[at];
+        let found = located.offset.unwrap_or(place.next);
+        if let Some(since_ms) = from.since_ms {
+            place.next = found;
+            let (shard, by) = (place.shard, LocateBy::Timestamp(since_ms));
+            let locate = Locate { partition: place.partition, by, isolation: Isolation::Stable, leader_epoch: None };
+            let from = From { by, since_ms: None, ..from };
+            return self.ask_of(shard, Command::Locate(locate), Asked::Located { consumer, at, from });
+        }
         place.next = match from.exactly {
             Some(offset) => offset.max(found),
             None => Offset(found.0.saturating_sub(from.before)),
@@ -307,24 +314,26 @@ pub(super) struct From {
     by: LocateBy,
     before: u64,
     exactly: Option<Offset>,
+    /// A time to search for next. If no record is that recent, the consumer starts at the offset that `by` located.
+    /// Locating the end before the search ensures that a concurrent append is not skipped.
+    since_ms: Option<i64>,
 }
 
 /// `x-stream-offset`: `first`, `last`, `next`, a number, a time, or an age such as `2h`.
 fn place(now: Now, argument: Option<Value>) -> Result<From, BadArgument> {
-    let at = |by| From { by, before: 0, exactly: None };
+    let at = |by| From { by, before: 0, exactly: None, since_ms: None };
+    let since = |ms| From { since_ms: Some(ms), ..at(LocateBy::End) };
     let wrong = BadArgument::Word("invalid_stream_offset_arg");
     Ok(match argument {
         None => at(LocateBy::End),
-        Some(Value::Timestamp(s)) => {
-            at(LocateBy::Timestamp(i64::try_from(s).ok().and_then(|s| s.checked_mul(1000)).ok_or(wrong)?))
-        }
+        Some(Value::Timestamp(s)) => since(i64::try_from(s).ok().and_then(|s| s.checked_mul(1000)).ok_or(wrong)?),
         Some(Value::String(word)) => match &word[..] {
             b"first" => at(LocateBy::Start),
             b"next" => at(LocateBy::End),
             b"last" => From { before: 1, ..at(LocateBy::End) },
             age => {
                 let age_ms = map::queue::age_ms(age).ok_or(wrong)?;
-                at(LocateBy::Timestamp(now.wall_ms.saturating_sub(age_ms) as i64))
+                since(now.wall_ms.saturating_sub(age_ms) as i64)
             }
         },
         Some(other) => match other.as_integer().and_then(|offset| u64::try_from(offset).ok()) {

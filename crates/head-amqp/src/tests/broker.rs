@@ -472,3 +472,52 @@ fn methods_are_counted_by_name_and_reply_code() {
         std::iter::from_fn(|| connection.poll_served()).map(|served| (served.api, served.error_code)).collect();
     assert_eq!(served, [("queue.declare", 0), ("basic.get", 0), ("basic.get", 404)]);
 }
+
+/// A broker with two messages in the queue `q` of that type, and a prefetch of 1 on client a's channel 1.
+fn with_two_messages(queue_type: &str) -> Broker {
+    let mut broker = Broker::new();
+    broker.send(&format!("a 1 queue.declare queue=q durable=true arguments={{x-queue-type=S:{queue_type}}}"));
+    for body in ["one", "two"] {
+        broker.send("a 1 basic.publish routing_key=q");
+        broker.send(&format!("a 1 message {body}"));
+    }
+    broker.send("a 1 basic.qos prefetch_count=1");
+    broker
+}
+
+fn bodies(heard: &[String]) -> Vec<&str> {
+    heard.iter().filter_map(|line| Some(line.split_once(" body ")?.1)).collect()
+}
+
+#[test]
+fn a_timestamp_after_the_last_record_starts_at_the_end_of_the_stream() {
+    let mut broker = with_two_messages("stream");
+    let heard = broker.send("a 1 basic.consume queue=q consumer_tag=c arguments={x-stream-offset=T:1800000000}");
+    assert_eq!(heard, ["< a 1 basic.consume-ok consumer_tag=c"]);
+    broker.send("b 1 basic.publish routing_key=q");
+    assert_eq!(bodies(&broker.send("b 1 message three")), ["three"]);
+}
+
+#[test]
+fn a_committed_ack_frees_a_stream_consumers_prefetch() {
+    let mut broker = with_two_messages("stream");
+    broker.send("a 1 tx.select");
+    assert_eq!(bodies(&broker.send("a 1 basic.consume queue=q arguments={x-stream-offset=S:first}")), ["one"]);
+    assert!(broker.send("a 1 basic.ack delivery_tag=1").is_empty());
+    assert_eq!(bodies(&broker.send("a 1 tx.commit")), ["two"]);
+}
+
+#[test]
+fn a_failed_commit_requeues_the_deliveries_that_it_acknowledged() {
+    // The kernel rejects the first publish, and the head rejects the second.
+    for (publish, message) in [("exchange=missing", "x"), ("routing_key=q", "x reply_to=amq.rabbitmq.reply-to")] {
+        let mut broker = with_two_messages("classic");
+        broker.send("a 1 tx.select");
+        assert_eq!(bodies(&broker.send("a 1 basic.get queue=q")), ["one"]);
+        broker.send("a 1 basic.ack delivery_tag=1");
+        broker.send(&format!("a 1 basic.publish {publish}"));
+        broker.send(&format!("a 1 message {message}"));
+        assert!(closed(&broker.send("a 1 tx.commit")).is_some());
+        assert_eq!(bodies(&broker.send("b 1 basic.get queue=q")), ["one"], "{publish}");
+    }
+}

@@ -126,19 +126,13 @@ impl PlainKernel {
             Command::Locate(locate) => {
                 let end = self.end_of(locate.partition);
                 let offset = match locate.by {
-                    LocateBy::Start => Offset(0),
-                    LocateBy::End => end,
+                    LocateBy::Start => Some(Offset(0)),
+                    LocateBy::End => Some(end),
                     // All of a test is at one time.
-                    LocateBy::Timestamp(ms) => {
-                        if ms <= self.now_ms as i64 {
-                            Offset(0)
-                        } else {
-                            end
-                        }
-                    }
+                    LocateBy::Timestamp(ms) => (ms <= self.now_ms as i64).then_some(Offset(0)),
                     other => panic!("{other:?}"),
                 };
-                Reply::Located(Ok(Located { offset: Some(offset), timestamp_ms: None, leader_epoch: LeaderEpoch(0) }))
+                Reply::Located(Ok(Located { offset, timestamp_ms: None, leader_epoch: LeaderEpoch(0) }))
             }
             Command::Read(read) => {
                 let high = self.end_of(read.partition);
