@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The real `polylog` program: started, killed, started again, watched from outside. And what any broker under test can be asked.
+"""Starts, kills, restarts and monitors the real `polylog` binary. Also defines the interface of any broker under test.
 
 Owns: the process, its data directory, its ready line.
-Must not know: what clients send.
+Must not know: the clients' traffic.
 """
 
 import itertools
@@ -20,11 +20,12 @@ READY_S_MAX = 60
 
 
 class Served:
-    """A broker's process and its data directory, whosever it is. Serves from the moment the object is made until `stop` or `kill`.
+    """A broker's process and data directory. The broker runs from construction until `stop` or `kill`.
 
-    A kind of broker says how to `start`, and where it is reached: `host_port`."""
+    A subclass provides `start` and `host_port`.
+    """
 
-    # What it is called on the page.
+    # The broker's name on the page.
     brand = ""
     # Folder for data directories and logs.
     scratch = None
@@ -45,7 +46,7 @@ class Served:
         return f"{host}:{port}"
 
     def kill(self):
-        """What a power cut looks like to clients: no goodbye."""
+        """Sends SIGKILL, which clients experience like a power cut."""
         self.process.send_signal(signal.SIGKILL)
         self.process.wait(self.stop_s_max)
 
@@ -75,7 +76,7 @@ class Served:
             return log.read()[-8000:]
 
     def stop(self):
-        """Asks it to end, as an operator would, and takes its data away."""
+        """Stops the broker with SIGTERM and deletes its data."""
         if self.alive():
             self.process.send_signal(signal.SIGTERM)
             try:
@@ -102,18 +103,18 @@ class Served:
 class Broker(Served):
     brand = "Polylog"
     program = None
-    # Through which the clients under test come; the others are served too.
+    # The protocol of the clients under test. The broker serves the other protocols too.
     protocol = "kafka"
 
     def __init__(self, settings=None, data_dir=None, arguments=()):
-        # The port where RabbitMQ's tools look is for whoever asks for it.
+        # RabbitMQ's management port stays off unless a case needs it.
         super().__init__({"amqp.management_bind": "off", **(settings or {})}, data_dir)
         self.arguments = list(arguments)
         self.ready = None
         self.start()
 
     def start(self, settings=None):
-        """Starts on the ports of the life before, if there was one, so that clients find it again."""
+        """Starts the broker, reusing the previous ports after a restart so that clients can reconnect."""
         self.settings.update(settings or {})
         read_end, write_end = os.pipe()
         environment = {key: value for key, value in os.environ.items() if not key.startswith("POLYLOG_")}
@@ -155,7 +156,7 @@ class Broker(Served):
 
 
 def settled_memory(broker):
-    """Resident bytes once two looks in a row agree to 1 MiB."""
+    """The resident size once two consecutive samples agree within 1 MiB."""
     last = [0]
 
     def probe():

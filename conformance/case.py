@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a case is, and how its outcome is written down.
+"""Test cases and their results.
 
-Owns: the list of cases, skips, checks, waiting with a deadline, the results file.
+Owns: the list of cases, skips, assertions, polling with a deadline, the results file.
 Must not know: any client, any broker.
 
-A case is a function with a name; it passes when it returns. The results file has one JSON object a line:
-{"case", "client", "version", "feature", "outcome": passed | failed | skipped, "reason", "took_ms", "note"}, where the note is what a
-case returned: what the page shall say beside its outcome.
+A case is a named function that passes by returning. The results file has one JSON object per line: {"case", "client",
+"version", "feature", "outcome": passed | failed | skipped, "reason", "took_ms", "note"}. The note is the case's return
+value, which the page shows next to the outcome.
 """
 
 import concurrent.futures
@@ -22,7 +22,7 @@ class Skip(Exception):
 
 
 class Refused(Exception):
-    """The broker answered with an error of the protocol, `code` in its numbering."""
+    """The broker returned the protocol error `code`."""
 
     def __init__(self, code, text=""):
         super().__init__(f"error {code} {text}".rstrip())
@@ -30,7 +30,7 @@ class Refused(Exception):
 
 
 def expect(condition, what):
-    """Like `assert`, but never compiled away, and always with words."""
+    """Like `assert`, but never optimised away and always with a message."""
     if not condition:
         raise AssertionError(what() if callable(what) else what)
 
@@ -55,9 +55,10 @@ def shown(value):
 
 
 def until(probe, deadline_s, what):
-    """Calls `probe` until it returns something true, and returns that.
+    """Polls `probe` until it returns a true value, and returns that value.
 
-    Only for states of the outside world that nothing announces (a file's size, a process's memory)."""
+    Use only for external state that emits no event, such as a file's size or a process's memory.
+    """
     end = time.monotonic() + deadline_s
     while True:
         answer = probe()
@@ -67,12 +68,13 @@ def until(probe, deadline_s, what):
         select.select([], [], [], 0.02)
 
 
-# Cases of this lane have the machine to themselves: they measure memory, or open very many sockets.
+# Cases in this lane run alone, because they measure memory or open very many sockets.
 ALONE = "alone"
 
 
 class Case:
-    """`lane`: cases of one lane run one after another, lanes beside each other. `peer`: it can be run against Apache Kafka too."""
+    """Cases in one `lane` run in sequence; lanes run in parallel. With `peer`, the case also runs against Apache Kafka.
+    """
 
     def __init__(self, name, client, version, feature, run, lane="", peer=True):
         self.name = name
@@ -84,10 +86,11 @@ class Case:
         self.peer = peer
 
     def outcome(self):
-        """Runs it: one line of the results file.
+        """Runs the case and returns its line for the results file.
 
-        A case of somebody else's client is run once more when it fails, and says so: some lose their own events on a busy machine
-        (kafka-python an assignment between two polls). What only our own bytes ask has no second try."""
+        A failed case with a third-party client is retried once, and the result says so. Some clients lose events on a
+        busy machine, such as kafka-python's assignments. Raw-wire cases get no retry.
+        """
         result = self.once()
         if result["outcome"] == "failed" and self.client:
             again = self.once()
@@ -118,7 +121,7 @@ class Case:
 
 
 def run_all(cases, results_path, lanes_max):
-    """Runs the cases, `lanes_max` lanes at a time, then those that want to be alone. The results stand in the order of the cases."""
+    """Runs `lanes_max` lanes at a time, then the ALONE lane. Results keep the order of the cases."""
     results = {}
     lock = threading.Lock()
 

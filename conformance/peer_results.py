@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prints what is kept of a run against Apache Kafka: one case a line, with the last line of its reason. See docs/compat/kafka.md."""
+"""Summarises a run against Apache Kafka for docs/compat/kafka.md: one line per case, with the last line of its reason.
+"""
 
 import argparse
 import json

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A client's small program: one JSON request a line in, one JSON answer a line out. An answer with "error" is `Refused`."""
+"""Talks to a client's driver program in JSON lines. An answer with "error" raises `Refused`."""
 
 import json
 import select
@@ -12,7 +12,7 @@ CALL_S_MAX = 60
 
 
 class Program:
-    """One process that answers lines."""
+    """One driver process."""
 
     def __init__(self, command, name):
         self.name = name

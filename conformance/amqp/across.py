@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What one protocol publishes, the other consumes: pika on one side, Kafka's librdkafka on the other, one case a way."""
+"""Cross-protocol cases: pika and librdkafka each consume the other's messages, with one case per route."""
 
 from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -16,11 +16,11 @@ HEADERS = [("colour", b"green"), ("empty", b""), ("content-type", b"text/plain")
 
 
 class Kafka:
-    """What a case needs of librdkafka."""
+    """The librdkafka operations that the cases need."""
 
     def __init__(self, broker):
         self.servers = {"bootstrap.servers": broker.served_at("kafka")}
-        # What it is asked for is done only as long as it is there.
+        # Keep a reference: pending requests die with the client.
         self.admin = AdminClient(self.servers)
 
     def topic(self, name, partitions=1):
@@ -40,7 +40,7 @@ class Kafka:
         expect(not failed, lambda: f"refused: {failed[0]}")
 
     def take(self, topic, count):
-        """The first records of a topic, of a group that is new."""
+        """Reads a topic's first records with a new group."""
         consumer = Consumer({**self.servers, "group.id": f"{topic}.readers", "auto.offset.reset": "earliest"})
         consumer.subscribe([topic])
         came = []
@@ -97,7 +97,7 @@ def stream_as_topic(kafka, channel, name):
 
 
 def exchange_to_topic(kafka, channel, name):
-    """An application of AMQP's is not changed: its exchange is bound to a topic."""
+    """An unchanged AMQP application feeds a topic that is bound to its exchange."""
     kafka.topic(name, partitions=4)
     channel.exchange(f"{name}.orders", "topic", durable=True)
     channel.bind(name, f"{name}.orders", "order.#")
@@ -113,7 +113,7 @@ def exchange_to_topic(kafka, channel, name):
 
 
 def topic_to_queues(kafka, channel, name):
-    """An application of Kafka's is not changed: queues are bound to its topic, as to an exchange."""
+    """An unchanged Kafka application feeds queues that are bound to its topic."""
     kafka.topic(name, partitions=4)
     for queue, key in ((f"{name}.all", "#"), (f"{name}.eu", "eu.*")):
         channel.queue(queue, durable=True)
@@ -131,7 +131,7 @@ def topic_to_queues(kafka, channel, name):
 
 
 def exchange_by_name(kafka, channel, name):
-    """No binding: a topic with the name of an exchange has what is published there."""
+    """A topic named like an exchange receives that exchange's messages without a binding."""
     channel.exchange(name, "direct", durable=True)
     kafka.topic(name, partitions=2)
     channel.confirmed("new", b"one", b"two", exchange=name)
@@ -139,7 +139,7 @@ def exchange_by_name(kafka, channel, name):
 
 
 def queue_by_name(kafka, channel, name):
-    """No binding either: a topic with the name of a queue has what comes to the queue, and keeps it."""
+    """A topic named like a queue keeps a copy of that queue's messages without a binding."""
     channel.queue(name, durable=True)
     kafka.topic(name)
     channel.exchange(f"{name}.all", "fanout", durable=True)
@@ -154,7 +154,7 @@ def queue_by_name(kafka, channel, name):
 
 
 def committed_to_stream(kafka, channel, name):
-    """A transaction is one in a stream, too."""
+    """A transaction is atomic for a stream too."""
     channel.queue(name, durable=True, arguments={"x-queue-type": "stream"})
     other = channel.client.channel("tx")
     other.send(name, b"rolled back")
@@ -165,14 +165,14 @@ def committed_to_stream(kafka, channel, name):
 
 
 WAYS = [
-    (topic_as_queue, "a topic of four partitions, written by Kafka's clients, is consumed over AMQP by its name"),
-    (published_to_topic, "what is published over AMQP to a topic's name is read by Kafka's clients"),
-    (exchange_to_topic, "what is published to an exchange goes to a topic that is bound to it, each key to its partition"),
-    (topic_to_queues, "what Kafka's clients write to a topic goes to the queues that are bound to it, by its key"),
-    (exchange_by_name, "what is published to an exchange is read by Kafka's clients in the topic of its name"),
-    (queue_by_name, "what comes to a queue is read by Kafka's clients in the topic of its name"),
-    (committed_to_stream, "a transaction publishes to a stream all at once"),
-    (stream_as_topic, "a stream that AMQP's clients declare is a topic, and both write and read it"),
+    (topic_as_queue, "an AMQP client consumes a four-partition Kafka topic by name"),
+    (published_to_topic, "Kafka clients read AMQP messages published to a topic's name"),
+    (exchange_to_topic, "an exchange feeds a bound topic, partitioned by routing key"),
+    (topic_to_queues, "a topic feeds bound queues, routed by record key"),
+    (exchange_by_name, "Kafka clients read an exchange's messages from the topic of the same name"),
+    (queue_by_name, "Kafka clients read a queue's messages from the topic of the same name"),
+    (committed_to_stream, "a transaction publishes to a stream atomically"),
+    (stream_as_topic, "an AMQP stream is a topic that both protocols write and read"),
 ]
 
 

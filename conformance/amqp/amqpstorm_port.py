@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A plugin of pytest for amqpstorm's own tests: where they name a host and no port, it is the one of $AMQP_PORT."""
+"""A pytest plugin that makes amqpstorm's own tests default to the port in $AMQP_PORT."""
 
 import functools
 import os

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Frameworks whose users never see the protocol: Celery with workers, OpenStack's messaging library. Each case is a program in
-`applications/`, run with an interpreter that has them; it passes when the program ends well."""
+"""Framework cases: Celery with workers, and OpenStack's oslo.messaging.
+
+Each case is a program in `applications/`, run with an interpreter that has the frameworks. Exit code 0 passes.
+"""
 
 import os
 import subprocess
@@ -10,7 +12,7 @@ from case import Case, Skip, expect
 HERE = os.path.dirname(os.path.abspath(__file__))
 RUN_S_MAX = 180
 
-# Program, its case, what the page says of it; each with classic and with quorum queues.
+# Program, case, title on the page. Each case runs with classic and with quorum queues.
 CASES = [
     ("celery", "tasks", "results, groups, chains, errors, retries, delays, remote control of a worker"),
     ("celery", "lost_worker", "a worker killed over a task: another does it"),

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The kinds of broker that cases run against: ours; RabbitMQ itself, started and killed as ours is, by bench/peers/rabbitmq.sh, where a case
-must pass before it says anything about us; and one that somebody else runs."""
+"""The brokers under test: Polylog, RabbitMQ (managed by bench/peers/rabbitmq.sh), and an external broker.
+
+A case must pass against RabbitMQ before its result on Polylog means anything.
+"""
 
 import json
 import os
@@ -29,7 +31,7 @@ class RabbitMq(Served):
         self.start()
 
     def start(self):
-        """Starts on the port of the life before, if there was one."""
+        """Starts the broker, reusing the previous port after a restart."""
         port = str(self.host_port[1] if self.ready else 0)
         command = [SCRIPT, "--port", port, "--data", self.data_dir, "--plugins", "rabbitmq_consistent_hash_exchange"]
         if "management" in self.settings:
@@ -47,13 +49,13 @@ class RabbitMq(Served):
         return host, int(port)
 
     def kill(self):
-        """The virtual machine's process; the script around it ends by itself."""
+        """Kills the Erlang VM. The wrapper script then exits."""
         os.kill(self.ready["pid"], signal.SIGKILL)
         self.process.wait(self.stop_s_max)
 
 
 class Elsewhere:
-    """A broker that somebody else runs at an address. Nobody kills it here."""
+    """An externally managed broker, which the cases never kill."""
 
     brand = "a broker"
 

@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A client library under test, as the cases speak to it: a program of its own, one connection at a time, channels by number.
+"""The interface to a client library under test: a driver program with one connection and numbered channels.
 
-Each request has the name of the method of the specification that the client is to send, and that method's fields. A program translates
-and does nothing else: no retry, no check, no default of its own. Beside `version` and `connect` there are:
+Each request carries the name and fields of an AMQP method. A driver only translates: it adds no retries, checks or
+defaults. Besides `version` and `connect`, drivers support these requests:
 
-    channel {channel, mode}: opens one; mode is "", "confirm" or "tx"
-    publish {channel, messages} -> {}: hands them to the client in one go; values.py says what a message is
-    settled {channel, deadline_ms} -> {outcomes}: "ack" or "nack" for each message since it was asked last, in their order
-    returned {channel, count, deadline_ms} -> {messages}: that came back, with "code" and "text"
-    take {channel, count, deadline_ms} -> {messages}: that were delivered to the channel's consumers; fewer at the deadline
-    cancelled {channel, deadline_ms} -> {consumer}: whom the broker cancelled, or null at the deadline
-    closed {channel, deadline_ms} -> {code, text}: how the broker closed the channel (0: the connection); code 0 at the deadline
+    channel {channel, mode}: opens a channel; mode is "", "confirm" or "tx"
+    publish {channel, messages} -> {}: passes all messages to the client at once; values.py defines a message
+    settled {channel, deadline_ms} -> {outcomes}: "ack" or "nack" for each message since the last call, in order
+    returned {channel, count, deadline_ms} -> {messages}: returned messages, with "code" and "text"
+    take {channel, count, deadline_ms} -> {messages}: deliveries to the channel's consumers; fewer on timeout
+    cancelled {channel, deadline_ms} -> {consumer}: the consumer that the broker cancelled; null on timeout
+    closed {channel, deadline_ms} -> {code, text}: the broker's close (channel 0: the connection); code 0 on timeout
 
-An error of the broker's is answered as {"code": 404, "error": "NOT_FOUND - …"}; one of the client's own has the code -1.
+A broker error is reported as {"code": 404, "error": "NOT_FOUND - …"}. A client-side error has code -1.
 """
 
 import base64
@@ -36,9 +36,9 @@ class Message:
     redelivered: bool = False
     tag: int = 0
     consumer: str = ""
-    # Messages behind one that was fetched.
+    # The messages remaining after a basic.get.
     left: Optional[int] = None
-    # Why it came back.
+    # The reason for a basic.return.
     code: int = 0
     text: str = ""
 
@@ -94,7 +94,7 @@ class Channel:
         self.ask("exchange_unbind", destination=destination, source=source, key=key, arguments=encoded_table(arguments))
 
     def declare(self, name="", *, passive=False, durable=False, exclusive=False, auto_delete=False, arguments=None):
-        """(name, messages that are ready, consumers)."""
+        """Returns (name, ready messages, consumers)."""
         told = self.ask(
             "queue_declare", queue=name, passive=passive, durable=durable, exclusive=exclusive, auto_delete=auto_delete,
             arguments=encoded_table(arguments),
@@ -102,7 +102,7 @@ class Channel:
         return told["queue"], told["messages"], told["consumers"]
 
     def queue(self, name="", **settings):
-        """Declares one and tells its name."""
+        """Declares a queue and returns its name."""
         return self.declare(name, **settings)[0]
 
     def ready(self, name):
@@ -127,14 +127,14 @@ class Channel:
         self.ask("publish", messages=[message.told() for message in messages])
 
     def send(self, key, *bodies, exchange="", mandatory=False, **properties):
-        """Messages that differ in their bodies only."""
+        """Publishes messages that differ only in their bodies."""
         self.publish(*(Message(body, properties, exchange, key, mandatory) for body in bodies))
 
     def settled(self, deadline_s=TAKE_S_MAX):
         return self.ask("settled", deadline_ms=int(deadline_s * 1000))["outcomes"]
 
     def confirmed(self, key, *bodies, **more):
-        """Sends, and expects the broker to take every one."""
+        """Publishes and expects an ack for every message."""
         self.send(key, *bodies, **more)
         outcomes = self.settled()
         expect(outcomes == ["ack"] * len(bodies), lambda: f"outcomes of {len(bodies)} messages: {outcomes}")
@@ -167,7 +167,7 @@ class Channel:
         return [Message.of(each) for each in told["messages"]]
 
     def one(self, deadline_s=TAKE_S_MAX):
-        """The next message, which must come."""
+        """Returns the next message, or fails on timeout."""
         messages = self.take(1, deadline_s)
         expect(messages, f"no message within {deadline_s} s")
         return messages[0]
@@ -177,7 +177,7 @@ class Channel:
         return told and Message.of(told)
 
     def drain(self, queue):
-        """All that is ready in a queue."""
+        """Gets all ready messages from a queue."""
         messages = []
         while (message := self.get(queue)) is not None:
             messages.append(message)
@@ -195,7 +195,7 @@ class Channel:
     def recover(self):
         self.ask("recover")
 
-    # Ends.
+    # Cancellation and closing.
 
     def cancelled(self, deadline_s=TAKE_S_MAX):
         return self.ask("cancelled", deadline_ms=int(deadline_s * 1000))["consumer"]
@@ -210,14 +210,14 @@ class Channel:
 
 
 class Client:
-    """One client library: its program, and the connection that this has open."""
+    """One client library: its driver program and its open connection."""
 
     name = ""
     # The command that starts the program.
     command = None
-    # What a client cannot do by its nature, and why: feature name -> reason.
+    # Features that the library lacks: feature name -> reason.
     cannot = {}
-    # What it cannot put into a header although the protocol can.
+    # Whether the library can put floating-point values in headers.
     says_fractions = True
     # Whether an application learns why its vhost was refused.
     tells_refused_vhost = True
@@ -256,13 +256,13 @@ class Client:
         return told["code"], told["text"]
 
     def disconnect(self):
-        """Says goodbye, if there is still somebody to say it to. The program can connect again."""
+        """Closes the connection, if open. The driver can connect again."""
         if self.connected:
             self.connected = False
             self.program.ask("close")
 
     def kill(self):
-        """What a crash of the application looks like to the broker."""
+        """Simulates an application crash."""
         self.program.kill()
 
     def alive(self):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The clients under test. A new one is a program that answers client.py's lines, and a class here."""
+"""The clients under test. A new client needs a driver for client.py's protocol and a class here."""
 
 import os
 import sys
@@ -44,7 +44,7 @@ ALL = [Pika, AioPika, Amqp091Go, Amqplib, Java, Lapin]
 
 
 def configure(programs):
-    """Tells the clients that are programs where those are: name -> path."""
+    """Sets the paths of the driver programs: name -> path."""
     if "amqp091-go" in programs:
         Amqp091Go.command = [programs["amqp091-go"]]
     if "lapin" in programs:

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What this broker does not do yet, by the cases that show it, and why. A case that is listed must fail: one that begins to pass must leave
-the list. RabbitMQ's own outcome stands beside each on the page."""
+"""Expected failures, with reasons. A listed case must fail, so remove a case once it passes. The page shows RabbitMQ's
+outcome next to each.
+"""
 
 # Features of `features/`, for every client.
 FEATURES = {}

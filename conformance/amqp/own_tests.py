@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The clients' own tests, as their package managers bring them, against the broker under test. None of them is ours or kept here.
+"""Runs the client libraries' own test suites, fetched from their package managers, against the broker under test.
 
-A case passes when exactly the tests that `missing.py` lists do not: a test that begins to pass must leave the list. Each test's outcome
-goes onto the page. Every address that a suite knows is set to the broker's, which is on loopback; what speaks to other hosts (py-amqp's
-tests of TLS, amqpstorm's of the management API) is not run.
+A case passes if exactly the tests listed in `missing.py` fail. Every test's outcome appears on the page. All addresses
+point to the broker on loopback. Tests that need other hosts are skipped: py-amqp's TLS tests and amqpstorm's management
+API tests.
 
-Two of the suites look for RabbitMQ's management API on port 15672 and nowhere else. So each suite runs with a broker of its own in a
-network namespace of its own, where only root can make one: `main` is what runs there.
+Two suites hard-code port 15672 for the management API. Each suite therefore gets its own broker in a private network
+namespace, which requires root. `main` runs inside that namespace.
 """
 
 import json
@@ -24,7 +24,7 @@ from missing import TESTS
 HERE = os.path.dirname(os.path.abspath(__file__))
 RUN_S_MAX = 900
 TEST_S_MAX = 120
-# Where these suites look for RabbitMQ's management API, and nowhere else.
+# The management API port that these suites hard-code.
 MANAGEMENT_PORT = 15672
 MANAGERS = ("amqp091-go", "amqpstorm")
 GO_TEST = re.compile(r"^--- (PASS|FAIL|SKIP): (\S+)", re.MULTILINE)
@@ -32,7 +32,7 @@ GO_OUTCOMES = {"PASS": "passed", "FAIL": "failed", "SKIP": "skipped"}
 
 
 def go_tests(_python, program, broker, tests=()):
-    """A test program of Go's: runs all, or some by name."""
+    """Runs all tests of a Go test binary, or the named tests."""
     pattern = "|".join(tests) if tests else "."
     command = [program, "-test.v", f"-test.timeout={RUN_S_MAX}s", f"-test.run=^({pattern})" + ("$" if tests else "")]
     environment = {**os.environ, "AMQP_URL": f"amqp://guest:guest@{broker.address}/"}
@@ -41,7 +41,7 @@ def go_tests(_python, program, broker, tests=()):
     outcomes = {}
     start = 0
     for match in found:
-        # What a test said stands before its outcome.
+        # A test's output precedes its outcome line.
         outcomes[match[2]] = (GO_OUTCOMES[match[1]], done.stdout[start : match.start()][-1500:])
         start = match.end()
     expect(outcomes, lambda: f"no test was run: {done.stdout[-2000:]}{done.stderr[-2000:]}")
@@ -49,7 +49,7 @@ def go_tests(_python, program, broker, tests=()):
 
 
 def python_tests(python, folder, broker, tests, plugins, environment, default):
-    """A folder of pytest's: runs `default`, or some tests by name."""
+    """Runs `default`, or the named tests, with pytest."""
     outcomes = os.path.join(broker.scratch, f"outcomes-{os.path.basename(folder)}.jsonl")
     if os.path.exists(outcomes):
         os.remove(outcomes)
@@ -61,12 +61,12 @@ def python_tests(python, folder, broker, tests, plugins, environment, default):
     }
     command += [os.path.join(os.path.dirname(default[0]), test) for test in tests] or default
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=RUN_S_MAX, check=False)
-    # 1: some test failed, which is looked at one by one.
+    # Exit code 1 means failed tests, which are checked individually.
     expect(done.returncode in (0, 1), lambda: f"pytest: {done.returncode}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}")
     told = {}
     with open(outcomes, encoding="utf-8") as file:
         for line in map(json.loads, file):
-            # The worst of what was told of a test is its outcome.
+            # A test's worst report is its outcome.
             if told.get(line["test"], ("",))[0] != "failed":
                 told[line["test"]] = line["outcome"], line["reason"]
     return told
@@ -96,7 +96,7 @@ def amqpstorm(python, folder, broker, tests=()):
     return python_tests(python, folder, broker, tests, ["amqpstorm_port"], environment, default)
 
 
-# Name of the suite -> what runs it.
+# Suite name -> runner.
 SUITES = {"amqp091-go": go_tests, "py-amqp": py_amqp, "kombu": kombu, "amqpstorm": amqpstorm}
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prints docs/compat/amqp.md from a results file: one row a feature, one column a client, RabbitMQ's own outcome beside ours."""
+"""Renders docs/compat/amqp.md from a results file: a row per feature, a column per client, and RabbitMQ's outcomes."""
 
 import json
 import os
@@ -8,11 +8,13 @@ import sys
 HEAD = """\
 # AMQP 0-9-1 clients
 
-Generated from the last run of `cargo xtask conformance amqp --write-page`: unmodified client libraries against the real broker, default
-storage and durability. `yes`: the case passed. `no`: it failed. `–`: the client has no way to ask for it. Behind the stroke stands what
-the same case gave against RabbitMQ 4.0.5 (`cargo xtask conformance amqp --peer`, kept in `rabbitmq.jsonl`); `?`: it was not run there.
+`cargo xtask conformance amqp --write-page` generates this page. It runs unmodified client libraries against the real
+broker, with default storage and durability. `yes` means passed, `no` failed, and `–` that the client lacks the feature.
 
-What each row checks stands in `conformance/amqp/features/`.
+The value after the slash is the result against RabbitMQ 4.0.5, or `?` if the case did not run there.
+`cargo xtask conformance amqp --peer` records those results in `rabbitmq.jsonl`.
+
+`conformance/amqp/features/` defines each row.
 """
 OUTCOMES = {"passed": "yes", "failed": "no", "skipped": "not run"}
 
@@ -34,7 +36,7 @@ def read(path):
 
 def counted(note):
     outcomes = [outcome for outcome, _ in note.values()]
-    return f"{outcomes.count('passed')} passed, {outcomes.count('failed')} failed, {outcomes.count('skipped')} left out by themselves"
+    return f"{outcomes.count('passed')} passed, {outcomes.count('failed')} failed, {outcomes.count('skipped')} skipped"
 
 
 class Page:
@@ -88,12 +90,12 @@ class Page:
         print()
 
     def print_own_tests(self):
-        """Of the clients: how many passed on either side, and each that did not, with its reason."""
+        """Prints each client suite's pass counts on both brokers, and every failure with its reason."""
         suites = [result for result in self.results if result["note"] and not result["client"]]
         if not suites:
             return
-        print("The clients' own tests, as their package managers bring them. pika's acceptance tests are in none of its packages: run by hand from its")
-        print("repository (2126d43, 2026-12-23, `python -m pytest tests/acceptance`), 561 pass and 40 leave themselves out, with Polylog and with RabbitMQ.")
+        print("The clients' own test suites follow. pika does not package its acceptance tests, so they ran manually from its")
+        print("repository (2126d43, 2026-12-23, `python -m pytest tests/acceptance`): 561 pass and 40 skip on both brokers.")
         print()
         print("| | Polylog | RabbitMQ |")
         print("|---|---|---|")
@@ -104,7 +106,7 @@ class Page:
         self.print_missing(suites)
 
     def print_missing(self, suites):
-        """What `missing.py` lists, with RabbitMQ's own outcome."""
+        """Prints the entries of `missing.py` with RabbitMQ's outcomes."""
         from missing import FEATURES
 
         print("## Not yet")
@@ -115,7 +117,7 @@ class Page:
             for test, (outcome, why) in result["note"].items():
                 if outcome == "failed":
                     lines.append(f"- `{test}`: {why}; RabbitMQ: {theirs.get(test, ['?'])[0]}")
-        print("\n".join(lines) or "Nothing that was asked here fails. What differs on purpose, and what is not there, stands on")
+        print("\n".join(lines) or "Every case passes. The deliberate differences are listed on")
         if not lines:
             print("[the head's page](../internals/amqp-head.md#where-it-differs-from-rabbitmq-4-on-purpose).")
 

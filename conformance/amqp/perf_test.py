@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""RabbitMQ's own load generator, PerfTest, in the ways that its users run it: each for so many messages, and every one must arrive."""
+"""Runs RabbitMQ's PerfTest in common configurations. Each sends a fixed number of messages, and all must arrive."""
 
 import os
 import subprocess
@@ -9,13 +9,13 @@ from clients import JAVA
 from missing import LOADS
 
 RUN_S_MAX = 120
-# Name, options, what the page says of it. `-C`: messages of each producer; `-D`: of each consumer.
+# Name, options, title on the page. `-C` is messages per producer, `-D` per consumer.
 SCENARIOS = [
     ("plain", "-u {0} -a -C 20000 -D 20000", "transient messages, without acknowledgements"),
     ("confirms", "-u {0} -ad false -f persistent -s 1000 -c 200 -q 200 -C 20000 -D 20000", "persistent messages of 1,000 bytes, confirms, prefetch"),
     ("quorum", "-u {0} -qq -c 200 -q 200 -C 20000 -D 20000", "a quorum queue"),
     ("stream", "-u {0} -sq -c 200 -q 200 -C 5000 -D 5000", "a stream"),
-    # Without a prefetch the Java client can wait for a commit's answer behind more deliveries than it takes.
+    # Without a prefetch, the Java client's delivery buffer can fill up and block commit-ok.
     ("transactions", "-u {0} -m 10 -n 10 -q 100 -C 5000 -D 5000", "transactions of ten on both sides"),
     ("many acknowledged", "-u {0} -f persistent -f mandatory -A 50 -q 100 -C 10000 -D 10000", "50 messages acknowledged at a time"),
     ("rejected", "-u {0} -na -re false -q 100 -C 5000 -D 5000", "messages that are all rejected"),
@@ -33,7 +33,7 @@ def run(shared, name, options):
     command = [*JAVA, jars, "com.rabbitmq.perf.PerfTest", "--id", id, *options.format(id).split()]
     command += ["--uri", f"amqp://guest:guest@{shared.broker().address}"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_S_MAX, check=False)
-    # It ends by itself when all have arrived.
+    # PerfTest exits once all messages have arrived.
     expect(done.returncode == 0, lambda: f"it ended with {done.returncode}:\n{done.stdout[-2000:]}\n{done.stderr[-2000:]}")
 
 

@@ -18,24 +18,24 @@ from brokers import Elsewhere, Polylog, RabbitMq
 from case import Case, Refused, Skip, expect, run_all
 from missing import FEATURES
 
-# Modules beside this one that make cases of their own: `cases(shared)` lists them.
+# Modules with their own cases, listed by `cases(shared)`.
 MORE = [across, applications, perf_test, own_tests]
-# Lanes at a time. Most cases wait for something; more would only slow each other down where there are two cores.
+# Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 
 
 class Shared:
-    """The broker that most cases use together. One that died is replaced, and the case that saw it fails."""
+    """The broker that most cases share. A dead broker is replaced, and the case that finds it dead fails."""
 
     def __init__(self, kind, programs, absent, quick):
-        # Makes a broker of the kind under test; None where it is somebody else's.
+        # The factory for the broker under test; None for an external broker.
         self.kind = kind
-        # Programs that were set up, name -> path, and those that are not here, name -> reason.
+        # Installed programs (name -> path) and missing programs (name -> reason).
         self.programs = programs
         self.absent = absent
         self.quick = quick
         self.current = None
-        # Programs of clients that wait for their next case: name -> list.
+        # Idle driver processes: client name -> list.
         self.idle = {}
         self.lock = threading.Lock()
 
@@ -46,13 +46,13 @@ class Shared:
             return self.current
 
     def fresh(self, settings=None):
-        """A broker of a case's own."""
+        """Starts a private broker for one case."""
         if self.kind not in (Polylog, RabbitMq):
             raise Skip("the broker is somebody else's")
         return self.kind(settings)
 
     def listed(self, run, reason):
-        """The case as it is expected: of what `missing.py` gives a reason for, that it fails."""
+        """Wraps a case as an expected failure if `missing.py` gives a reason."""
         return failing(run, reason) if reason and self.kind is Polylog else run
 
     def close(self):
@@ -64,7 +64,7 @@ class Shared:
 
 
 class Borrowed:
-    """The clients that one case uses. They go back, disconnected, for the next one, if the case passed."""
+    """The clients of one case. After a pass, they disconnect and return to the pool."""
 
     def __init__(self, shared, kind, address):
         self.idle = shared.idle.setdefault(kind.name, [])
@@ -88,7 +88,7 @@ class Borrowed:
                 try:
                     client.disconnect()
                 except Refused:
-                    # Its broker was killed, or had closed the connection.
+                    # The broker was killed or had already closed the connection.
                     client.close()
                 else:
                     self.idle.append(client)
@@ -115,7 +115,7 @@ def feature_case(shared, kind, feature):
 
 
 def failing(run, reason):
-    """A case that is listed as missing: it passes by failing, and tells why."""
+    """An expected failure: passes if the case fails, and reports `reason`."""
 
     def run_and_fail():
         try:
@@ -136,7 +136,7 @@ def skipping(reason):
 
 def all_cases(shared):
     cases = []
-    # One that was neither installed nor missed is not a part of this run.
+    # A client that is neither installed nor reported missing is not part of this run.
     for kind in [kind for kind in clients.ALL if kind.command or kind.name in shared.absent]:
         for feature in features.ALL:
             if feature.name not in kind.cannot and not (feature.long and shared.quick):
@@ -186,5 +186,5 @@ def main():
 
 
 if __name__ == "__main__":
-    # Failed cases are in the results; the exit code says whether the run itself went to its end.
+    # The results file reports failed cases. The exit code only says whether the run completed.
     main()

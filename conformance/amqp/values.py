@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Field values, properties and messages as they travel between a client's program and the cases, in JSON.
+"""The JSON encoding of field values, properties and messages between the cases and the drivers.
 
-Strings, whole numbers, fractions, booleans and null are themselves; an array is an array. What JSON lacks is an object of one key:
-{"bytes": base64}, {"time": seconds}, {"table": {...}}. Which integer type the client chose is not told: clients read them all as numbers.
+Strings, integers, floats, booleans, null and arrays are plain JSON. Other types are single-key objects: {"bytes":
+base64}, {"time": seconds}, {"table": {...}}. Integer widths are dropped, because clients read them all as numbers.
 
-A message: {"body": base64, "properties": {...}, "exchange", "key", "mandatory"}; one that came has "redelivered", "tag" and "consumer"
-too, and one that was fetched "left", the number of messages behind it. Properties have the specification's names with underscores; those
-that a message lacks are left out.
+A message is {"body": base64, "properties": {...}, "exchange", "key", "mandatory"}. A delivery adds "redelivered", "tag"
+and "consumer"; basic.get adds "left", the remaining count. Properties use the specification's names with underscores,
+and absent properties are omitted.
 """
 
 import base64
 from datetime import datetime, timezone
 
-# Of basic, in the specification's order. cluster-id is not among them: no client sets it.
+# The basic properties in the specification's order, without cluster-id, which no client sets.
 PROPERTIES = (
     "content_type", "content_encoding", "headers", "delivery_mode", "priority", "correlation_id", "reply_to", "expiration",
     "message_id", "timestamp", "type", "user_id", "app_id",
@@ -55,7 +55,7 @@ def encoded_table(fields):
 
 
 def encoded_properties(properties):
-    """Those that are there."""
+    """Encodes the properties that are set."""
     told = {name: value for name, value in properties.items() if value is not None}
     if "headers" in told:
         told["headers"] = encoded_table(told["headers"])

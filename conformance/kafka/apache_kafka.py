@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Apache Kafka itself, one node in its combined mode: what every case is run against once, to see what the right answer is.
+"""A single Apache Kafka node in combined mode, the reference for every case's correct answer.
 
-Owns: its settings, its ports, when it is ready.
-Must not know: what clients send. It looks to a case like the broker under test (`broker.Served`).
+Owns: Kafka's settings, ports and readiness.
+Must not know: the clients' traffic. Cases see only the `broker.Served` interface.
 
-The settings are Kafka's defaults but for what one node needs, and for what client test suites expect of a broker: four partitions,
-node 0, short sessions, no wait before the first rebalance, ACL requests that are answered.
+The settings are Kafka's defaults, adjusted for one node and for client test suites: four partitions, node 0, short
+sessions, no initial rebalance delay, ACL requests enabled.
 """
 
 import base64
@@ -51,7 +51,7 @@ class ApacheKafka(Served):
 
     def __init__(self, settings=None, data_dir=None):
         super().__init__(settings, data_dir)
-        # It cannot say which port it was given, so it must be told one that was free a moment ago.
+        # Kafka cannot report an ephemeral port, so pick ports that were just free.
         self.host_port, self.controller = ("127.0.0.1", free_port()), f"127.0.0.1:{free_port()}"
         self.start()
 
@@ -64,7 +64,7 @@ class ApacheKafka(Served):
         with open(self.log_path, "ab") as log:
             if not os.path.exists(os.path.join(self.data_dir, "meta.properties")):
                 cluster = base64.urlsafe_b64encode(os.urandom(16)).rstrip(b"=").decode()
-                # An id that begins with a dash would be taken for an option.
+                # An id with a leading dash would parse as an option.
                 format_it = ["kafka.tools.StorageTool", "format", "--standalone", "-t", "k" + cluster[1:], "-c", properties]
                 done = subprocess.run(self.java("256m", *format_it), stdout=log, stderr=log, stdin=subprocess.DEVNULL, check=False)
                 expect(done.returncode == 0, lambda: f"formatting failed:\n{self.log()}")
@@ -89,7 +89,7 @@ class ApacheKafka(Served):
         }
 
     def answers(self):
-        """Ready when groups can be asked for too: their topic is made upon the first such question."""
+        """Ready once group requests work too. The first group request creates the offsets topic."""
         expect(self.alive(), lambda: f"Apache Kafka ended before it was ready:\n{self.log()}")
         try:
             with GroupWire(self.host_port, timeout_s=5) as wire:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What no client would send about groups, settings and partitions: the protocol's error, nothing changed, memory bounded.
+"""Hostile group, config and partition requests. Each must get a protocol error, change nothing and use bounded memory.
 
-Like those of `bad_input.py`, each case has a broker of its own and a bystander.
+As in `bad_input.py`, each case has a private broker and a bystander.
 """
 
 import struct
@@ -29,7 +29,7 @@ def bad(run):
 
 
 def settled(wire, group="g"):
-    """A group of one member in generation 1 that has committed; its member's id."""
+    """Creates a one-member group in generation 1 with committed offsets. Returns the member id."""
     wire.made("t", 2)
     joined = wire.join(group, protocols=[("range", b"topics")])
     equal((joined.error, joined.generation), (0, 1), "the join")
@@ -90,7 +90,7 @@ def names_that_are_empty_or_have_no_end():
         equal(wire.heartbeat("g", 1, long), UNKNOWN_MEMBER, "a heartbeat of a name without end")
         equal(wire.join("g", long).error, UNKNOWN_MEMBER, "a join of a name without end")
         untouched(wire, member)
-        # In the compact form a length of 65,536 can be said.
+        # The compact encoding can express a length of 65,536.
         for api_key, version in [
             (JOIN_GROUP, 9), (SYNC_GROUP, 5), (HEARTBEAT, 4), (LEAVE_GROUP, 5), (OFFSET_COMMIT, 9), (OFFSET_FETCH, 7),
         ]:
@@ -115,7 +115,7 @@ def joins_that_are_too_large():
         joined = wire.join("many", protocols=many)
         equal((joined.error, joined.protocol), (0, "p0"), "10,000 protocols are no more than that, as in Apache Kafka")
         grown = settled_memory(broker) - before
-        # What the allocator keeps of large requests; it does not grow with their number.
+        # The allocator retains some memory from large requests, independent of their number.
         expect(grown < 128 * MIB, f"the broker grew by {grown / MIB:.1f} MiB")
         untouched(wire, member)
 
@@ -140,7 +140,7 @@ def lists_longer_than_anybody_needs():
                     other.send(api_key, version, body)
                     equal(other.receive(), CLOSED, what)
         grown = settled_memory(broker) - before
-        # Each is up to 20 MB on the wire and 32 MiB when its lists are read, and the allocator keeps some of that for the next.
+        # Each request takes up to 20 MB encoded and 32 MiB decoded, and the allocator retains part of that.
         expect(grown < 256 * MIB, f"the broker grew by {grown / MIB:.1f} MiB")
         untouched(wire, member)
 

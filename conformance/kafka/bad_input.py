@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What no client would send. Each case ends in the protocol's error or a closed connection, and another client never notices.
+"""Hostile input. Each case must end in a protocol error or a closed connection, without affecting another client.
 
-Each has a broker of its own, because memory is measured.
+Each case has a private broker, because it measures memory.
 """
 
 import os
@@ -32,7 +32,7 @@ def bad_input(run):
 
 
 class Bystander:
-    """Another client: writes and reads all the while, and must see nothing of it."""
+    """A client that produces and consumes throughout, and must not be affected."""
 
     def __init__(self, broker):
         self.broker = broker
@@ -80,7 +80,7 @@ def files_allowed(count):
 
 
 def closed_or_refused(wire, codes, api_key, version, body):
-    """Sends a request that must end with one of the codes in front of its body, or with the connection closed."""
+    """Sends a request and expects a close, or a response that starts with one of `codes`."""
     wire.send(api_key, version, body)
     answer = wire.receive()
     if answer != CLOSED:
@@ -116,7 +116,7 @@ def ten_thousand_half_open_connections():
             each = socket.create_connection(broker.host_port, timeout=20)
             each.sendall(b"\0\0")
             sockets.append(each)
-        # From one address the broker keeps a bounded number, and lets the oldest that never asked anything go.
+        # The broker limits connections per address and evicts the oldest that never sent a request.
         until(lambda: broker.connection_count() > 2000, 60, "connections are taken")
         grown = settled_memory(broker) - before
         expect(grown < 256 * MIB, f"the broker grew by {grown / MIB:.1f} MiB")
@@ -147,7 +147,7 @@ def bytes_of_other_protocols():
         for name, opening in openings.items():
             with Wire(broker.host_port) as wire:
                 wire.socket.sendall(opening)
-                # Some openings read as a plausible length: they are ended by the peer going away.
+                # Some prefixes parse as a plausible length, so only EOF ends those connections.
                 wire.socket.shutdown(socket.SHUT_WR)
                 expect(wire.closed_within(CLOSE_S_MAX), f"{name} does not close the connection")
 
@@ -163,13 +163,13 @@ def unknown_request_or_version():
 @bad_input
 def api_versions_above_the_top_is_answered_in_the_oldest_layout():
     with Broker() as broker, Wire(broker.host_port) as wire:
-        # As a newer client sends it: with a header of tagged fields, and a body that nobody here knows.
+        # Imitate a future client: a flexible header and an unknown body.
         answer = wire.ask(API_VERSIONS, 99, noise(20), flexible=True)
         error = answer.take("h")
         ranges = dict((key, (low, high)) for key, low, high in answer.each(lambda: answer.take("hhh")))
         equal(error, UNSUPPORTED_VERSION, "error")
         expect(API_VERSIONS in ranges, "the answer does not tell which versions of the question are known")
-        # The connection goes on with a version that is known.
+        # The connection still works with a known version.
         answer = wire.ask(API_VERSIONS, 0, b"")
         equal(answer.take("h"), 0, "error of the second try")
         ranges = dict((key, (low, high)) for key, low, high in answer.each(lambda: answer.take("hhh")))
@@ -263,7 +263,7 @@ def message_sets_of_old_formats():
     with Broker() as broker, Bystander(broker), Wire(broker.host_port) as wire:
         wire.made("t")
         for magic in (0, 1):
-            # What Apache Kafka 4.3 answers to a Produce request of version 3 or later that holds anything but magic 2.
+            # Apache Kafka 4.3 returns this code for any magic but 2 in Produce version 3 and later.
             refused_with(INVALID_RECORD, lambda magic=magic: wire.produce("t", message_set(magic, b"old")), f"magic {magic}")
         equal(wire.list_offset("t", -1), 0, "the end of the log")
 
@@ -290,7 +290,7 @@ def a_request_that_does_not_arrive_is_given_up():
             wire.socket.sendall(struct.pack(">i", 1000) + b"\0\3")
             expect(wire.closed_within(CLOSE_S_MAX), "a request that stops arriving does not close the connection")
         with Wire(broker.host_port) as wire:
-            # A byte now and then is not a pace.
+            # An occasional byte is below the minimum rate.
             wire.socket.sendall(struct.pack(">i", 100_000))
             wire.socket.settimeout(0.1)
             end = time.monotonic() + CLOSE_S_MAX
@@ -324,7 +324,7 @@ def a_client_that_vanishes_in_the_middle():
         for _ in range(50):
             each = socket.create_connection(broker.host_port)
             each.sendall(whole[: rng.randrange(1, len(whole) - 1)])
-            # Gone without a goodbye.
+            # Close with a reset.
             each.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             each.close()
         with Wire(broker.host_port) as wire:
@@ -333,7 +333,8 @@ def a_client_that_vanishes_in_the_middle():
 
 @bad_input
 def a_client_that_never_reads_its_answers():
-    # What is read again from segments is not shared between connections, so the budget bounds it, with one answer and what is read ahead.
+    # Connections do not share segment reads, so memory is bounded by the fetch budget plus one response and the
+    # read-ahead.
     budgets = {"memory.fetch_bytes_max": "32MiB", "memory.read_ahead_bytes_max": "8MiB"}
     with Broker(budgets) as broker, Bystander(broker):
         with Wire(broker.host_port) as wire:
@@ -350,7 +351,7 @@ def a_client_that_never_reads_its_answers():
                 for number in range(2000):
                     each.send(request(FETCH, 4, number, fetch_body("big", 0, bytes_max=50 << 20)))
             except BlockingIOError:
-                pass  # The broker reads no more from this connection: as it should be.
+                pass  # The broker has correctly stopped reading this connection.
             sockets.append(each)
         grown = settled_memory(broker) - before
         expect(grown < 128 * MIB, f"the broker grew by {grown / MIB:.1f} MiB")

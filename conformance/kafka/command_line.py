@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Polylog's own command line (`polylog topic`, `group`, `produce`, `consume`) as a client: against Polylog, and against Apache Kafka,
-which it should work with as well.
+"""Tests Polylog's command line (`polylog topic`, `group`, `produce`, `consume`) as a client of both Polylog and Apache
+Kafka.
 
-Owns: running the commands, the cases. Must not know: whose broker it is. What the commands print for people is the business of the
-program's own tests (crates/node/tests/it/cli.rs).
+Owns: running the commands, the cases.
+Must not know: which broker is under test.
+
+crates/node/tests/it/cli.rs tests the human-readable output.
 """
 
 import json
@@ -18,7 +20,7 @@ RUN_S_MAX = 60
 
 
 class Ended:
-    """What a command did."""
+    """A command's exit code and output."""
 
     def __init__(self, code, out, err):
         self.code, self.out, self.err = code, out, err
@@ -31,7 +33,7 @@ class Ended:
 
 
 class Commands:
-    """The program against one broker."""
+    """Runs the command line against one broker."""
 
     def __init__(self, address):
         self.environment = {key: value for key, value in os.environ.items() if not key.startswith("POLYLOG_")}
@@ -50,7 +52,7 @@ class Commands:
         return ended
 
     def refused(self, code, *arguments, text=""):
-        """It must end with exactly this exit code; what it says."""
+        """Asserts this exit code and returns the command's message."""
         ended = self.try_run(*arguments, text=text)
         equal(ended.code, code, f"exit code of {arguments}: {ended.err}")
         return ended.err
@@ -61,7 +63,7 @@ def version():
 
 
 def topics(commands, topic):
-    """Makes, describes, alters and deletes a topic."""
+    """Creates, describes, alters and deletes a topic."""
     commands.run("topic", "create", topic, "-p", 2, "-c", "retention.ms=86400000")
     expect("--if-not-exists" in commands.refused(1, "topic", "create", topic), "the way around is told")
     made = commands.run("topic", "create", topic, "--if-not-exists", "--json").json()["topics"][0]
@@ -82,7 +84,7 @@ def topics(commands, topic):
 
 
 def records(commands, topic):
-    """Writes and reads every compression, keys, headers, nulls, bytes that are no text."""
+    """Writes and reads every compression, keys, headers, nulls, binary data."""
     commands.run("topic", "create", topic, "-p", 3, "-c", "retention.ms=-1")
     text = "".join(f"key {number}\tvalue {number}\n" for number in range(5000))
     for compression in ["none", "gzip", "snappy", "lz4", "zstd"]:
@@ -98,8 +100,8 @@ def records(commands, topic):
 
 
 def places(commands, topic):
-    """Reads from and to offsets and times; deletes records before a place."""
-    # Old records stay.
+    """Reads from and to offsets and times; deletes records before a position."""
+    # Disable retention, because the records have old timestamps.
     commands.run("topic", "create", topic, "-p", 1, "-c", "retention.ms=-1")
     given = "".join(json.dumps({"value": str(number), "timestamp_ms": 1790000000000 + 1000 * number}) + "\n" for number in range(10))
     commands.run("produce", topic, "--input", "json", text=given)
@@ -117,7 +119,7 @@ def places(commands, topic):
 
 
 def groups(commands, topic):
-    """Reads as a member of a group, goes on where it stopped; describes, resets and deletes the group."""
+    """Reads as a member of a group and resumes; describes, resets and deletes the group."""
     group = f"{topic}.group"
     commands.run("topic", "create", topic, "-p", 2)
     lines = [str(number) for number in range(100)]
@@ -140,7 +142,7 @@ def groups(commands, topic):
 
 
 def refusals(commands, topic):
-    """Says which line was too large, and writes those before it."""
+    """Reports an oversized line and writes the earlier lines."""
     commands.run("topic", "create", topic, "-p", 1, "-c", "max.message.bytes=2000")
     text = "short\n" * 500 + "x" * 3000 + "\nafter\n"
     said = commands.refused(1, "produce", topic, text=text)

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Committed offsets through kill -9, round after round: never back, and the members of a group are still its members.
+"""Kills the broker repeatedly. Committed offsets must never go back, and group members must stay members.
 
-Groups with a member and groups of offsets alone commit ever larger offsets, each from a connection of its own and one request after
-another, until the broker dies under them. What it says afterwards lies between what it acknowledged and what it was sent.
-`cargo xtask conformance kafka --rounds 200 --only "committed offsets"` is the long look; a line is printed for every round.
+Groups with and without a member commit increasing offsets, each on its own connection, until the broker dies. After the
+restart, each offset must lie between the last acknowledged and the last sent commit.
+
+For a long run with a line per round: `cargo xtask conformance kafka --rounds 200 --only "committed offsets"`.
 """
 
 import random
@@ -20,7 +21,7 @@ ACKNOWLEDGED_MAX = 400
 
 
 class Committer:
-    """One group and its connection. Every second one has a member."""
+    """One group and its connection. Every second group has a member."""
 
     def __init__(self, broker, number):
         self.broker = broker
@@ -59,7 +60,7 @@ class Committer:
             pass  # The broker died, as it should.
 
     def look(self, wire):
-        """What is committed is between the two; from there it goes on."""
+        """Checks that the offset lies between the acknowledged and the sent commit, and resumes from there."""
         found = wire.committed(self.group, TOPIC, [self.partition])[self.partition]
         first, last = self.acknowledged, self.sent
         expect(first <= max(found, 0) <= last, f"{self.group}: {found} is committed; {first} was acknowledged, {last} sent")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Topics that keep the last record of each key: what a client may send there, and what a reader finds once the rest is gone.
+"""Compacted topics: the records that a client may send, and the records that survive compaction.
 
-Owns: waiting until it is gone. When a broker compacts is its own affair: the settings ask for it as soon as possible, and a record now and
-then gives a broker that only looks at what is no longer written to something to go on with.
+Owns: waiting for compaction. The configs request compaction as soon as possible. Occasional extra records roll the
+active segment of a broker that compacts only closed segments.
 """
 
 import time
@@ -15,7 +15,7 @@ from records import Record
 NAME = "compacted"
 CLIENTS = (Confluent, Java)
 INVALID_RECORD = 87
-# Apache Kafka looks every 15 seconds, and twice for a tombstone.
+# Apache Kafka's cleaner runs every 15 seconds, and needs two passes for a tombstone.
 COMPACTED_S_MAX = 120
 POKE_S = 2
 SOON = {
@@ -28,7 +28,7 @@ SOON = {
 
 
 def read_all(client, topic):
-    """What is there, from the earliest record to the end. Offsets may leave gaps, so the end is found by its offset."""
+    """Reads the whole partition. Compaction leaves gaps, so stop at the end offset instead of a count."""
     _, end = client.offsets(topic, 0)
     reader = client.reader(topic, 0, ("earliest",))
     try:
@@ -43,7 +43,7 @@ def read_all(client, topic):
 
 
 def keyless(client, wire, topic):
-    """A record without a key is refused, one with a key is taken, and so is one without a value."""
+    """A record without a key is rejected. Keyed records and tombstones are accepted."""
     client.create_topic(topic, 1, {"cleanup.policy": "compact"})
     wire.settled(topic)
     for compression in ("none", "gzip"):
@@ -58,8 +58,9 @@ def keyless(client, wire, topic):
 
 
 def kept(client, wire, topic):
-    """The last record of each key is kept where it was, with its headers and time; what it replaces goes, and at last what says
-    that a key is gone."""
+    """Each key's latest record keeps its offset, headers and timestamp. Superseded records disappear, and later the
+    tombstones.
+    """
     client.create_topic(topic, 1, SOON)
     wire.settled(topic)
     now_ms = int(time.time() * 1000) - 60_000
@@ -94,15 +95,15 @@ def kept(client, wire, topic):
 
     until(compacted, COMPACTED_S_MAX, lambda: f"only {wanted} are left; there are {len(seen)}: {seen[:20]}")
     equal(client.offsets(topic, 0)[0], 0, "the earliest offset, which compaction leaves alone")
-    # A reader may begin where nothing is any more, and is given what comes next.
+    # A fetch at a compacted offset returns the next record.
     (first, *_) = client.read(topic, 0, ("offset", 1), 1)
     equal(first.offset, wanted[0][0], "the first record from offset 1 on")
     equal(client.offset_at(topic, 0, now_ms), wanted[0][0], "the first offset at the time of the first record, which is gone")
 
 
 CASES = {
-    "keyless": ("a compacted topic takes no record without a key", keyless),
-    "kept": ("a compacted topic keeps the last record of each key, at its offset; tombstones go", kept),
+    "keyless": ("a compacted topic rejects a record without a key", keyless),
+    "kept": ("a compacted topic keeps the last record of each key, at its offset; tombstones expire", kept),
 }
 
 
@@ -116,7 +117,7 @@ def cases(shared):
                 if missing:
                     raise Skip(missing)
                 broker = shared.broker()
-                # Anew at a second try.
+                # A retry needs a new topic.
                 topic = f"compacted.{kind.name}.{name}.{time.monotonic_ns()}"
                 with GroupWire(broker.host_port) as wire:
                     work(shared.client(kind), wire, topic)

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Kafka Connect, unmodified: a standalone worker with its file source and file sink, and MirrorMaker between two brokers.
+"""Unmodified Kafka Connect: a standalone worker with a file source and sink, and MirrorMaker between two brokers.
 
-Owns: the workers' processes and their files, the cases.
-Must not know: whose brokers they are.
+Owns: the workers' processes and files, the cases.
+Must not know: which brokers are under test.
 
-Lines written to a file travel through a topic into another file. The worker commits what it has read and written in a file (source) and
-in a group (sink); ended in order it repeats nothing, and after a broker's sudden end it may repeat but not lose. MirrorMaker runs as a
-distributed worker: it keeps its own state in topics of the target, and is a member of a group of Connect's own protocol there.
+Lines travel from one file through a topic into another file. The source stores its position in a file, and the sink in
+a group. A clean stop causes no duplicates; a broker crash may duplicate lines but never loses one. MirrorMaker runs as
+a distributed worker, with its state topics and its Connect group on the target.
 """
 
 import os
@@ -22,13 +22,13 @@ from wire import batch
 NAME = "connect"
 STANDALONE = "org.apache.kafka.connect.cli.ConnectStandalone"
 MIRROR = "org.apache.kafka.connect.mirror.MirrorMaker"
-# A kind of thing that has settings.
+# The config resource type for topics.
 TOPIC = 2
-# Jetty, Jersey and a scan of the class path take their time beside a busy broker.
+# Jetty, Jersey and the classpath scan are slow next to a busy broker.
 MOVED_S_MAX = 120
 STOP_S_MAX = 60
 STRING = "org.apache.kafka.connect.storage.StringConverter"
-# Connectors are found by their manifests; looking into each jar takes seconds.
+# Discover connectors by manifest; scanning every jar takes seconds.
 QUICK = {"plugin.discovery": "service_load"}
 JSON = "org.apache.kafka.connect.json.JsonConverter"
 
@@ -64,11 +64,11 @@ class Pipe:
         return f"connect-{self.name}-sink"
 
     def made(self, wire):
-        """Makes the topic, with one partition: lines have no key, and their order is looked at."""
+        """Creates the topic with one partition, because the lines have no keys and their order is checked."""
         wire.made(self.name)
 
     def write(self, count):
-        """Appends as many new lines to the source's file."""
+        """Appends `count` new lines to the source file."""
         lines = [f"line {number}" for number in range(len(self.written), len(self.written) + count)]
         with open(self.source, "a", encoding="ascii") as file:
             file.writelines(line + "\n" for line in lines)
@@ -92,7 +92,7 @@ def write_properties(path, properties):
 
 
 class Worker:
-    """A process of Connect's."""
+    """A Connect worker process."""
 
     def __init__(self, folder, main, files):
         self.log_path = os.path.join(folder, "worker.log")
@@ -121,7 +121,7 @@ class Worker:
             raise AssertionError(f"{late}\n{self.log()}") from None
 
     def stop(self):
-        """In order: what was read and written is committed."""
+        """Stops cleanly, which commits the source and sink positions."""
         self.process.send_signal(signal.SIGTERM)
         self.process.wait(STOP_S_MAX)
 
@@ -185,7 +185,7 @@ def committed(wire, pipe):
 
 
 def restarts(shared):
-    """The worker ends in order and goes on where it was; then the broker is killed while lines are moving."""
+    """Restarts the worker cleanly, then kills the broker while lines are in flight."""
     with shared.fresh() as broker:
         place = folder(broker, "restarts")
         pipe = Pipe(place, "connect.restarts", STRING)
@@ -207,14 +207,14 @@ def restarts(shared):
             pipe.all_arrived(worker)
             pipe.write(500)
             pipe.all_arrived(worker)
-            # Once each and in order, when what came again is left out.
+            # Apart from duplicates, every line arrives in order.
             equal(list(dict.fromkeys(pipe.arrived())), pipe.written, "lines after the broker was killed")
             equal(pipe.arrived()[:1000], pipe.written[:1000], "lines that were committed before")
             worker.stop()
 
 
 def mirror(shared):
-    """Topics, their settings and records, and where groups stand, from one broker to another; both go on meanwhile."""
+    """Mirrors topics, configs, records and group offsets between two running brokers."""
     topic = group = "connect.mirror"
     target = shared.broker()
     with shared.fresh() as source, GroupWire(source.host_port) as from_wire, GroupWire(target.host_port) as to_wire:
@@ -223,7 +223,7 @@ def mirror(shared):
         equal(from_wire.alter_configs(TOPIC, topic, {"retention.ms": "7200000"}), 0, "the source's setting: error")
         for partition in (0, 1):
             from_wire.produce(topic, batch(numbered(50)), partition=partition)
-        # One partition read to its end, one half.
+        # One partition is fully consumed, the other halfway.
         equal(set(from_wire.commit(group, {(topic, 0): 50, (topic, 1): 25}).values()), {0}, "errors of the commit")
         properties = os.path.join(place, "mirror.properties")
         write_properties(properties, mirror_properties(source.address, target.address, topic))
@@ -233,7 +233,7 @@ def mirror(shared):
                 piece, _ = to_wire.fetch(topic, 0, partition)
                 expect(all(record.value in piece for record in numbered(50)), f"a record of partition {partition} is not there")
             worker.until(lambda: to_wire.committed(group, topic, [0])[0] == 50, "the group stands at the end")
-            # In the middle it may be put a little earlier, never later: MirrorMaker remembers some pairs of offsets, not all.
+            # MirrorMaker samples offset pairs, so a mid-partition offset may translate early, but never late.
             worker.until(lambda: 0 < to_wire.committed(group, topic, [1])[1] <= 25, "the group stands in the middle")
             worker.until(lambda: retention(to_wire, topic) == retention(from_wire, topic), "the setting arrives")
             from_wire.produce(topic, batch(numbered(10)), partition=1)
@@ -270,7 +270,7 @@ def mirror_properties(source, target, topics):
         "refresh.topics.interval.seconds": 2,
         "refresh.groups.interval.seconds": 2,
         "offset.lag.max": 0,
-        # There are no ACLs to take along.
+        # There are no ACLs to mirror.
         "sync.topic.acls.enabled": "false",
         **{f"{each}replication.factor": 1 for each in one},
         **QUICK,
@@ -280,7 +280,7 @@ def mirror_properties(source, target, topics):
 TITLES = {
     file_to_file: "Connect standalone: lines from a file through a topic into a file, as text and as JSON",
     mirror: "MirrorMaker 2: topics, settings, records and the offsets of groups from one broker to another",
-    restarts: "Connect standalone: goes on after a restart of the worker and after kill -9 of the broker",
+    restarts: "Connect standalone: resumes after a restart of the worker and after kill -9 of the broker",
 }
 
 

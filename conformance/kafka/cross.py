@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What one client wrote, every other reads: all compressions, headers, nulls, in one topic."""
+"""Every client reads every other client's records: all codecs, headers and nulls in one topic."""
 
 from case import equal
 from records import Record, contents, numbered
@@ -8,13 +8,13 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
 def written_by(client):
-    """What a writer puts into its topic, codec after codec."""
+    """The records that a writer produces, for each codec in turn."""
     records = []
     for index in range(len(CODECS)):
         records += [Record(record.key, record.value) for record in numbered(20, start=100 * index, padding=300)]
         records += [Record(b"key", None), Record(None, b"no key"), Record(b"h", b"v", (("name", b"value"), ("name", b"again")))]
     if client.name == "kcat":
-        # It needs a process for each key.
+        # This client needs one process per key.
         records = [record for record in records if record.key in (None, b"key", b"h")]
     return records
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A disk that is full: appends fail with the storage code, reads go on, appends resume when there is space.
+"""On a full disk, appends fail with KAFKA_STORAGE_ERROR and reads continue. Appends resume once space is freed.
 
-The disk is a small file with a file system in it; that takes root and a loop device.
+The disk is a small loop-mounted image, which requires root.
 """
 
 import contextlib
@@ -15,7 +15,7 @@ from wire import Wire, batch
 
 KAFKA_STORAGE_ERROR = 56
 DISK_BYTES = 96 << 20
-# Left free at first, for the log's own files to be made; then taken by a file of another program.
+# Small sizes let the WAL create its files before another file fills the disk.
 SETTINGS = {"wal.slot_bytes": "4MiB", "memory.tail_bytes_max": "16MiB"}
 
 
@@ -56,14 +56,14 @@ def disk_full():
                         file.flush()
             taken, refused = fill(wire)
             expect(refused.code == KAFKA_STORAGE_ERROR, f"a full disk is answered with error {refused.code}")
-            # Reads go on.
+            # Reads still work.
             piece, high = wire.fetch("t", 0)
             expect(first in piece, "the first record cannot be read")
             equal(high, taken + 1, "the end of the log")
             expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")
             os.remove(ballast)
             until(lambda: appended(wire), 30, "appends resume once there is space")
-            # What was acknowledged before, between and after is there after a restart.
+            # Every acknowledged record survives a restart.
             _, high = wire.fetch("t", 0)
             broker.kill()
             broker.start()
@@ -74,7 +74,7 @@ def disk_full():
 
 
 def fill(wire):
-    """Appends until refused: (how many were taken, the refusal)."""
+    """Appends until rejected. Returns the accepted count and the error."""
     for taken in range(1000):
         try:
             wire.produce("t", batch([Record(value=noise(500_000, seed=taken))]))

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Groups and administration by hand: what no client would send, and more groups than one would have.
+"""Raw group and admin requests: invalid input, and very many groups.
 
-Stale generations, unknown members, foreign topics, names and metadata beyond all measure, settings of the wrong kind: each ends in the
-error that Apache Kafka answers, and changes nothing. Most run against Apache Kafka too, which is how the errors were found; what is
-bounded here and not there, or looks at memory, does not.
+Stale generations, unknown members, unsubscribed topics, oversized names and metadata, and invalid configs must get
+Apache Kafka's answers. A rejected request must change nothing. Most cases also run against Apache Kafka, except those
+for Polylog's own limits and memory use.
 """
 
 import struct
@@ -36,7 +36,7 @@ def names(topics):
 
 
 class Member:
-    """The one member of a stable group, and what must not change."""
+    """The only member of a stable group, and the state that must not change."""
 
     def __init__(self, wire, topic, group):
         self.wire = wire
@@ -85,7 +85,7 @@ def stale_generations_and_unknown_members(broker):
             equal(wire.leave(member.group, name), UNKNOWN_MEMBER, f"leaving as {name[:20]!r}")
             if name:
                 equal(wire.join(member.group, name, names(["stale"])).error, UNKNOWN_MEMBER, f"joining as {name[:20]!r}")
-        # Without a generation, an administrator commits: not while there are members.
+        # A commit without a generation is an admin commit, which a group with members rejects.
         equal(member.commit(9, generation=-1, name=""), UNKNOWN_MEMBER, "a commit from outside")
         member.untouched()
         equal(wire.heartbeat("no.such.group", 1, "nobody"), UNKNOWN_MEMBER, "a heartbeat in a group that is not there")
@@ -105,7 +105,7 @@ def foreign_topics(broker):
         for place in (("no.such.topic", 0), ("foreign", 5), ("foreign", -1), ("foreign", 2**31 - 1), ("../up", 0), ("", 0)):
             answers = wire.commit(member.group, {place: 1}, member.generation, member.name)
             equal(answers, {place: UNKNOWN_TOPIC_OR_PARTITION}, f"a commit for {place}")
-        # What is beside it in the same request is taken.
+        # The valid partitions of the same request succeed.
         answers = wire.commit(member.group, {("foreign", 0): 5, ("no.such.topic", 0): 1}, member.generation, member.name)
         equal(answers[("foreign", 0)], 0, "the commit beside it")
         expect(wire.metadata(["no.such.topic"])["no.such.topic"][0] != 0, "a commit made a topic")
@@ -131,7 +131,7 @@ def joins_that_are_none(broker):
             ("no protocol that the others know", INCONSISTENT_PROTOCOL, {"group": member.group, "protocols": (("other", b""),)}),
         ):
             equal(wire.join(**{"protocols": good, **settings}).error, wanted, what)
-        # Apache Kafka lists it, without members.
+        # Apache Kafka lists the group as empty.
         expect("j1" not in wire.groups() or wire.describe_group("j1").members == {}, "a join that was refused made a group")
         member.untouched()
 
@@ -169,7 +169,7 @@ def ten_megabytes_of_metadata(broker):
 
 
 def compact(text):
-    """A string of the newer versions: its length and one, seven bits a byte."""
+    """Encodes a compact string: a varint of the length plus one, then the bytes."""
     length, head = len(text) + 1, bytearray()
     while length > 0x7F:
         head.append(length & 0x7F | 0x80)
@@ -188,7 +188,8 @@ def empty_and_enormous_names(broker):
         member.untouched()
         for name in ("g" * 65_536, "g" * 40_000):
             with GroupWire(broker.host_port) as other:
-                # JoinGroup 6, the first whose strings may be that long at all. Apache Kafka closes the connection.
+                # JoinGroup 6 is the first version that can encode such a long string. Apache Kafka closes the
+                # connection.
                 body = compact(name) + struct.pack(">ii", 10_000, 30_000) + b"\1\0" + compact("consumer")
                 other.send(JOIN_GROUP, 6, body + b"\2" + compact("range") + b"\1\0\0", flexible=True)
                 answer = other.receive()
@@ -236,7 +237,7 @@ def settings_of_the_wrong_kind(broker):
             expect(error in (INVALID_REQUEST, UNKNOWN_SERVER_ERROR), f"operation {operation}: {error}")
         twice = [("retention.ms", SET, "1"), ("retention.ms", SET, "2")]
         equal(wire.change_configs(TOPIC, "settings", twice), INVALID_REQUEST, "the same key twice")
-        # One that is wrong keeps all of a resource's from being set.
+        # One invalid config rejects all changes to its resource.
         error = wire.change_configs(TOPIC, "settings", [("retention.bytes", SET, "7000000"), ("retention.ms", SET, "soon")])
         equal(error, INVALID_CONFIG, "a good setting beside a wrong one")
         equal(wire.alter_configs(TOPIC, "settings", {"retention.ms": "soon"}), INVALID_CONFIG, "all settings anew, one wrong")
@@ -263,7 +264,7 @@ def a_million_partitions(broker):
             equal(wire.create_partitions("million", count), INVALID_PARTITIONS, f"{count} partitions in all")
         equal(wire.metadata(["million"])["million"], (0, [0]), "the topic that was there")
         expect(wire.metadata(["a.million"])["a.million"][0] != 0, "the topic was made")
-        # A hundred topics of a million each, in one request.
+        # One request for 100 topics with a million partitions each.
         body = array([string(f"million.{number}") + struct.pack(">ihii", 1_000_000, 1, 0, 0) for number in range(100)])
         answer = wire.ask(CREATE_TOPICS, 2, body + struct.pack(">i?", 30_000, False))
         answer.take("i")
@@ -273,7 +274,8 @@ def a_million_partitions(broker):
 
 @by_hand(peer=False)
 def a_million_partitions_more(broker):
-    """Apache Kafka stumbles over its own bound here: it answers an unknown error, and makes the first ten thousand."""
+    """Apache Kafka mishandles its own limit here: it returns an unknown error but creates the first 10,000 partitions.
+    """
     with GroupWire(broker.host_port, timeout_s=60) as wire:
         wire.made("million")
         for count in (1_000_000, 2**31 - 1):
@@ -288,19 +290,19 @@ CONNECTIONS = 20
 
 @by_hand()
 def a_thousand_groups_at_once(broker):
-    """Each with two members, who join, share, commit and are there at the same time."""
+    """Each group has two concurrent members that join, share partitions and commit."""
     wires = [GroupWire(broker.host_port, timeout_s=120) for _ in range(2 * CONNECTIONS)]
     try:
         first, second = wires[:CONNECTIONS], wires[CONNECTIONS:]
         first[0].made("thousand", 2)
         groups = [f"thousand.{number}" for number in range(GROUPS)]
-        # A coordinator that has just begun is waited for.
+        # Wait for the coordinator to load.
         first[0].patient(lambda: first[0].join("thousand.first", protocols=names(["thousand"])).error, "a join")
 
         def of(some, index):
             return some[index % CONNECTIONS]
 
-        # All first members are in before any second one comes, and those do so all at once: the requests wait at the broker.
+        # All first members join first. The second members then join together, and their requests wait at the broker.
         members = []
         for index, group in enumerate(groups):
             joined = of(first, index).join(group, protocols=names(["thousand"]), session_ms=300_000)
@@ -316,7 +318,7 @@ def a_thousand_groups_at_once(broker):
                 group, {("thousand", 0): index, ("thousand", 1): 2 * index}, members[index].generation, members[index].member
             )
             equal(answers, {("thousand", 0): 0, ("thousand", 1): 0}, f"a commit in {group}")
-        # One request waits on each connection, and the next of the same connection behind it: round after round.
+        # Each connection can have only one waiting join, so proceed in rounds.
         for begin in range(0, GROUPS, CONNECTIONS):
             some = range(begin, begin + CONNECTIONS)
             for index in some:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests of groups and of administration by hand, in their shortest versions: to look at what a client did, and to do what none would.
+"""Raw group and admin requests in their simplest versions, to verify clients' effects and to send invalid input.
 
-Answers are error codes or values; where one comes with an error that must not be, `Refused`.
+Methods return error codes or values, and raise `Refused` on an unexpected error.
 """
 
 import struct
@@ -13,7 +13,7 @@ from wire import CLOSED, Reading, Wire, string
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 8, 9, 10, 11, 12, 13, 14
 DESCRIBE_GROUPS, LIST_GROUPS, DELETE_RECORDS, DESCRIBE_CONFIGS, ALTER_CONFIGS = 15, 16, 21, 32, 33
 CREATE_PARTITIONS, DELETE_GROUPS, INCREMENTAL_ALTER_CONFIGS, OFFSET_DELETE = 37, 42, 44, 47
-# The coordinator is on its way: what every client waits for.
+# The codes that clients retry while the coordinator loads.
 NOT_YET = (14, 15, 16)
 NOT_YET_S_MAX = 60
 
@@ -34,7 +34,7 @@ class Joined:
     protocol: str
     leader: str
     member: str
-    # Member id -> metadata; the leader alone is told.
+    # Member id -> metadata; sent only to the leader.
     members: dict
 
 
@@ -47,19 +47,19 @@ def array(items):
 
 
 def subscription(topics):
-    """What a consumer tells of itself when it joins, version 0."""
+    """Encodes a consumer's subscription, version 0."""
     return struct.pack(">h", 0) + array([string(topic) for topic in topics]) + piece(b"")
 
 
 def assignment(partitions):
-    """{topic: [partition]} as the leader gives it to a member, version 0."""
+    """Encodes {topic: [partition]} as a consumer assignment, version 0."""
     places = [string(topic) + array([struct.pack(">i", each) for each in some]) for topic, some in partitions.items()]
     return struct.pack(">h", 0) + array(places) + piece(b"")
 
 
 class GroupWire(Wire):
     def patient(self, ask, what):
-        """The answer's error once the coordinator is there."""
+        """Retries `ask` until the coordinator is ready, and returns the error code."""
         last = [0]
 
         def probe():
@@ -74,7 +74,7 @@ class GroupWire(Wire):
         return answer.take("h")
 
     def join(self, group, member="", protocols=(("range", b""),), session_ms=10_000, rebalance_ms=30_000, kind="consumer"):
-        """Answered when the generation is made."""
+        """Joins and waits for the new generation."""
         self.send_join(group, member, protocols, session_ms, rebalance_ms, kind)
         return self.receive_join()
 
@@ -154,7 +154,7 @@ class GroupWire(Wire):
         return found
 
     def delete_offsets(self, group, topic, partitions):
-        """(error of the whole, {partition: error})."""
+        """Returns (top-level error, {partition: error})."""
         body = string(group) + array([string(topic) + array([struct.pack(">i", each) for each in partitions])])
         answer = self.ask(OFFSET_DELETE, 0, body)
         error, _ = answer.take("hi")
@@ -178,7 +178,7 @@ class GroupWire(Wire):
         return described
 
     def groups(self):
-        """Group -> its kind of protocol."""
+        """Group -> protocol type."""
         answer = self.ask(LIST_GROUPS, 0, b"")
         error = answer.take("h")
         if error:
@@ -225,7 +225,7 @@ class GroupWire(Wire):
         return told
 
     def alter_configs(self, kind, name, settings, validate_only=False):
-        """All of them anew; the error."""
+        """Replaces all configs and returns the error code."""
         entries = array([string(key) + nullable_string(value) for key, value in settings.items()])
         body = array([struct.pack(">b", kind) + string(name) + entries]) + struct.pack(">?", validate_only)
         return self.config_errors(ALTER_CONFIGS, body)
@@ -243,7 +243,7 @@ class GroupWire(Wire):
         return error
 
     def reading(self):
-        """The answer to what was sent last but not yet read."""
+        """Reads the next pending response."""
         answer = self.receive()
         expect(answer != CLOSED, "the connection was closed")
         return Reading(answer[1])

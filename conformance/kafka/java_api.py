@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What only the Java client can ask for or says more of: its consumer in groups, its Admin. The cases are in `java/ApiCases.java`, one
-method each; here are their names and what they are called on the page.
-"""
+"""The names and page titles of the Java-only consumer and Admin cases in `java/ApiCases.java`."""
 
 from case import Case, Refused, Skip, equal, expect, until
 from clients import Java
@@ -10,22 +8,22 @@ from group_wire import GroupWire
 from records import numbered
 from wire import batch
 
-# Some wait for a session to end.
+# Some cases wait for session expiry.
 CASE_S_MAX = 120
 NAME = "java-api"
 LEADER_NOT_AVAILABLE, NOT_LEADER = 5, 6
 
 TITLES = {
-    "commits": "KafkaConsumer: commitSync, commitAsync, committed, text of a commit, what the next member reads",
+    "commits": "KafkaConsumer: commitSync, commitAsync, committed, commit metadata, resuming",
     "auto_commit": "KafkaConsumer: enable.auto.commit",
     "places": "KafkaConsumer: position, seek, offsetsForTimes, beginningOffsets, endOffsets, pause, resume, auto.offset.reset",
     "listeners": "KafkaConsumer: rebalance listeners: assigned, revoked, lost",
     "assignors": "KafkaConsumer: range, roundrobin, sticky, cooperative-sticky with up to three members",
-    "static_members": "KafkaConsumer: static members: back without a rebalance, fenced by a twin, removed",
-    "pattern": "KafkaConsumer: topics by pattern, made and removed meanwhile",
+    "static_members": "KafkaConsumer: static members: restarted without a rebalance, fenced by a duplicate, removed",
+    "pattern": "KafkaConsumer: topics by pattern, created and deleted while subscribed",
     "leaving": "KafkaConsumer: unsubscribe, close, close and remain in the group until the session ends",
     "admin_topics": "Admin: createTopics, validateOnly, describeTopics, listTopics, deleteTopics, by name and id",
-    "admin_topics_refused": "Admin: topics that cannot be made, found or deleted",
+    "admin_topics_refused": "Admin: topics that cannot be created, found or deleted",
     "admin_partitions": "Admin: createPartitions",
     "admin_topic_configs": "Admin: describeConfigs and incrementalAlterConfigs of topics",
     "admin_other_configs": "Admin: describeConfigs and incrementalAlterConfigs of brokers and groups",
@@ -37,7 +35,7 @@ TITLES = {
     "admin_groups": "Admin: listGroups, describeConsumerGroups, describeClassicGroups, deleteConsumerGroups",
     "admin_group_offsets": "Admin: listConsumerGroupOffsets, alterConsumerGroupOffsets, deleteConsumerGroupOffsets",
     "admin_group_members": "Admin: removeMembersFromConsumerGroup",
-    "not_there": "What is not spoken fails at once: group.protocol=consumer, transactions, share groups, ACLs",
+    "not_there": "Unsupported features fail at once: group.protocol=consumer, transactions, share groups, ACLs",
 }
 
 
@@ -50,10 +48,11 @@ class JavaApi(LineProgram):
 
 
 def restart(shared):
-    """Both members stay, with what they had, and read on.
+    """Both members keep their partitions and continue reading.
 
-    The client may ask for a rebalance all the same: when it reaches no broker at all, it forgets what it knew of topics, and takes
-    learning it again for a change."""
+    The client may still request a rebalance: during the outage it drops its topic metadata, and later treats the
+    refresh as a change.
+    """
     topic = group = f"{NAME}.restart"
     with shared.fresh() as broker:
         with GroupWire(broker.host_port) as wire:
@@ -81,7 +80,7 @@ def restart(shared):
 
 
 def produced(wire, topic, partition):
-    """False while the partition has no leader: elsewhere that takes a moment after a start."""
+    """False while the partition has no leader, as on Apache Kafka just after a start."""
     try:
         wire.produce(topic, batch(numbered(5)), partition=partition)
     except Refused as refused:
@@ -112,7 +111,7 @@ def cases(shared):
             expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")
 
         version = "" if missing else Java.version
-        # Apache Kafka speaks what the last one wants to be refused.
+        # The last case expects errors for features that Apache Kafka supports.
         yield Case(f"kafka/{NAME}/{name}", NAME, version, title, run, peer=name != "not_there")
 
     def restarting():
@@ -120,5 +119,5 @@ def cases(shared):
             raise Skip(missing)
         restart(shared)
 
-    title = "KafkaConsumer: after kill -9 and a restart of the broker, members go on with what they had"
+    title = "KafkaConsumer: after kill -9 and a restart of the broker, members keep their partitions"
     yield Case(f"kafka/{NAME}/restart", NAME, "" if missing else Java.version, title, restarting)

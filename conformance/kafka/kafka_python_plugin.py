@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A plugin of pytest that lets kafka-python's own integration tests run as its source distribution ships them.
+"""A pytest plugin that runs kafka-python's integration tests from its source distribution.
 
-They find a broker by KAFKA_URI themselves. What the distribution leaves out, and what hides them, is made up for here: the module that
-starts brokers (an external one needs nothing of it), and the package `test`, which Python has one of its own of.
+The tests find the broker through KAFKA_URI. The plugin stubs the broker-launching module that the distribution omits.
+It also keeps Python's own `test` package from shadowing the tests.
 """
 
 import os
@@ -18,14 +18,14 @@ class ExternalService:
         self.port = port
 
     def open(self):
-        """It is open."""
+        """The external broker is already running."""
 
     def stop(self):
-        """It is not ours to stop."""
+        """The external broker keeps running."""
 
 
 class SpawnedService:
-    """A test that wants a broker of its own making cannot be run."""
+    """Fails a test that tries to launch its own broker."""
 
     def __init__(self, *_arguments, **_named):
         raise RuntimeError("there is no broker to be started here")

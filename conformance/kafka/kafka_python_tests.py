@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""kafka-python's own integration tests, as its source distribution ships them, against the broker under test.
+"""Runs kafka-python's own integration tests, fetched at run time, against the broker under test.
 
-The case passes when exactly the tests of `MISSING` do not: a test that begins to pass must leave the list. Each test's outcome goes
-onto the page. None of the tests is ours or kept here: the distribution is fetched when they are run.
+The case passes if exactly the tests in `MISSING` fail, so remove a test from that list once it passes. Every test's
+outcome appears on the page.
 """
 
 import json
@@ -14,15 +14,15 @@ from broker import Broker
 from case import Case, Skip, expect
 
 NAME = "kafka/kafka-python's own integration tests"
-# Of the broker: the tests leave out what it is too old for.
+# The broker version. The suite skips tests that need a newer one.
 SPOKEN_VERSION = "4.3.1"
 RUN_S_MAX = 900
-# A test that fails is run again, so often at most, and says so. kafka-python 3.0.12 loses a subscription that is made while its first
-# request for metadata is under way: its log then shows it asleep until the next refresh, five minutes later. The quicker the broker,
-# the more often: 8 of 24 on a quiet machine.
+# Attempts per failing test; retries are reported. kafka-python 3.0.12 loses a subscription made during its first
+# metadata request, then sleeps until the next refresh, five minutes later. A fast broker triggers this more often: 8 of
+# 24 runs on a quiet machine.
 TRIES_MAX = 6
 TEST_S_MAX = 120
-# What this broker does not do yet: test -> why.
+# Expected failures: test -> reason.
 MISSING = {
     "test_admin_integration.py::test_create_describe_delete_acls": "ACLs",
     "test_producer_integration.py::test_transactional_producer_messages": "transactions",
@@ -69,22 +69,22 @@ def run(folder, broker, tests):
         "PYTHONPATH": os.pathsep.join([here, os.path.dirname(here)]),
         "KAFKA_URI": f"kafka://{broker.address}",
         "KAFKA_VERSION": SPOKEN_VERSION,
-        # Where a broker's programs would be; it only has to exist.
+        # The Kafka installation directory, which only has to exist.
         "KAFKA_ROOT": folder,
         "TESTS": folder,
         "OUTCOMES": outcomes,
     }
     command = [sys.executable, "-m", "pytest", "-q", "-p", "kafka_python_plugin", "-p", "outcomes", "-p", "no:cacheprovider"]
     command += ["--show-capture=no", f"--timeout={TEST_S_MAX}", *tests]
-    # What is in there wants a broker with TLS that it starts itself.
+    # These tests launch their own TLS broker.
     command += ["--ignore=test/integration/test_ssl_integration.py"]
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=RUN_S_MAX, check=False)
-    # 1: some test failed, which is looked at one by one.
+    # Exit code 1 means failed tests, which are checked individually.
     expect(done.returncode in (0, 1), lambda: f"pytest: {done.returncode}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}")
     told = {}
     with open(outcomes, encoding="utf-8") as file:
         for line in map(json.loads, file):
-            # The worst of what was told of a test is its outcome.
+            # A test's worst report is its outcome.
             if told.get(line["test"], {}).get("outcome") != "failed":
                 told[line["test"]] = line
     return told

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One member of a group with a Python client, in a process of its own so that it can be killed: lines in, lines out (clients/line_program.py).
+"""Runs a Python client's group member in a killable process, with the protocol of clients/line_program.py.
 
-The client is polled by one thread, which also does what the lines ask for, between two polls: not every client may be used by two.
+Some clients are not thread-safe, so one thread polls and executes requests between polls.
 """
 
 import collections
@@ -44,7 +44,7 @@ class Polling:
         try:
             records = self.member.poll(POLL_S)
         except Refused as refused:
-            # What a member sees now and then, such as a coordinator that is away, is not its end.
+            # A transient error, such as an unavailable coordinator, must not stop the member.
             self.failure = str(refused)
             time.sleep(POLL_S)
             return

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prints docs/compat/kafka.md from a results file: one row a feature, one column a client, Apache Kafka's own outcome beside ours."""
+"""Renders docs/compat/kafka.md from a results file: a row per feature, a column per client, and Kafka's outcomes."""
 
 import json
 import os
@@ -8,21 +8,22 @@ import sys
 HEAD = """\
 # Kafka clients
 
-Generated from the last run of `cargo xtask conformance kafka --write-page`: unmodified client libraries against the real broker, default
-storage and durability. `yes`: the case passed. `no`: it failed. `–`: the client has no way to ask for it. Behind the stroke stands
-what the same case gave against Apache Kafka 4.3.1 (`cargo xtask conformance kafka --peer`, kept in `apache-kafka.jsonl`); `?`: it was not
-run there.
+`cargo xtask conformance kafka --write-page` generates this page. It runs unmodified client libraries against the real
+broker, with default storage and durability. `yes` means passed, `no` failed, and `–` that the client lacks the feature.
 
-What each row checks stands in `conformance/kafka/features/`. Transactions, share groups, the group protocol of KIP-848, ACLs and SASL
-are not there yet, and are not announced.
+The value after the slash is the result against Apache Kafka 4.3.1, or `?` if the case did not run there.
+`cargo xtask conformance kafka --peer` records those results in `apache-kafka.jsonl`.
+
+`conformance/kafka/features/` defines each row. Transactions, share groups, KIP-848 groups, ACLs and SASL are neither
+supported nor announced.
 """
-# What is run for its own sake, and not for features that clients share.
+# Programs with their own cases instead of the shared features.
 PROGRAMS = {
     "java-api": "The Java client's consumer in groups, and its Admin",
     "kafka-tools": "Apache Kafka's own command-line tools, unmodified",
     "polylog": "Polylog's own command line",
     "connect": "Kafka Connect and MirrorMaker, unmodified",
-    "compacted": "Topics that keep the last record of each key, through clients",
+    "compacted": "Compacted topics",
 }
 OUTCOMES = {"passed": "yes", "failed": "no", "skipped": "not run"}
 
@@ -45,14 +46,14 @@ class Page:
         self.results = results
         self.ours = {(result["client"], result["feature"]): OUTCOMES[result["outcome"]] for result in results if result["client"]}
         self.theirs = {(result["client"], result["feature"]): OUTCOMES[result["outcome"]] for result in peer if result["client"]}
-        # Programs that are run for what they do, not for features that clients share.
+        # Programs with their own cases instead of the shared features.
         shared = {feature for feature, _ in titles()}
         self.programs = {result["client"]: result["version"] for result in results if result["client"]}
         for result in results:
             if result["feature"] in shared:
                 self.programs.pop(result["client"], None)
         self.peer = {result["case"]: result for result in peer}
-        # kcat is whatever the system has; the others are pinned.
+        # kcat comes from the system; the other versions are pinned.
         self.versions = {}
         for result in results:
             if result["client"] and result["client"] not in self.programs:
@@ -75,7 +76,7 @@ class Page:
         names = list(self.versions)
         print(HEAD)
         self.table([f"{name} {self.versions[name]}".strip() for name in names], titles())
-        print("Every compression, headers and nulls, written by the one on the left and read by the one above:")
+        print("Every compression, headers and nulls, written by the row's client and read by the column's client:")
         print()
         self.table(names, [(f"cross_read {name}", name) for name in names])
         for program, version in self.programs.items():
@@ -88,7 +89,7 @@ class Page:
                     print(f"| {result['feature']} | {self.cell(program, result['feature'])} |")
             print()
         self.print_own_tests()
-        print("By hand-made bytes and by other programs:")
+        print("Raw-wire cases and other programs:")
         print()
         for result in self.results:
             if not result["client"]:
@@ -98,15 +99,15 @@ class Page:
                 print(f"- {words}: {result['outcome']}{told}")
 
     def print_own_tests(self):
-        """kafka-python's: how many passed on either side, and each that did not, with its reason."""
+        """Prints the pass counts of kafka-python's suite on both brokers, and every failure with its reason."""
         from kafka_python_tests import NAME
 
         ours = next((result["note"] for result in self.results if result["case"] == NAME), None)
         theirs = self.peer.get(NAME, {}).get("note")
         if ours is None:
             return
-        print("kafka-python's own integration tests, as its source distribution ships them (`test_ssl_integration.py` is not run: it")
-        print(f"wants a broker with TLS that it starts itself). Polylog: {counted(ours)}. Apache Kafka: {counted(theirs or {})}.")
+        print("kafka-python's own integration tests, except `test_ssl_integration.py`, which launches its own TLS broker:")
+        print(f"Polylog: {counted(ours)}. Apache Kafka: {counted(theirs or {})}.")
         print()
         print("| not passed | Polylog / Apache Kafka | because |")
         print("|---|---|---|")
@@ -119,7 +120,7 @@ class Page:
 
 def counted(note):
     outcomes = [outcome for outcome, _ in note.values()]
-    return f"{outcomes.count('passed')} passed, {outcomes.count('failed')} failed, {outcomes.count('skipped')} left out by themselves"
+    return f"{outcomes.count('passed')} passed, {outcomes.count('failed')} failed, {outcomes.count('skipped')} skipped"
 
 
 if __name__ == "__main__":

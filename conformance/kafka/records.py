@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A record as every client can say it, and records to send."""
+"""A client-neutral record type, and record generators."""
 
 import random
 from dataclasses import dataclass, field
@@ -10,18 +10,18 @@ from typing import Optional
 class Record:
     key: Optional[bytes] = None
     value: Optional[bytes] = None
-    # A name may come twice, and a header's value may be null.
+    # Names may repeat, and values may be null.
     headers: tuple = field(default_factory=tuple)
-    # None in a record to send: the client's own clock.
+    # When sending, None selects the client's clock.
     timestamp_ms: Optional[int] = None
-    # Known of a record that was read.
+    # Set on consumed records.
     offset: Optional[int] = None
-    # Known of a record that a member of a group read.
+    # Set on records consumed by a group member.
     topic: Optional[str] = None
     partition: Optional[int] = None
 
     def content(self):
-        """What must come back as it was sent."""
+        """The fields that must round-trip."""
         return (self.key, self.value, self.headers)
 
 
@@ -30,7 +30,7 @@ def contents(records):
 
 
 def numbered(count, start=0, padding=0):
-    """Records that say which one they are; compressible."""
+    """Compressible records that contain their own number."""
     return [
         Record(key=b"key-%d" % number, value=b"value-%d" % number + b"." * padding)
         for number in range(start, start + count)
@@ -38,5 +38,5 @@ def numbered(count, start=0, padding=0):
 
 
 def noise(byte_count, seed=1):
-    """Bytes that no codec makes smaller."""
+    """Incompressible bytes."""
     return random.Random(seed).randbytes(byte_count)

@@ -28,19 +28,20 @@ from case import ALONE, Case, Skip, expect, run_all
 from group_wire import GroupWire
 
 
-# Modules beside this one that make cases of their own: `cases(shared)` lists them.
+# Modules with their own cases, listed by `cases(shared)`.
 MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, connect, command_line]
-# Lanes at a time. Most cases wait for something; more would only slow each other down where there are two cores.
+# Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 
 
 class Shared:
-    """The broker and the clients that most cases use together. A broker that died is replaced, and the case that saw it fails."""
+    """The broker and clients that most cases share. A dead broker is replaced, and the case that finds it dead fails.
+    """
 
     def __init__(self, kind, programs, absent, rounds):
-        # The kind of broker under test: `fresh` makes another one of it.
+        # The class of the broker under test, which `fresh` instantiates.
         self.kind = kind
-        # Programs that were set up, name -> path, and those that are not here, name -> reason.
+        # Installed programs (name -> path) and missing programs (name -> reason).
         self.programs = programs
         self.absent = absent
         self.rounds = rounds
@@ -49,7 +50,7 @@ class Shared:
         self.lock = threading.Lock()
 
     def fresh(self, settings=None):
-        """A broker of a case's own."""
+        """Starts a private broker for one case."""
         return self.kind(settings)
 
     def broker(self):
@@ -70,7 +71,7 @@ class Shared:
         return kept
 
     def forget(self, kind):
-        """The next case gets a client of its own: this one may hang in the middle of something."""
+        """Discards a client that may be stuck, so the next case gets a new one."""
         client, _ = self.open.pop(kind.name, (None, None))
         if client is not None:
             client.close()
@@ -125,7 +126,7 @@ def cross_cases(shared, kinds):
                 broker = shared.broker()
                 topic = f"cross.{writer.name}"
                 with GroupWire(broker.host_port) as wire:
-                    # Written by the first case that reads it.
+                    # The first case that reads the topic also writes it.
                     if wire.metadata([topic])[topic][0] != 0:
                         cross.write(shared.client(writer), wire, topic)
                 cross.read(shared.client(reader), shared.client(writer), topic)
@@ -190,5 +191,5 @@ def main():
 
 
 if __name__ == "__main__":
-    # Failed cases are in the results; the exit code says whether the run itself went to its end.
+    # The results file reports failed cases. The exit code only says whether the run completed.
     main()

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Apache Kafka's own command-line tools, unmodified, one case a tool or verb: what they print and the code they exit with.
+"""Tests the output and exit codes of Apache Kafka's unmodified command-line tools, one case per tool or subcommand.
 
-Owns: the JVM that the tools run in (`java/apache/Tools.java`), the cases.
-Must not know: whose broker it is.
+Owns: the tools' JVM (`java/apache/Tools.java`), the cases.
+Must not know: which broker is under test.
 
-The two verifiable tools end their JVM themselves and get one each. What only a case of several brokers has (throttles, moves between
-brokers) is not asked for.
+The two verifiable tools exit their JVM directly, so each gets its own. Multi-broker features, such as throttles and
+moves, are not tested.
 """
 
 import json
@@ -49,17 +49,17 @@ VERIFIABLE_CONSUMER = PACKAGE + "VerifiableConsumer"
 
 
 class Ended(NamedTuple):
-    # None: it has not ended.
+    # None while the tool is running.
     exit: int
     out: str
     err: str
 
     def lines(self):
-        """What was printed, without empty lines and space at the ends."""
+        """The non-empty output lines, stripped."""
         return [line.strip() for line in self.out.splitlines() if line.strip()]
 
     def rows(self):
-        """The lines as words, sorted: tools print what maps give them, in any order."""
+        """The lines split into words and sorted, because tools print in hash order."""
         return sorted(line.split() for line in self.lines())
 
 
@@ -89,19 +89,19 @@ class KafkaTools(LineProgram):
         """Starts a tool and does not wait for it."""
         run = self.handle("run")
         where = ("--bootstrap-server", self.address)
-        # One tool wants its verb first, one wants the address first.
+        # The cluster tool needs its subcommand before the address.
         arguments = (arguments[0], *where, *arguments[1:]) if main == CLUSTER else (*where, *arguments)
         self.ask("start", run=run, main=main, arguments=[str(each) for each in arguments], input=input)
         return run
 
     def until_said(self, run, text, deadline_s=RUN_S_MAX):
-        """Waits for `text` in what a started tool prints."""
+        """Waits for `text` in a running tool's output."""
         ended = self.awaited(run, deadline_s, text)
         expect(text in ended.out, lambda: f"it did not say {text!r}: {ended}")
         return ended
 
     def end(self, run, deadline_s=RUN_S_MAX):
-        """Waits for a started tool's end."""
+        """Waits for a running tool to exit."""
         ended = self.awaited(run, deadline_s)
         expect(ended.exit is not None, lambda: f"it did not end within {deadline_s} s: {ended}")
         self.ask("forget", run=run)
@@ -112,7 +112,7 @@ class KafkaTools(LineProgram):
         return Ended(answer["exit"], answer["out"], answer["err"])
 
     def interrupt(self, run):
-        """What Ctrl-C does."""
+        """Simulates Ctrl-C."""
         self.ask("interrupt", run=run)
 
     def run(self, main, *arguments, input="", deadline_s=RUN_S_MAX):
@@ -133,7 +133,7 @@ class KafkaTools(LineProgram):
 
 
 class Place(NamedTuple):
-    """Where a case happens."""
+    """The context of a case."""
 
     broker: object
     tools: KafkaTools
@@ -149,7 +149,7 @@ class Place(NamedTuple):
 
 
 def made(place, partitions=1):
-    """Makes the case's topic and waits until it is served: elsewhere that is a moment later."""
+    """Creates the case's topic and waits until it is served, which takes a moment on Apache Kafka."""
     place.wire.made(place.name, partitions)
     for partition in range(partitions):
         until(lambda partition=partition: served(place, partition), RUN_S_MAX, f"partition {partition} is served")
@@ -288,13 +288,13 @@ def console_parts(place):
     equal(read.lines(), [f"Partition:0\tOffset:{n}\t{start[n % 3]}" for n in range(15)], "records")
 
 
-@tool("kafka-console-consumer: from an offset, until nothing comes, by pattern, in a group that goes on")
+@tool("kafka-console-consumer: from an offset, with a timeout, by pattern, resuming a group")
 def console_places(place):
     made(place)
     place.wire.produce(place.name, batch([Record(value=b"%d" % number) for number in range(10)]))
     read = place.tools.well(CONSOLE_CONSUMER, "--topic", place.name, "--partition", 0, "--offset", 7, "--max-messages", 3)
     equal(read.lines(), ["7", "8", "9"], "records from offset 7")
-    # No record within the time given is an end without error.
+    # A timeout without records exits successfully.
     read = place.tools.well(CONSOLE_CONSUMER, "--topic", place.name, "--partition", 0, "--offset", 8, "--timeout-ms", 3000)
     equal(read.lines(), ["8", "9"], "records until nothing comes")
     group = ("--group", place.name, "--from-beginning", "--max-messages")
@@ -340,7 +340,7 @@ def get_offsets(place):
         (now_ms, [-1, -1]),
     ]:
         seen = place.tools.well(GET_OFFSETS, "--topic", place.name, "--time", when)
-        # A partition without an answer is left out or is named without offset.
+        # The tool omits a partition without a match, or prints it without an offset.
         answers = {line.rsplit(":", 1)[0]: line.rsplit(":", 1)[1] for line in seen.lines()}
         offsets = [int(answers.get(f"{place.name}:{partition}") or -1) for partition in (0, 1)]
         equal(offsets, wanted, f"offsets at {when}")
@@ -370,7 +370,7 @@ def delete_records(place):
 
 
 def stand(place, partitions=1, records=10):
-    """A topic, and a group of the same name that stands at its start without members."""
+    """Creates a topic, and an empty group of the same name with offsets at the topic's start."""
     made(place, partitions)
     for partition in range(partitions):
         place.wire.produce(place.name, batch(numbered(records)), partition=partition)
@@ -378,7 +378,7 @@ def stand(place, partitions=1, records=10):
 
 
 def reset(place, *how, topic=None):
-    """Resets, and gives {partition: offset} as the tool prints them."""
+    """Resets offsets and returns the printed {partition: offset}."""
     told = place.tools.well(
         GROUPS, "--group", place.name, "--reset-offsets", "--topic", topic or place.name, *how, "--execute"
     )
@@ -386,7 +386,7 @@ def reset(place, *how, topic=None):
 
 
 def standing(place):
-    """{partition: (offset, end, lag)} of the group as it is described."""
+    """The group's described {partition: (offset, end, lag)}."""
     told = place.tools.well(GROUPS, "--describe", "--group", place.name)
     return {int(row[2]): tuple(row[3:6]) for row in told.rows() if row[:2] == [place.name, place.name]}
 
@@ -436,7 +436,7 @@ def groups_describe(place):
     (row,) = [row for row in state.rows() if row[0] == place.name]
     equal(row[-2:], ["Empty", "0"], "the state after it left")
     equal(standing(place), {0: ("10", "10", "0")}, "the group after it left")
-    # Groups of other cases come and go between the tool's two questions, and it then ends with such a one's error.
+    # Retry: the tool fails if another case deletes a group between its list and describe calls.
     until(lambda: place.name in place.tools.well(GROUPS, "--describe", "--all-groups").out, 60, "all groups are described")
     says(place.tools.well(GROUPS, "--describe", "--group", place.name + ".nope"), "GroupIdNotFoundException")
 
@@ -447,7 +447,7 @@ def described_as_read(place):
     return rows if rows and all(row[3] == row[4] for row in rows) else None
 
 
-@tool("kafka-consumer-groups --reset-offsets: to ends, offset, time, age, by a step, from a file; refused while members are there")
+@tool("kafka-consumer-groups --reset-offsets: to ends, offset, time, age, by a step, from a file; rejected for an active group")
 def groups_reset(place):
     now_ms = int(time.time() * 1000)
     made(place, 2)
@@ -488,7 +488,7 @@ def groups_reset(place):
     leave(place, run)
 
 
-@tool("kafka-consumer-groups --delete, --delete-offsets; refused while members are there")
+@tool("kafka-consumer-groups --delete, --delete-offsets; rejected for an active group")
 def groups_delete(place):
     stand(place)
     run = member(place)
@@ -557,7 +557,7 @@ def broker_id(place):
     return re.search(r"\(id: (\d+)", place.tools.well(API_VERSIONS).out).group(1)
 
 
-@tool("kafka-configs for brokers: describe, --all, alter, delete; one broker and the default of all")
+@tool("kafka-configs for brokers: describe, --all, alter, delete; per broker and cluster default")
 def configs_brokers(place):
     one = ("--entity-type", "brokers", "--entity-name", broker_id(place))
     every = ("--entity-type", "brokers", "--entity-default")
@@ -636,7 +636,7 @@ def producers(place):
     equal((row[1], row[3], row[-1]), ("0", "2", "None"), "epoch, last sequence and transaction of the one producer")
 
 
-@tool("kafka-leader-election: the leader is the right one already")
+@tool("kafka-leader-election: no election needed")
 def leader_election(place):
     made(place)
     told = place.tools.well(ELECTION, "--election-type", "preferred", "--topic", place.name, "--partition", 0)
@@ -657,7 +657,7 @@ def reassign(place):
 
 
 def verifiable(place, main, *arguments):
-    """Runs it to its end; the events it tells, each one a JSON line."""
+    """Runs the tool to completion and returns its JSON events."""
     command = KafkaTools.java(main) + ["--bootstrap-server", place.broker.address, "--topic", place.name]
     done = subprocess.run(
         command + [str(each) for each in arguments], stdin=subprocess.DEVNULL, capture_output=True, timeout=2 * RUN_S_MAX, check=False

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Kafka's bytes by hand: for what a client library would never send, and for looking at what it hides.
+"""A raw Kafka client, for input that no library would send and for details that libraries hide.
 
-Only old, inflexible versions of a few requests, which are the shortest to write. Everything is big-endian.
+It uses only old, non-flexible versions, which are simplest to encode. All numbers are big-endian.
 """
 
 import socket
@@ -12,7 +12,7 @@ from case import Refused, expect, until
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS = 0, 1, 2, 3, 18, 19, 20
 CLOSED = "closed"
-# Topic or partition unknown, no leader, not the leader: for a moment, after a topic was made.
+# Transient errors just after topic creation: unknown topic or partition, no leader, not the leader.
 NOT_SETTLED = (3, 5, 6)
 COMPRESSION_NAMES = {0: "none", 1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd"}
 
@@ -31,7 +31,7 @@ def crc32c(piece):
 
 
 def varint(number):
-    """Zigzag, as lengths and deltas inside a batch are written."""
+    """Encodes a zigzag varint, as used inside a batch."""
     number = (number << 1) ^ (number >> 63)
     number &= (1 << 64) - 1
     out = bytearray()
@@ -59,8 +59,8 @@ def record(delta, timestamp_delta, key, value, headers=()):
 
 
 def batch(records, *, count=None, last_delta=None, magic=2, attributes=0, crc=None, body=None, producer=(-1, -1, -1)):
-    """One record batch. Every lie that a test wants is an argument."""
-    # Records without a time are of now: retention goes by it.
+    """Encodes a record batch. Keyword arguments falsify individual fields."""
+    # Timestamps default to now, because retention uses them.
     now_ms = int(time.time() * 1000)
     times = [now_ms if each.timestamp_ms is None else each.timestamp_ms for each in records] or [now_ms]
     base = times[0]
@@ -164,7 +164,7 @@ class Wire:
         return bytes(piece)
 
     def closed_within(self, deadline_s):
-        """True when the broker ends the connection in time, whatever it says before."""
+        """Whether the broker closes the connection in time, ignoring any earlier responses."""
         end = time.monotonic() + deadline_s
         while (left := end - time.monotonic()) > 0:
             self.socket.settimeout(left)
@@ -220,7 +220,7 @@ class Wire:
         return topic
 
     def settled(self, topic, partitions=1):
-        """Waits until each partition can be asked: a broker may answer before it is that far."""
+        """Waits until every partition is served. A broker may confirm a new topic before that."""
 
         def probe():
             try:
@@ -273,7 +273,7 @@ def fetch_body(topic, offset, partition=0, wait_ms=0, bytes_max=1 << 20):
 
 
 def compressions(piece):
-    """The compression of each batch in what a fetch brought."""
+    """The codec of each batch in fetched data."""
     names, at = [], 0
     while at + 61 <= len(piece):
         (length,) = struct.unpack_from(">i", piece, at + 8)

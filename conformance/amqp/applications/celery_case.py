@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Celery's workers and a caller against the broker at $BROKER. The argument is a case's name; it fails by its exit code.
+"""Runs Celery workers and a caller against $BROKER. The argument names the case; the exit code is the result.
 
-Owns: the workers' processes, which end with it.
+Owns: the worker processes, which exit with this program.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ RESULT_S_MAX = 60
 
 @contextlib.contextmanager
 def worker(name):
-    """A worker that is ready: it answers a ping."""
+    """Starts a worker and waits until it answers a ping."""
     command = [sys.executable, "-m", "celery", "-A", "celery_tasks", "worker", "--pool=prefork", "--concurrency=2", "--loglevel=warning"]
     process = subprocess.Popen([*command, f"--hostname={name}@conformance"], start_new_session=True)
     try:
@@ -59,14 +59,14 @@ def tasks():
 
 
 def lost_worker():
-    """A worker that is killed over a task: another one does it."""
+    """A second worker completes the task of a killed worker."""
     with tempfile.NamedTemporaryFile("r", encoding="utf-8") as begun, worker("first") as first:
         result = slow.delay(begun.name, 3)
         end = time.monotonic() + READY_S_MAX
         while not begun.read():
             assert time.monotonic() < end, "the task does not begin"
             time.sleep(0.05)
-        # With its children.
+        # Kill the worker's children too.
         os.killpg(first.pid, signal.SIGKILL)
         first.wait(10)
         with worker("second") as second:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An application with Celery, as its documentation begins one: the broker's address is all that it is told.
+"""A minimal Celery application, as in Celery's tutorial.
 
-$BROKER is the address; $QUEUES the type of its queues, classic or quorum.
+$BROKER is the broker's address, and $QUEUES the queue type: classic or quorum.
 """
 
 import os
@@ -14,7 +14,7 @@ app.conf.update(
     broker_connection_retry_on_startup=True,
     task_default_queue=f"celery.{os.environ['QUEUES']}",
     task_default_queue_type=os.environ["QUEUES"],
-    # With quorum queues, a delay is a path through 28 of the broker's queues; it leads to exchanges of this type.
+    # With quorum queues, Celery routes a delayed task through 28 queues, which requires a topic exchange.
     task_default_exchange_type="topic",
     broker_native_delayed_delivery_queue_type=os.environ["QUEUES"],
     worker_prefetch_multiplier=1,
@@ -43,7 +43,7 @@ def fails():
 
 @app.task(acks_late=True, reject_on_worker_lost=True)
 def slow(path, seconds):
-    """Writes a line when it begins, and who it is when it ends."""
+    """Writes a line at its start, and identifies its worker at its end."""
     with open(path, "a", encoding="utf-8") as file:
         print("begun", file=file)
     time.sleep(seconds)

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""OpenStack's messaging library against the broker at $BROKER: a service on two hosts, and callers. The argument is a case's name; it
-fails by its exit code.
+"""Runs an oslo.messaging service with two hosts against $BROKER. The argument names the case; the exit code is the
+result.
 
-Owns: the agents' processes, which end with it. $QUEUES says how the library is set up: classic, or quorum (for all queues, with queue
-names that stay, as OpenStack recommends since 2024).
+Owns: the agent processes, which exit with this program.
+$QUEUES is classic or quorum. Quorum covers all queues and uses stable names, as OpenStack has recommended since 2024.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ from oslo_concurrency import lockutils
 from oslo_config import cfg
 from oslo_service import backend
 
-# It is chosen before anything looks for it.
+# Select the backend before any import needs one.
 backend.init_backend(backend.BackendType.THREADING)
 import oslo_messaging  # noqa: E402
 
@@ -32,14 +32,14 @@ TOPIC = f"compute-{os.environ['QUEUES']}"
 
 
 def configured(make=oslo_messaging.get_rpc_transport):
-    """A transport of the kind that `make` makes."""
+    """Creates a configured transport with `make`."""
     quorum = os.environ["QUEUES"] == "quorum"
     cfg.CONF([])
-    # Where processes of one host agree on the names of their queues.
+    # Processes on one host coordinate their queue names in this directory.
     lockutils.set_defaults(tempfile.gettempdir())
-    # What is durable for one is not for the other, so each has an exchange of its own.
+    # The two setups differ in durability, so each needs its own exchange.
     oslo_messaging.set_transport_defaults(f"openstack-{os.environ['QUEUES']}")
-    # Its options are known once there was a transport.
+    # Creating a transport registers the driver's options.
     make(cfg.CONF, url=ADDRESS).cleanup()
     for name in ("rabbit_quorum_queue", "rabbit_transient_quorum_queue", "use_queue_manager"):
         cfg.CONF.set_override(name, quorum, group="oslo_messaging_rabbit")
@@ -49,7 +49,7 @@ def configured(make=oslo_messaging.get_rpc_transport):
 
 
 class Endpoint:
-    """What an agent does. Casts and fanouts are told to whoever reads its output."""
+    """An agent's RPC methods. The agent reports casts and fanouts on standard output."""
 
     def __init__(self, host):
         self.host = host
@@ -65,7 +65,7 @@ class Endpoint:
 
 
 def agent(host):
-    """Serves until it is told to stop."""
+    """Serves until stopped."""
     transport = configured()
     target = oslo_messaging.Target(topic=TOPIC, server=host)
     server = oslo_messaging.get_rpc_server(transport, target, [Endpoint(host)])
@@ -75,7 +75,7 @@ def agent(host):
 
 
 class Agent:
-    """An agent's process, and what it told."""
+    """An agent's process and its output."""
 
     def __init__(self, host, notes):
         self.process = subprocess.Popen([sys.executable, __file__, "agent", host], stdout=subprocess.PIPE, text=True)
@@ -132,7 +132,7 @@ def calls():
         client.prepare(fanout=True).cast({}, "note", text="fanout")
         assert noted(notes, 2) == [["alpha", "fanout"], ["beta", "fanout"]]
         with contextlib.ExitStack() as stack:
-            # Many at once share one reply queue.
+            # Concurrent calls share one reply queue.
             seen = []
             threads = [
                 threading.Thread(target=lambda number=number: seen.append(client.call({}, "double", number=number)[1]))
@@ -145,11 +145,11 @@ def calls():
 
 
 def restarts():
-    """An agent is killed and comes back, three times: calls to it go on, fanouts reach it again."""
+    """Kills and restarts an agent three times. Calls and fanouts must reach the agent each time."""
     with service() as (client, agents, notes):
         for _ in range(3):
             agents["alpha"].kill()
-            # Waits in the queue until somebody comes.
+            # The cast waits in the queue until the agent returns.
             client.prepare(server="alpha").cast({}, "note", text="while it was away")
             agents["alpha"] = Agent("alpha", notes)
             assert noted(notes, 1) == [["alpha", "while it was away"]]
@@ -159,7 +159,7 @@ def restarts():
 
 
 def notifications():
-    """Notifications by priority, one of them refused once and brought again."""
+    """Notifications by priority, one of which is requeued and redelivered."""
     transport = configured(oslo_messaging.get_notification_transport)
     seen = queue.Queue()
 

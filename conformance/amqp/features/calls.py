@@ -9,7 +9,7 @@ DIRECT = "amq.rabbitmq.reply-to"
 
 
 def answered(caller, server, queue, reply_to, count=20):
-    """Calls that are all under way at once, answered in the opposite order."""
+    """Makes concurrent calls, which the server answers in reverse order."""
     caller.publish(*(Message(b"%d" % at, {"reply_to": reply_to, "correlation_id": str(at)}, "", queue) for at in range(count)))
     requests = server.take(count)
     equal(len(requests), count, "requests")
@@ -20,7 +20,7 @@ def answered(caller, server, queue, reply_to, count=20):
     equal(answers, {str(at): b"answer %d" % at for at in range(count)}, "answers")
 
 
-@feature("calls over an exclusive reply queue")
+@feature("RPC over an exclusive reply queue")
 def reply_queue(place):
     server = place.other().channel()
     queue = server.queue(place.name, exclusive=False, auto_delete=True)

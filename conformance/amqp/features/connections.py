@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Connections are let in or refused, stay while they are idle, and close for a reason that is told."""
+"""Connections: login, rejection, idle periods and close reasons."""
 
 import select
 
@@ -7,7 +7,7 @@ from case import equal, expect
 from features.listing import feature, refused
 
 
-@feature("a wrong password, a wrong user, a vhost that is not there")
+@feature("a wrong password, a wrong user, a missing vhost")
 def refused_login(place):
     client = place.fresh()
     refused(403, "", lambda: client.connect(password="wrong"), "a wrong password")
@@ -17,7 +17,7 @@ def refused_login(place):
     client.connect().channel().queue(exclusive=True)
 
 
-@feature("an idle connection lives, with a heartbeat of a second", long=True)
+@feature("an idle connection survives with a one-second heartbeat", long=True)
 def heartbeat(place):
     client = place.fresh()
     client.connect(heartbeat_s=1)
@@ -27,7 +27,7 @@ def heartbeat(place):
     equal(channel.ready(queue), 0, "messages after four seconds and a half")
 
 
-@feature("an error closes its channel with a reason; the other channels go on")
+@feature("an error closes its channel with a reason; other channels keep working")
 def channel_error(place):
     channel, other = place.channel(), place.channel()
     queue = other.queue(place.name, exclusive=True)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Who gets a message, how many at once, and what happens to one that is not acknowledged."""
+"""Consumers: distribution, prefetch and unacknowledged messages."""
 
 from case import equal, expect
 from client import bodies
@@ -14,7 +14,7 @@ def filled(place, count=6, **settings):
     return channel, queue
 
 
-@feature("a consumer with prefetch 2 has two messages, and another for each that it acknowledges")
+@feature("a consumer with prefetch 2 gets two messages, then one per ack")
 def prefetch(place):
     _, queue = filled(place, exclusive=True)
     channel = place.channel()
@@ -27,7 +27,7 @@ def prefetch(place):
     channel.ack(first[0])
     equal(bodies(channel.take(1)), [b"2"], "after one acknowledgement")
     equal(channel.take(1, deadline_s=0.2), [], "another")
-    # This one and all before it.
+    # Acknowledge this delivery and all earlier ones.
     channel.ack(3, multiple=True)
     equal(bodies(channel.take(2)), [b"3", b"4"], "after all were acknowledged")
 
@@ -43,7 +43,7 @@ def prefetch_channel(place):
     equal(channel.take(1, deadline_s=0.2), [], "a fourth")
 
 
-@feature("messages that a channel did not acknowledge go back to their places when it closes")
+@feature("closing a channel requeues its unacknowledged messages in order")
 def requeue_at_close(place):
     watcher, queue = filled(place, exclusive=True)
     channel = place.channel()
@@ -57,7 +57,7 @@ def requeue_at_close(place):
     equal({message.redelivered for message in again}, {True}, "the redelivered flag")
 
 
-@feature("nack and reject: back into the queue, or gone")
+@feature("nack and reject, with and without requeue")
 def nack(place):
     watcher, queue = filled(place, exclusive=True)
     channel = place.channel()
@@ -67,12 +67,12 @@ def nack(place):
     channel.reject(messages[1], requeue=True)
     channel.nack(messages[3], multiple=True, requeue=True)
     channel.nack(messages[4], requeue=False)
-    # An answer to whatever comes next on the channel is behind them.
+    # A synchronous method acts as a barrier for the earlier methods.
     channel.queue(exclusive=True)
     equal(bodies(watcher.drain(queue)), [b"1", b"2", b"3", b"5"], "what is in the queue")
 
 
-@feature("an application that dies loses no message: another gets it")
+@feature("a crashed consumer's messages go to another consumer")
 def killed_consumer(place):
     watcher, queue = filled(place, auto_delete=False)
     victim = place.other()
@@ -89,7 +89,7 @@ def killed_consumer(place):
     heir.delete(queue)
 
 
-@feature("basic.recover brings unacknowledged messages again")
+@feature("basic.recover redelivers unacknowledged messages")
 def recover(place):
     _, queue = filled(place, 3, exclusive=True)
     channel = place.channel()
@@ -102,7 +102,7 @@ def recover(place):
     equal([message.redelivered for message in again], [True, True], "the redelivered flag")
 
 
-@feature("a cancelled consumer gets nothing more; what it has it can still acknowledge")
+@feature("a cancelled consumer gets no more messages but can still acknowledge")
 def cancel(place):
     watcher, queue = filled(place, 1, exclusive=True)
     channel = place.channel()
@@ -115,7 +115,7 @@ def cancel(place):
     equal(bodies(watcher.drain(queue)), [b"later"], "what is in the queue")
 
 
-@feature("the consumer of a queue that is deleted is told")
+@feature("deleting a queue notifies its consumer")
 def cancelled_by_broker(place):
     channel, deleter = place.channel(), place.channel()
     queue = deleter.queue(place.name, exclusive=True)
@@ -124,7 +124,7 @@ def cancelled_by_broker(place):
     equal(channel.cancelled(), tag, "whom the broker cancelled")
 
 
-@feature("an exclusive consumer is alone")
+@feature("an exclusive consumer excludes other consumers")
 def exclusive_consumer(place):
     channel, other = place.channel(), place.channel()
     queue = channel.queue(place.name, exclusive=True)
@@ -132,7 +132,7 @@ def exclusive_consumer(place):
     refused(403, f"queue '{queue}' in vhost '/' in exclusive use", lambda: other.consume(queue), "a second consumer")
 
 
-@feature("one active consumer: the next takes over when it goes")
+@feature("single active consumer, with failover")
 def single_active(place):
     sender = place.channel("confirm")
     queue = sender.queue(place.name, exclusive=True, arguments={"x-single-active-consumer": True})
@@ -174,7 +174,7 @@ def shared(place):
     expect(sorted(map(int, seen[0] + seen[1])) == list(range(20)), lambda: f"every message once: {seen}")
 
 
-@feature("a stream queue: consumers read it from where they say, as often as they like")
+@feature("a stream: repeatable reads from any offset")
 def stream(place):
     channel = place.channel("confirm")
     queue = channel.queue(place.name, durable=True, arguments={"x-queue-type": "stream"})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Messages that expire, are rejected or pushed out, and where they go then."""
+"""Dead-lettering of expired, rejected and overflowing messages."""
 
 from case import equal, expect
 from client import bodies
@@ -7,7 +7,7 @@ from features.listing import feature
 
 
 def graveyard(place, **arguments):
-    """A channel, a queue whose dead letters go into the second queue, and that queue, which is consumed from."""
+    """Returns a channel, a queue, and its dead-letter queue, which has a consumer."""
     channel = place.channel("confirm")
     dead = channel.queue(place.name + ".dead", exclusive=True)
     arguments = {name.replace("_", "-"): value for name, value in arguments.items()}
@@ -58,7 +58,7 @@ def expired(place):
     equal(["expiration" in letter.properties for letter in letters], [False] * 3, "whether they can expire again")
 
 
-@feature("a message pushed out of a full queue is a dead letter too")
+@feature("a message dropped by a full queue is dead-lettered")
 def pushed_out(place):
     channel, queue, _ = graveyard(place, x_max_length=1)
     channel.confirmed(queue, b"1")
@@ -67,7 +67,7 @@ def pushed_out(place):
     equal((letter.body, death(letter)["reason"]), (b"1", "maxlen"), "the letter")
 
 
-@feature("retries over two queues: the history counts them")
+@feature("x-death counts retries between two queues")
 def retry_circle(place):
     channel = place.channel("confirm")
     work, wait = place.name, place.name + ".wait"
@@ -84,7 +84,7 @@ def retry_circle(place):
         channel.nack(message, requeue=False)
 
 
-@feature("a quorum queue gives a message up after its delivery limit")
+@feature("a quorum queue enforces its delivery limit")
 def delivery_limit(place):
     channel = place.channel("confirm")
     dead = channel.queue(place.name + ".dead", exclusive=True)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The list that features put themselves into, in the order of the page's rows, and the place where one happens."""
+"""The registry of features, in the order of the page's rows, and the context of a case."""
 
 from dataclasses import dataclass
 from typing import Callable
@@ -11,18 +11,18 @@ from case import Refused, expect
 class Feature:
     # Part of the case's name.
     name: str
-    # The row's words on the page.
+    # The row's title on the page.
     title: str
     # Called with a `Place`.
     run: Callable
-    # The case kills its broker, so it gets one of its own.
+    # The case kills its broker, so it needs a private one.
     own_broker: bool = False
-    # It waits long, or does much: not in the quick dose.
+    # Slow cases are left out of the quick run.
     long: bool = False
 
 
 class Place:
-    """Where a case happens: a connected client, others of its kind, and a name for queues and exchanges that nothing else uses."""
+    """A case's context: a connected client, a source of more clients, and a unique name for queues and exchanges."""
 
     def __init__(self, broker, fresh, name):
         self.broker = broker
@@ -35,7 +35,7 @@ class Place:
         return self.client.channel(mode)
 
     def other(self):
-        """Another connection, from a program of its own."""
+        """Opens another connection from a separate driver process."""
         return self.fresh().connect()
 
 
@@ -51,7 +51,7 @@ def feature(title, own_broker=False, long=False):
 
 
 def refused(code, text, call, what):
-    """`call` must be refused with this code, and these words in the broker's text."""
+    """Asserts that `call` fails with this code and a text that contains `text`."""
     try:
         answer = call()
     except Refused as refusal:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is published comes out as it was: bodies, properties, headers, order."""
+"""Messages arrive unchanged: bodies, properties, headers, order."""
 
 import random
 from datetime import datetime, timezone
@@ -52,7 +52,7 @@ def headers(place):
     equal(channel.get(queue).headers, given, "headers")
 
 
-@feature("5,000 messages of one channel come in their order")
+@feature("5,000 messages on one channel arrive in order")
 def order(place):
     channel = place.channel()
     queue = channel.queue(place.name, exclusive=True)

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a publisher was promised is there after the broker was killed."""
+"""Confirmed messages survive a kill of the broker."""
 
 from case import equal
 from client import bodies
 from features.listing import feature, refused
 
 
-@feature("after kill -9: confirmed messages, acknowledgements, queues, exchanges and bindings are there", own_broker=True)
+@feature("after kill -9: confirmed messages, acknowledgements, queues, exchanges and bindings survive", own_broker=True)
 def kill_9(place):
     channel = place.channel("confirm")
     channel.exchange(place.name, "topic", durable=True)
@@ -17,7 +17,7 @@ def kill_9(place):
     messages = [channel.get(queue, no_ack=False) for _ in range(50)]
     for message in messages[::2]:
         channel.ack(message)
-    # An answer to whatever comes next on the channel is behind them.
+    # A synchronous method acts as a barrier for the earlier methods.
     channel.queue(exclusive=True)
     channel.confirmed("kept.message", b"100", exchange=place.name, delivery_mode=2)
     place.broker.kill()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a publisher is told: confirms, returns, refusals; and transactions."""
+"""Publishing: confirms, returns, errors and transactions."""
 
 from case import equal, expect
 from client import bodies
@@ -16,7 +16,7 @@ def confirms(place):
     equal(channel.delete(queue), 500, "messages in the queue")
 
 
-@feature("a mandatory message without a queue comes back, and is confirmed all the same")
+@feature("an unroutable mandatory message is returned, then confirmed")
 def mandatory(place):
     channel = place.channel("confirm")
     given = {"headers": {"h": 1}, "message_id": "m"}
@@ -25,12 +25,12 @@ def mandatory(place):
     equal((back.code, back.text), (NO_ROUTE, "NO_ROUTE"), "the reason")
     equal((back.body, back.exchange, back.key), (b"lost", "amq.direct", "nowhere." + place.name), "what came back")
     equal({name: back.properties.get(name) for name in given}, given, "its properties")
-    # Without the flag it is dropped without a word.
+    # Without `mandatory`, the message is silently dropped.
     channel.confirmed("nowhere." + place.name, b"lost", exchange="amq.direct")
     equal(channel.returned(deadline_s=0.1), [], "returned messages")
 
 
-@feature("a full queue that rejects: the message is refused to its publisher")
+@feature("a full reject-publish queue nacks the message")
 def reject_publish(place):
     channel = place.channel("confirm")
     queue = channel.queue(place.name, exclusive=True, arguments={"x-max-length": 2, "x-overflow": "reject-publish"})
@@ -43,7 +43,7 @@ def reject_publish(place):
     equal(bodies(channel.drain(queue)), [b"1", b"2"], "what the queue has")
 
 
-@feature("publishing to an exchange that is not there closes the channel with 404")
+@feature("publishing to a missing exchange closes the channel with 404")
 def missing_exchange(place):
     channel, other = place.channel(), place.channel()
     channel.send("key", b"", exchange=place.name)
@@ -51,14 +51,14 @@ def missing_exchange(place):
     expect(other.queue(exclusive=True), "the connection goes on")
 
 
-@feature("a transaction is seen at its commit, and not at all after a rollback")
+@feature("a transaction is visible after commit and never after rollback")
 def transactions(place):
     channel, watcher = place.channel("tx"), place.channel()
     queue = watcher.queue(place.name, exclusive=True)
     channel.send(queue, b"1", b"2")
     channel.rollback()
     channel.send(queue, b"3", b"4")
-    # Whatever was published before this is in the queue, or is not to be there yet.
+    # The broker has seen the publishes, but must not enqueue them before the commit.
     equal(watcher.ready(queue), 0, "messages before the commit")
     channel.commit()
     equal(watcher.ready(queue), 2, "messages after the commit")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Queues come, are described, refused, filled to their bounds, and go."""
+"""Queues: declaration, inspection, errors, length limits and deletion."""
 
 import select
 
@@ -8,7 +8,7 @@ from client import Message, bodies
 from features.listing import feature, refused
 
 
-@feature("queues: declared again, differently, counted, purged, deleted if empty and unused")
+@feature("queues: redeclared, inequivalent, counted, purged, deleted if empty and unused")
 def queue_rules(place):
     channel = place.channel("confirm")
     equal(channel.declare(place.name, durable=True), (place.name, 0, 0), "a new queue")
@@ -38,7 +38,7 @@ def queue_rules(place):
     equal(channel.delete(place.name), 0, "messages that went with nothing")
 
 
-@feature("the broker makes a name; an exclusive queue is its connection's, and ends with it")
+@feature("server-named queues; an exclusive queue is locked to its connection and deleted with it")
 def exclusive_queue(place):
     channel = place.channel()
     owner = place.other()
@@ -55,7 +55,7 @@ def exclusive_queue(place):
     refused(404, "no queue", lambda: place.channel().ready(queue), "looking for it afterwards")
 
 
-@feature("an auto-delete queue goes with its last consumer, not before its first")
+@feature("an auto-delete queue is deleted only when its last consumer leaves")
 def auto_delete(place):
     channel, watcher = place.channel(), place.channel()
     queue = channel.queue(place.name, auto_delete=True)
@@ -86,19 +86,19 @@ def priorities(place):
         *(Message(b"%d" % at, {"priority": priority}, "", queue) for at, priority in enumerate(given))
     )
     equal(channel.settled(), ["ack"] * len(given), "outcomes")
-    # Above the queue's largest is its largest, none is 0.
+    # A priority above the queue's maximum counts as the maximum; no priority counts as 0.
     equal(bodies(channel.drain(queue)), [b"%d" % at for at in (2, 4, 3, 5, 0, 7, 1, 6)], "messages")
 
 
-@feature("a queue that nobody uses goes at its time")
+@feature("an unused queue expires (x-expires)")
 def expiring_queue(place):
     channel = place.channel()
     queue = channel.queue(place.name, arguments={"x-expires": 800})
     tag = channel.consume(queue)
-    # Used: it stays however long.
+    # A queue in use does not expire.
     select.select([], [], [], 1.2)
     equal(place.channel().ready(queue), 0, "messages while it has a consumer")
     channel.cancel(tag)
-    # Asking in between would be use.
+    # Polling would count as use, so just wait.
     select.select([], [], [], 1.2)
     refused(404, "no queue", lambda: place.channel().ready(queue), "looking for it afterwards")

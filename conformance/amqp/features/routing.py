@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which queues a message reaches."""
+"""Routing of messages to queues."""
 
 from case import equal, expect
 from client import Message, bodies
@@ -11,11 +11,11 @@ def queues(channel, name, count):
 
 
 def seen(channel, all_queues):
-    """For each queue what it got, in one word."""
+    """Each queue's bodies, joined into one string."""
     return [b" ".join(bodies(channel.drain(queue))).decode() for queue in all_queues]
 
 
-@feature("a direct exchange: by the whole key; a binding taken back")
+@feature("a direct exchange: exact key match; unbinding")
 def direct(place):
     channel = place.channel("confirm")
     channel.exchange(place.name, "direct")
@@ -44,7 +44,7 @@ def fanout(place):
     equal(seen(channel, all_queues), ["1 2"] * 5, "messages")
     for queue in all_queues:
         channel.delete(queue)
-    # Its last binding took it away.
+    # Removing the last binding auto-deleted the exchange.
     refused(404, "no exchange", lambda: channel.exchange(place.name, "fanout", passive=True), "the exchange")
 
 
@@ -75,7 +75,7 @@ def topic(place):
     channel.delete_exchange(place.name)
 
 
-@feature("a headers exchange: all of them, any of them")
+@feature("a headers exchange: x-match all and any")
 def headers_exchange(place):
     channel = place.channel("confirm")
     channel.exchange(place.name, "headers")
@@ -96,7 +96,7 @@ def headers_exchange(place):
     channel.delete_exchange(place.name)
 
 
-@feature("exchanges bound to exchanges, in a circle too: one copy for each queue")
+@feature("exchange-to-exchange bindings, including cycles: one copy per queue")
 def exchange_bindings(place):
     channel = place.channel("confirm")
     names = [f"{place.name}.{letter}" for letter in "abc"]
@@ -119,7 +119,7 @@ def exchange_bindings(place):
         channel.delete_exchange(name)
 
 
-@feature("an alternate exchange takes what finds no queue")
+@feature("an alternate exchange receives unroutable messages")
 def alternate(place):
     channel = place.channel("confirm")
     channel.exchange(place.name + ".rest", "fanout")
@@ -135,7 +135,7 @@ def alternate(place):
     channel.delete_exchange(place.name + ".rest")
 
 
-@feature("a consistent-hash exchange: a key always goes to the same queue, queues have their share by weight")
+@feature("a consistent-hash exchange: stable routing per key, shares by weight")
 def consistent_hash(place):
     channel = place.channel("confirm")
     channel.exchange(place.name, "x-consistent-hash")
@@ -152,7 +152,7 @@ def consistent_hash(place):
     channel.delete_exchange(place.name)
 
 
-@feature("more keys in the headers CC and BCC")
+@feature("extra routing keys in the CC and BCC headers")
 def carbon_copies(place):
     channel = place.channel("confirm")
     all_queues = queues(channel, place.name, 4)
@@ -162,7 +162,7 @@ def carbon_copies(place):
     equal([part[0].headers for part in messages], [{"CC": all_queues[1:3]}] * 4, "headers: BCC is gone")
 
 
-@feature("exchanges: declared again, differently, used, internal, unknown, reserved")
+@feature("exchanges: redeclared, inequivalent, in use, internal, unknown, reserved")
 def exchange_rules(place):
     def channel():
         return place.channel("confirm")

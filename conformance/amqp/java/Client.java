@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The Java client behind one JSON request a line (client.py says what each means).
+// Drives the Java client with the JSON-lines protocol of client.py.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -34,14 +34,14 @@ import java.util.concurrent.TimeUnit;
 public final class Client {
     private static final ObjectMapper JSON = new ObjectMapper();
 
-    /** A channel, and what came on it until it is asked for. */
+    /** A channel and its buffered events. */
     private static final class Mine {
         final Channel inner;
         final BlockingQueue<JsonNode> deliveries = new LinkedBlockingQueue<>();
         final BlockingQueue<JsonNode> returned = new LinkedBlockingQueue<>();
         final BlockingQueue<JsonNode> cancelled = new LinkedBlockingQueue<>();
         final BlockingQueue<JsonNode> closed = new LinkedBlockingQueue<>();
-        /** Number of a publish -> its outcome; an empty one is under way. */
+        /** Outcomes by publish sequence number. An empty string means pending. */
         final TreeMap<Long, String> outcomes = new TreeMap<>();
 
         Mine(Channel inner) {
@@ -261,7 +261,7 @@ public final class Client {
         };
     }
 
-    /** `count` of them, or fewer at the deadline. */
+    /** Takes `count` items, or fewer on timeout. */
     private static List<JsonNode> taken(BlockingQueue<JsonNode> queue, int count, JsonNode asked) throws InterruptedException {
         long end = System.currentTimeMillis() + asked.get("deadline_ms").asLong();
         List<JsonNode> some = new ArrayList<>();
@@ -275,7 +275,7 @@ public final class Client {
         return some;
     }
 
-    // Values, as values.py says how they travel.
+    // Values in the JSON encoding of values.py.
 
     private static ObjectNode delivered(Envelope envelope, AMQP.BasicProperties properties, byte[] body, String consumer) {
         ObjectNode told = message(properties, body, envelope.getExchange(), envelope.getRoutingKey());

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// amqplib behind one JSON request a line (client.py says what each means).
+// Drives amqplib with the JSON-lines protocol of client.py.
 
 const readline = require('node:readline')
 const amqplib = require('amqplib')
 const { version } = JSON.parse(require('node:fs').readFileSync(`${__dirname}/node_modules/amqplib/package.json`))
 
-// Names of properties: here, and in the library.
+// Maps our property names to the library's.
 const PROPERTIES = {
   content_type: 'contentType',
   content_encoding: 'contentEncoding',
@@ -67,7 +67,7 @@ const delivered = ({ fields }) => ({
   consumer: fields.consumerTag || '',
 })
 
-// What came, until it is asked for.
+// Buffers events until a request takes them.
 class Queue {
   constructor() {
     this.items = []
@@ -94,7 +94,7 @@ class Queue {
   }
 }
 
-// The broker's code and text: the library puts them into a sentence of its own.
+// Extracts the broker's code and text from the library's error message.
 function refusal(error) {
   const said = /(\d{3}) \([A-Z-]+\) with message "(.*)"/s.exec(error.message)
   return said ? { code: Number(said[1]), text: said[2] } : { code: error.code || -1, text: error.message }
@@ -137,7 +137,7 @@ async function answer(asked) {
     case 'connect':
       return connected(asked)
     case 'close':
-      // It throws when the broker was first.
+      // close() throws if the broker has already closed the connection.
       return connection.close().catch(() => {})
     case 'channel':
       return open(asked.channel, asked.mode)

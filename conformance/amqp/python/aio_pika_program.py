@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""aio-pika, and the channels of aiormq beneath it, behind one JSON request a line (client.py says what each means)."""
+"""Drives aio-pika and its aiormq channels with the JSON-lines protocol of client.py."""
 
 import asyncio
 import base64
@@ -16,7 +16,7 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 from values import PROPERTIES, decoded_properties, encoded_properties, table  # noqa: E402
 
 LINE_BYTES_MAX = 1 << 26
-# The library tells the kind of a close, and not its number.
+# The library reports a close by exception type, not by code.
 CODES = {
     exceptions.ChannelAccessRefused: 403,
     exceptions.ChannelNotFoundEntity: 404,
@@ -54,7 +54,7 @@ def delivered(message):
 
 def given(properties):
     properties = decoded_properties(properties)
-    # For pamqp, bytes that are no text are an array.
+    # pamqp needs a bytearray for binary values.
     headers = properties.get("headers", {})
     headers.update({name: bytearray(value) for name, value in headers.items() if isinstance(value, bytes)})
     if "timestamp" in properties:
@@ -65,10 +65,10 @@ def given(properties):
 
 
 class Mine:
-    """A channel, and what came on it until it is asked for."""
+    """A channel and its buffered events."""
 
     def __init__(self, outer, inner):
-        # The library closes a channel that nobody holds.
+        # The library closes an unreferenced channel.
         self.outer = outer
         self.inner = inner
         self.publishing = []
@@ -78,7 +78,7 @@ class Mine:
 
 
 async def taken(queue, count, deadline_ms):
-    """`count` of them, or fewer at the deadline."""
+    """Takes `count` items, or fewer on timeout."""
     some = []
     try:
         async with asyncio.timeout(deadline_ms / 1000):
@@ -90,7 +90,7 @@ async def taken(queue, count, deadline_ms):
 
 
 async def end_of(one, deadline_ms):
-    """How the broker closed a connection or a channel of aiormq's."""
+    """Waits for the broker to close an aiormq connection or channel, and returns the reason."""
     await asyncio.wait([one.closing], timeout=deadline_ms / 1000)
     if not one.closing.done():
         return {"code": 0, "text": ""}
@@ -189,7 +189,7 @@ class Program:
                 properties=given(each["properties"]),
             )
             if mine.inner.publisher_confirms:
-                # They wait for their locks in this order.
+                # The tasks acquire the channel's lock in creation order.
                 mine.publishing.append(asyncio.create_task(sending))
             else:
                 await sending

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""pika's BlockingConnection behind one JSON request a line (client.py says what each means)."""
+"""Drives pika's BlockingConnection with the JSON-lines protocol of client.py."""
 
 import base64
 import json
@@ -15,11 +15,11 @@ from pika import exceptions
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 from values import PROPERTIES, decoded_properties, encoded_properties, table  # noqa: E402
 
-# So long at most a delivery waits to be seen while nobody asks.
+# The polling interval for deliveries between requests.
 IDLE_S = 0.02
 
 
-# What is left of a refused login or vhost: a guess about it, with the broker's words inside.
+# pika reports a rejected login or vhost as a "probable" error that embeds the broker's text.
 GUESS = re.compile(r"ConnectionClosedByBroker: \((\d+)\) '(.*)'")
 
 
@@ -32,7 +32,7 @@ def closing(error):
 
 
 class Mine:
-    """What a channel's callbacks collect."""
+    """The events that a channel's callbacks collect."""
 
     def __init__(self, channel):
         self.channel = channel
@@ -57,7 +57,7 @@ class Program:
     def __init__(self):
         self.connection = None
         self.channels = {}
-        # Whatever ended the connection while nobody asked.
+        # The error that closed the connection between requests.
         self.ended = None
 
     def serve(self):
@@ -166,7 +166,7 @@ class Program:
                     each["exchange"], each["key"], base64.b64decode(each["body"]), properties, each["mandatory"]
                 )
             except exceptions.UnroutableError:
-                # It was returned, which the callback hears too, and then acknowledged.
+                # The broker returned the message, which the callback records, and then acked it.
                 pass
             except exceptions.NackError:
                 outcome = "nack"
@@ -251,7 +251,7 @@ class Program:
         self.until(lambda: mine.channel.is_closed, deadline_ms)
         if not mine.channel.is_closed:
             return {"code": 0, "text": ""}
-        # pika keeps the reason to itself until somebody waits for an answer on the channel.
+        # pika exposes the reason only to a synchronous call on the channel.
         code, text = closing(mine.channel._closing_reason) or (-1, "")
         return {"code": code, "text": text}
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The clients under test. A new one is a new file here and a line in `ALL`."""
+"""The clients under test. A new client needs a file here and an entry in `ALL`."""
 
 import os
 
@@ -13,7 +13,7 @@ ALL = [Kcat, Confluent, KafkaPython, Aiokafka, KafkaJs, Java, FranzGo, Sarama, K
 
 
 def configure(programs):
-    """Tells the clients that are programs where those are: name -> path."""
+    """Sets the paths of the driver programs: name -> path."""
     if "kcat" in programs:
         Kcat.program = programs["kcat"]
     if "java" in programs:

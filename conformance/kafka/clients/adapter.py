@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What every client under test is asked to do, in one vocabulary. One file beside this for each client.
+"""The common interface of all clients under test, with one adapter file per client.
 
-An adapter translates and does nothing else: no retry, no check, no default of its own that changes what the client would send.
+An adapter only translates: it adds no retries, no checks and no defaults that change the client's requests.
 """
 
 from abc import ABC, abstractmethod
 
 
-# Long: only a case that waits for its end makes it short.
+# Long by default. Cases that wait for session expiry shorten it.
 SESSION_MS = 30_000
-# Short, so that a member hears soon that its group changes.
+# Short, so that a member notices a rebalance quickly.
 HEARTBEAT_MS = 500
 
 
@@ -17,15 +17,15 @@ class Client(ABC):
     """One client library at one broker address."""
 
     name = ""
-    # What a client cannot do by its nature, and why: feature name -> reason. Shown as "cannot" on the page, not counted as a skip.
+    # Features that the library lacks: feature name -> reason. The page shows "cannot" instead of a skip.
     cannot = {}
-    # What its surface cannot express although the protocol can.
+    # Protocol distinctions that a library's API may be unable to express.
     says_null_headers = True
     says_empty_apart_from_null = True
     says_neither_key_nor_value = True
-    # Its administrator can only set all of a topic's settings at once: what is not named goes back to its default.
+    # The admin client can only replace all of a topic's configs; omitted configs revert to their defaults.
     alters_all = False
-    # Its members commit by themselves, soon and when they leave, and cannot be told to.
+    # Members support only auto-commit, which runs periodically and on leaving.
     commits_itself = False
 
     def __init__(self, address):
@@ -67,18 +67,20 @@ class Client(ABC):
         """Names of all topics."""
 
     def describe_configs(self, kind, name):
-        """{key: (value, source)} of a "topic" or "broker"; the source by its number in the protocol, or None where it is not told."""
+        """{key: (value, source)} for a "topic" or "broker". The source is the protocol's number, or None if
+        unavailable.
+        """
         raise NotImplementedError
 
     def alter_configs(self, kind, name, settings):
-        """Sets some keys, and leaves the others as they are; None takes a key back to its default."""
+        """Sets some keys and keeps the rest. None resets a key to its default."""
         raise NotImplementedError
 
     def create_partitions(self, topic, count):
         raise NotImplementedError
 
     def delete_records(self, topic, partition, before):
-        """The first offset that is left."""
+        """Deletes records and returns the new start offset."""
         raise NotImplementedError
 
     def groups(self):
@@ -93,11 +95,11 @@ class Client(ABC):
         raise NotImplementedError
 
     def group_offsets(self, group):
-        """{(topic, partition): offset} of what a group committed."""
+        """A group's committed offsets as {(topic, partition): offset}."""
         raise NotImplementedError
 
     def set_group_offset(self, group, topic, partition, offset):
-        """As an administrator, for a group without members."""
+        """Sets an empty group's offset through the admin client."""
         raise NotImplementedError
 
     def describe_cluster(self):
@@ -109,7 +111,7 @@ class Client(ABC):
         raise NotImplementedError
 
     def close(self):
-        """Lets go of what the client holds."""
+        """Releases the client's resources."""
 
     def read(self, topic, partition, start, count, deadline_s=20, **settings):
         """`count` records, or fewer at the deadline."""
@@ -120,7 +122,7 @@ class Client(ABC):
             reader.close()
 
     def write(self, topic, partition, records, deadline_s=60, **settings):
-        """Sends and waits; the offsets in order (None where the client does not tell). Raises the first refusal."""
+        """Sends and waits. Returns the offsets in order (None if the client hides them), or raises the first error."""
         producer = self.producer(**settings)
         try:
             for record in records:
@@ -141,10 +143,10 @@ class Producer(ABC):
 
     @abstractmethod
     def finish(self, deadline_s):
-        """Waits for all outcomes so far, in the order of `send`: offsets, None (not told) or `Refused`. Forgets them."""
+        """Waits for and removes all pending outcomes, in sending order: an offset, None (unknown) or `Refused`."""
 
     def close(self):
-        """Lets go of what the producer holds."""
+        """Releases the producer's resources."""
 
 
 class Reader(ABC):
@@ -153,28 +155,29 @@ class Reader(ABC):
         """The next `count` records, or fewer at the deadline. Raises `Refused`."""
 
     def close(self):
-        """Lets go of what the reader holds."""
+        """Releases the reader's resources."""
 
 
 class Member(ABC):
-    """One member of a group, in a process of its own, reading from the earliest record where its group committed nothing.
+    """A group member in its own process. Without a committed offset, the member starts at the earliest record.
 
-    It polls all the while. Nothing is committed but what `commit` says (see `commits_itself`)."""
+    The member polls continuously and commits only through `commit` (but see `commits_itself`).
+    """
 
     @abstractmethod
     def take(self, count, deadline_s):
-        """At most `count` records that came since it was asked last; waits for the first of them until the deadline."""
+        """Up to `count` records received since the last call. Waits until the deadline for the first record."""
 
     @abstractmethod
     def assigned(self):
-        """{(topic, partition)} as it knows it."""
+        """The member's current assignment as {(topic, partition)}."""
 
     def changes(self):
-        """How many assignments it was given so far."""
+        """The number of assignments received so far."""
         raise NotImplementedError
 
     def failure(self):
-        """What went wrong last behind the answers, where that is known."""
+        """The last background error, if known."""
         return None
 
     @abstractmethod
@@ -192,8 +195,8 @@ class Member(ABC):
 
     @abstractmethod
     def leave(self):
-        """Tells its group, and ends; the records that came before, if it commits by itself."""
+        """Leaves the group and exits. An auto-committing member returns its remaining records."""
 
     @abstractmethod
     def kill(self):
-        """Ends without a word; the records that came before, if it commits by itself."""
+        """Exits without leaving. An auto-committing member returns its remaining records."""

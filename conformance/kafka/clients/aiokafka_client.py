@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""aiokafka: asyncio, with a C codec for batches. A loop in a thread of its own makes it look like the others."""
+"""aiokafka: asyncio, with a C codec for batches. An event loop on its own thread makes the adapter synchronous."""
 
 import asyncio
 import concurrent.futures
@@ -23,7 +23,7 @@ from records import Record
 
 CALL_S_MAX = 60
 
-# It tells every try to reach a broker that is away.
+# aiokafka logs every failed reconnect.
 logging.getLogger("aiokafka").setLevel(logging.CRITICAL)
 
 
@@ -210,7 +210,7 @@ ASSIGNORS = {
 
 
 class AiokafkaMember(ConsumerRebalanceListener):
-    """In a process of its own (member_program.py)."""
+    """Runs in its own process (member_program.py)."""
 
     def __init__(self, address, group, topics, assignor, instance, session_ms):
         named = {} if assignor is None else {"partition_assignment_strategy": [ASSIGNORS[assignor]]}
@@ -251,7 +251,7 @@ class AiokafkaMember(ConsumerRebalanceListener):
         self.loop.run(self.inner.commit({TopicPartition(*place): offset for place, offset in offsets.items()}))
 
     def within(self, call, *arguments):
-        """Some of its calls look for the loop that they run in."""
+        """Runs `call` on the event loop, which some aiokafka calls require."""
 
         async def run():
             call(*arguments)
@@ -307,7 +307,7 @@ class AiokafkaProducer(Producer):
 
         async def one():
             try:
-                # Sends wait for room in the client: the order of the calls must not change while they do.
+                # A send can block on a full buffer, so chain the sends to preserve their order.
                 if before is not None:
                     await asyncio.wrap_future(before)
                 waiting = await self.inner.send(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""confluent-kafka for Python: librdkafka at its newest."""
+"""confluent-kafka for Python, with the latest librdkafka."""
 
 import time
 
@@ -69,7 +69,7 @@ class Confluent(Client):
         return refusing(future.result, CALL_S_MAX).offset
 
     def admin(self):
-        # Kept: its futures end with it.
+        # Keep a reference: the futures die with the client.
         if self.kept_admin is None:
             self.kept_admin = AdminClient({"bootstrap.servers": self.address, "log_level": 0})
         return self.kept_admin
@@ -141,7 +141,7 @@ KINDS = {"topic": ResourceType.TOPIC, "broker": ResourceType.BROKER}
 
 
 class ConfluentMember:
-    """In a process of its own (member_program.py)."""
+    """Runs in its own process (member_program.py)."""
 
     def __init__(self, address, group, topics, assignor, instance, session_ms):
         named = {} if assignor is None else {"partition.assignment.strategy": assignor}
@@ -209,7 +209,7 @@ def consumer(address, wait_ms, isolation):
         {
             "bootstrap.servers": address,
             "log_level": 0,
-            # The library wants a name; nothing is joined and nothing committed.
+            # The library requires a group id, although this reader never joins or commits.
             "group.id": "conformance",
             "enable.auto.commit": False,
             "enable.partition.eof": False,

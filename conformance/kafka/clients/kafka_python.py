@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""kafka-python: the protocol in pure Python, with a fetch session and batches of its own making."""
+"""kafka-python: a pure Python client with its own fetch sessions and batch encoder."""
 
 import re
 import time
@@ -102,7 +102,7 @@ class KafkaPython(Client):
                 try:
                     told = self.with_admin(lambda admin, verb=verb, some=some: getattr(admin, verb)([ConfigResource(kind, name, some)]))
                 except ValueError as error:
-                    # It asks the broker for the keys that there are, and refuses others by itself.
+                    # kafka-python fetches the valid keys and rejects other keys itself.
                     raise Refused(InvalidConfigurationError.errno, str(error)) from error
                 ((outcome,),) = [each.values() for each in told.values()]
                 if outcome != "OK":
@@ -157,7 +157,7 @@ ASSIGNORS = {
 
 
 class KafkaPythonMember(ConsumerRebalanceListener):
-    """In a process of its own (member_program.py)."""
+    """Runs in its own process (member_program.py)."""
 
     def __init__(self, address, group, topics, assignor, instance, session_ms):
         named = {} if assignor is None else {"partition_assignment_strategy": [ASSIGNORS[assignor]]}
@@ -181,8 +181,8 @@ class KafkaPythonMember(ConsumerRebalanceListener):
         self.changes += 1
 
     def poll(self, wait_s):
-        # An assignment that comes between two polls is lost to it, and the member stands still for ever (3.0.12: `join_group_async` asks
-        # `need_rejoin` before it looks at the join that is done). So a poll that may join lasts until it has.
+        # kafka-python 3.0.12 loses an assignment that arrives between two polls and then hangs: `join_group_async`
+        # checks `need_rejoin` before the finished join. A poll that may join must therefore outlast the join.
         wait_s = wait_s if self.inner.assignment() else JOIN_S
         polled = refusing(lambda: self.inner.poll(int(wait_s * 1000)))
         return [read(message) for messages in polled.values() for message in messages]

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""kcat: an older librdkafka behind a command line. What it prints is parsed by length, so any bytes may come.
+"""kcat: a command line around an older librdkafka. The output is length-prefixed, so any bytes are safe.
 
-It does not tell offsets of what it sent, and it cannot set a record's time.
+kcat neither reports produced offsets nor sets record timestamps.
 """
 
 import os
@@ -17,7 +17,7 @@ from clients.adapter import HEARTBEAT_MS, SESSION_MS, Client, Member, Producer, 
 from records import Record
 
 CALL_S_MAX = 60
-# Stands between records on standard input, and in no record of ours.
+# Separates records on standard input. No test record contains this byte.
 DELIMITER = "\x1e"
 KEY_DELIMITER = "\x1f"
 FORMAT = "%o %T %K %S\n%k%s\n%h\n"
@@ -116,7 +116,7 @@ class KcatProducer(Producer):
         self.command += ["-X", f"message.max.bytes={record_bytes_max + 10_000}"]
         self.command += ["-X", f"enable.idempotence={'true' if idempotent else 'false'}"]
         self.command += ["-X", f"compression.codec={compression}"]
-        # Runs that share their arguments go through one process.
+        # Consecutive records with the same arguments share one process.
         self.runs = []
         self.count = 0
 
@@ -127,7 +127,7 @@ class KcatProducer(Producer):
             arguments += ["-H", name if value is None else f"{name}={value.decode()}"]
         value = record.value
         if value is None:
-            # Empty values are null ones in this run; an empty line would be no record at all, so the key stands in it.
+            # With -Z, empty values become null. kcat skips empty lines, so the line must contain the key.
             arguments += ["-Z", "-K", KEY_DELIMITER]
             value = record.key + KEY_DELIMITER.encode()
         elif record.key is not None:
@@ -155,7 +155,7 @@ class KcatProducer(Producer):
 
 
 class KcatStream(Producer):
-    """A kcat that lives as long as the producer: what an idempotent producer needs to be one."""
+    """One kcat process for the producer's lifetime, as idempotence requires."""
 
     def __init__(self, command):
         self.command = command
@@ -164,7 +164,7 @@ class KcatStream(Producer):
 
     def send(self, topic, partition, record):
         if self.inner is None:
-            # -E: a broker that is away for a moment is no reason to end.
+            # -E keeps kcat running through a broker outage.
             command = [*self.command, "-E", "-t", topic, "-p", str(partition), "-D", DELIMITER]
             self.inner = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE)
         self.count += 1
@@ -184,7 +184,7 @@ class KcatStream(Producer):
 
 
 class Printed:
-    """What a kcat prints, cut into records."""
+    """Splits kcat's output into records."""
 
     def __init__(self, command):
         self.inner = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
@@ -211,7 +211,7 @@ class Printed:
         return refusal(self.inner.stderr.read().decode(errors="replace"))
 
     def cut(self):
-        """The next whole record out of what was printed."""
+        """Parses the next complete record from the buffer."""
         head, found, rest = self.buffer.partition(b"\n")
         if not found:
             return None
@@ -235,7 +235,7 @@ class Printed:
         )
 
     def left_over(self):
-        """The records that it printed before it ended."""
+        """The records that kcat printed before exiting."""
         os.set_blocking(self.inner.stdout.fileno(), True)
         self.buffer += self.inner.stdout.read()
         records = []
@@ -261,7 +261,7 @@ class KcatReader(Printed, Reader):
 
 
 class KcatMember(Printed, Member):
-    """It tells of its partitions on standard error, and commits by itself what it printed."""
+    """kcat reports assignments on standard error and auto-commits the records that it prints."""
 
     def __init__(self, address, group, topics, *, assignor=None, instance=None, session_ms=SESSION_MS):
         command = [Kcat.program, "-b", address, "-G", group, "-u", "-f", MEMBER_FORMAT]

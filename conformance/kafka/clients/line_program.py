@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clients in other languages: a small program around each reads one JSON request a line and answers with one JSON line.
+"""Adapters for clients in other languages, whose driver programs exchange one JSON object per line.
 
-Bytes travel as base64. An answer with "error" is `Refused` ("code": the protocol's number, or -1).
+Bytes are base64. An answer with "error" raises `Refused`; its "code" is the protocol's error code, or -1.
 """
 
 import base64
@@ -27,7 +27,7 @@ class LineProgram(Client):
     @classmethod
     def version(cls):
         if "told_version" not in cls.__dict__:
-            # Asked of the library; no broker is needed for that.
+            # The library reports its version without a broker.
             program = Program([*cls.command, "127.0.0.1:1"], cls.name)
             cls.told_version = program.ask("version")["version"]
             program.close()
@@ -175,19 +175,18 @@ class LineReader(Reader):
 
 
 class LineMember(Member):
-    """A member in a process of its own. Its program polls all the while, as an application would, and keeps what came until it is
-    asked for.
+    """A group member in its own process. The driver polls continuously and buffers the records.
 
-    join {group, topics, assignor, instance, session_ms} -> {}: at once; the group is joined behind it. `assignor` is null (the
-        client's own default) or a protocol's name; `instance` null or the name of a static member. From the earliest record where
-        nothing was committed. Nothing is committed by itself. A heartbeat every 500 ms, so that a change is noticed soon.
-    member_take {count, deadline_ms} -> {records}: what came meanwhile, at most `count`, waiting for the first until the deadline
-        (each also has "topic" and "partition").
-    assigned {} -> {partitions: [[topic, partition]], changes, failure}: `changes` counts the assignments so far; `failure` is left out
-        or tells what went wrong last behind the answers.
-    commit {offsets: [[topic, partition, offset]]} -> {}: waits for the answer.
+    join {group, topics, assignor, instance, session_ms} -> {}: returns at once and joins in the background.
+        `assignor` is a protocol name, or null for the client's default. `instance` names a static member, or is null.
+        The member defaults to the earliest offset, never auto-commits, and heartbeats every 500 ms.
+    member_take {count, deadline_ms} -> {records}: up to `count` buffered records, with "topic" and "partition".
+        Waits until the deadline for the first record.
+    assigned {} -> {partitions: [[topic, partition]], changes, failure}: `changes` counts the assignments so far.
+        `failure` is the last background error, if any.
+    commit {offsets: [[topic, partition, offset]]} -> {}: waits for the response.
     seek {topic, partition, number} -> {}; pause, resume {topic, partition} -> {}
-    leave {} -> {}: tells the group, and is the end.
+    leave {} -> {}: leaves the group and exits.
     """
 
     def __init__(self, command, name, group, topics, *, assignor=None, instance=None, session_ms=SESSION_MS):
@@ -230,7 +229,7 @@ class LineMember(Member):
 
 
 def member_command(client):
-    """How a member of a Python client gets a process of its own."""
+    """The command that runs a Python client's member in its own process."""
     program = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "member_program.py")
     return [sys.executable, program, client.name, client.address]
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What each client must be able to do. A new feature is a function in one of these files."""
+"""The features that every client is tested for. A new feature is a function in one of these files."""
 
 # In the order of the page's rows.
 from features import records_kept  # isort: skip

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What an administrator asks for: settings, partitions, records, groups and their offsets, the cluster."""
+"""Admin operations: configs, partitions, records, groups and their offsets, the cluster."""
 
 import threading
 
@@ -10,12 +10,12 @@ from records import contents, numbered
 
 OFFSET_OUT_OF_RANGE, INVALID_PARTITIONS, INVALID_CONFIG, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND = 1, 37, 40, 68, 69
 DYNAMIC_TOPIC, DYNAMIC_BROKER, STATIC_BROKER, DEFAULT = 1, 2, 4, 5
-# Of a source that is not told.
+# The config source when a client does not expose one.
 UNTOLD = None
 BROKER_SETTINGS = threading.Lock()
 
 
-@feature("a topic's settings are described, changed one by one, and refused where they are wrong")
+@feature("a topic's settings are described, altered incrementally and validated")
 def admin_topic_configs(place):
     place.client.create_topic(place.topic, 1, {"retention.ms": "3600000"})
     place.wire.settled(place.topic)
@@ -24,7 +24,7 @@ def admin_topic_configs(place):
         last = {}
 
         def probe():
-            # A broker may answer before what was changed is told everywhere.
+            # A broker may respond before the change has propagated.
             told = place.client.describe_configs("topic", place.topic)
             last.update({key: told[key] for key in wanted})
             return all(told[key][0] == value and told[key][1] in (source, UNTOLD) for key, (value, source) in wanted.items())
@@ -42,7 +42,7 @@ def admin_topic_configs(place):
     shows({"retention.ms": kept, "max.message.bytes": ("20000", DYNAMIC_TOPIC)})
 
 
-@feature("a topic's setting is taken back to its default")
+@feature("a topic's setting is reset to its default")
 def admin_config_reset(place):
     place.client.create_topic(place.topic, 1, {"retention.ms": "3600000", "retention.bytes": "5000000"})
     place.wire.settled(place.topic)
@@ -110,7 +110,7 @@ def admin_groups(place):
         one = group.join()
         until(lambda: described(place, group.name) == ("stable", 1), SETTLED_S_MAX, "the group is stable")
         expect(group.name in place.client.groups(), "the group is not listed")
-        # Something is committed, so the group outlives its member.
+        # A committed offset keeps the group alive without members.
         equal(place.wire.commit(group.name + "-other", {(place.topic, 0): 0}), {(place.topic, 0): 0}, "a commit")
         expect(group.name + "-other" in place.client.groups(), "a group of offsets alone is not listed")
         equal(place.client.describe_group(group.name + "-other"), ("empty", 0), "a group of offsets alone")
@@ -163,7 +163,7 @@ def admin_set_offsets(place):
         equal([record.offset for record in came], [7, 8, 9], "what came")
 
 
-@feature("the cluster is described: its id, its controller, its one broker where it can be reached")
+@feature("the cluster is described: id, controller, broker address")
 def admin_cluster(place):
     cluster, controller, brokers = place.client.describe_cluster()
     expect(isinstance(cluster, str) and len(cluster) == 22, f"the cluster's id is {cluster!r}")

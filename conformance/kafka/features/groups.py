@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Groups: members join, share partitions, commit, leave, die, and whoever is left goes on where the others were.
+"""Groups: members join, share partitions, commit, leave and die, and the survivors resume from the commits.
 
-Members run in processes of their own. What they should read is written by hand, so that groups alone are judged; what was committed
-is asked by hand, too. Nothing here goes by time: every wait ends when what is meant has happened.
+Members run in their own processes. Raw requests write the records and read the commits, so only group behaviour is
+under test. Every wait ends on a condition, never on a fixed delay.
 """
 
 import random
@@ -13,12 +13,12 @@ from records import Record
 from wire import batch
 
 SETTLED_S_MAX = 90
-# Where a case waits for a session to end.
+# For cases that wait for session expiry.
 SHORT_SESSION_MS = 3000
 
 
 class Group:
-    """The members of one group under test; whoever is left at the end is killed."""
+    """The members of one group under test. Leaving the context kills the remaining members."""
 
     def __init__(self, place, *topics):
         self.place = place
@@ -47,7 +47,7 @@ class Group:
         return member.kill() or []
 
     def shared_out(self, places, each=None):
-        """Waits until each of the places has one member, and no member has none (or each has `each`); what each has, in order."""
+        """Waits until every partition has one owner and every member has some (or `each`). Returns the assignments."""
 
         def probe():
             all_have = [member.assigned() for member in self.members]
@@ -71,7 +71,7 @@ def every(topic, partitions):
 
 
 def written(place, topic, partitions, count, start=0):
-    """Writes `count` records into each partition; what identifies them: (topic, partition, offset)."""
+    """Writes `count` records to each partition. Returns their (topic, partition, offset) triples."""
     wanted = set()
     for partition in range(partitions):
         records = [Record(value=b"%d.%d" % (partition, start + number)) for number in range(count)]
@@ -85,7 +85,7 @@ def spot(record):
 
 
 def collected(members, wanted, deadline_s=SETTLED_S_MAX):
-    """Takes from the members until all that is wanted came; every record that came, in order."""
+    """Polls the members until all wanted records have arrived. Returns every received record, in order."""
     came = []
     missing = set(wanted)
 
@@ -112,7 +112,7 @@ def group_alone(place):
             equal(values, [b"%d.%d" % (partition, number) for number in range(50)], f"values of partition {partition}")
 
 
-@feature("what a group committed is where its next member begins")
+@feature("a new member resumes from the committed offsets")
 def group_resumes(place):
     place.wire.made(place.topic, 4)
     wanted = written(place, place.topic, 4, 10)
@@ -131,7 +131,7 @@ def group_resumes(place):
         expect(all(record.offset >= done for record in came), "a record before the committed offset came again")
 
 
-@feature("two members share a topic; one leaves and the other has it all")
+@feature("two members share a topic; one leaves and the other takes over")
 def group_shares(place):
     place.wire.made(place.topic, 4)
     with Group(place) as group:
@@ -153,7 +153,7 @@ def assignor(name):
             for _ in range(3):
                 group.join(assignor=name)
             before = group.shared_out(places, each=2)
-            # With the cooperative one, who gave something up joins once more.
+            # With the cooperative assignor, a member that revoked partitions joins again.
             until(lambda: place.wire.describe_group(group.name).state == "Stable", SETTLED_S_MAX, "the group is stable")
             told = place.wire.describe_group(group.name)
             equal((told.error, told.protocol, len(told.members)), (0, name, 3), "the group as described")
@@ -173,7 +173,7 @@ for each in ("range", "roundrobin", "sticky", "cooperative-sticky"):
     feature(title, name=f"assignor_{each.replace('-', '_')}")(assignor(each))
 
 
-@feature("a static member that comes back in time changes nothing for the others")
+@feature("a static member that returns in time causes no rebalance")
 def group_static(place):
     place.wire.made(place.topic, 4)
     with Group(place) as group:
@@ -188,7 +188,7 @@ def group_static(place):
         equal(one.changes(), changes, "assignments that the other member was given")
 
 
-@feature("a member that dies is missed when its session ends; the other takes over")
+@feature("a dead member's session expires and the other member takes over")
 def group_killed(place):
     place.wire.made(place.topic, 4)
     with Group(place) as group:
@@ -225,7 +225,7 @@ def group_pause(place):
         collected([one], {each for each in later if each[1] == 1})
 
 
-# How many members there are after each step of the churn: from 1 to 8. Who goes, and how, is drawn.
+# The member count after each step. Which member leaves, and how, is random.
 CHURN = (1, 2, 4, 3, 6, 8, 5, 7, 2, 1)
 
 
@@ -236,7 +236,7 @@ def group_churn(place):
     place.wire.made(place.topic, partitions)
     wanted = set()
     seen = set()
-    # Each member's next offset by partition: what it may commit is what was seen here.
+    # Each member's next offset by partition. A member may commit only records seen here.
     nexts = {}
     with Group(place) as group:
 

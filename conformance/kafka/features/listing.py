@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The list that features put themselves into, in the order of the page's rows."""
+"""The registry of features, in the order of the page's rows."""
 
 from dataclasses import dataclass
 from typing import Callable
@@ -9,23 +9,23 @@ from typing import Callable
 class Feature:
     # Part of the case's name.
     name: str
-    # The row's words on the page.
+    # The row's title on the page.
     title: str
     # Called with a `Place`.
     run: Callable
-    # The case kills its broker, so it gets one of its own.
+    # The case kills its broker, so it needs a private one.
     own_broker: bool = False
 
 
 @dataclass
 class Place:
-    """Where a case happens."""
+    """The context of a case."""
 
     broker: object
     client: object
-    # A topic's name that nothing else uses.
+    # A unique topic name.
     topic: str
-    # A connection by hand.
+    # A raw-wire connection.
     wire: object
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where reading begins: by offset, by time, at the ends; and how the end is waited at."""
+"""Start positions (offset, time, earliest, latest) and long polling at the end."""
 
 import time
 
@@ -13,7 +13,7 @@ HOUR_MS = 3_600_000
 
 
 def timed(place):
-    """Ten batches of ten records, an hour between batches. Written by hand, so that the reader alone is judged."""
+    """Writes ten batches of ten records, an hour apart. Raw requests leave only the reader under test."""
     start_ms = int(time.time() * 1000) - 24 * HOUR_MS
     place.wire.made(place.topic)
     records = []
@@ -80,7 +80,7 @@ def max_timestamp(place):
 def tail(place):
     place.wire.made(place.topic)
     place.client.write(place.topic, 0, numbered(3))
-    # A wait far longer than the deadline: what arrives in time was pushed by a wake, not found by the next poll.
+    # The wait far exceeds the deadline, so a timely record proves that the append woke the fetch.
     reader = place.client.reader(place.topic, 0, ("latest",), wait_ms=30_000)
     try:
         equal(reader.take(1, 0.7), [], "records before anything was sent")

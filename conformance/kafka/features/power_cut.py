@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""kill -9 in the middle: what was acknowledged is there, and an idempotent producer's records are there once, in order."""
+"""After kill -9, acknowledged records survive, and an idempotent producer's records appear once and in order."""
 
 from case import Refused, equal, expect, until
 from features.listing import feature
@@ -10,7 +10,7 @@ LATEST = -1
 
 
 def latest(place):
-    """The end of the log, asked on a connection of its own: the broker may have been another a moment ago."""
+    """The log end offset, from a new connection because the broker may have just restarted."""
     with Wire(place.broker.host_port) as wire:
         try:
             return wire.list_offset(place.topic, LATEST)
@@ -29,7 +29,7 @@ def idempotent_restarts(place):
             for record in records[third * 3000 : third * 3000 + 3000]:
                 producer.send(place.topic, 0, record)
             if third < 2:
-                # Some of them are in, others are on their way.
+                # Some records are stored and others are in flight.
                 until(lambda before=before: latest(place) > before, 30, "the log grows")
                 place.broker.kill()
                 place.broker.start()
@@ -48,7 +48,7 @@ def idempotent_restarts(place):
     equal(latest(place), len(records), "the end of the log")
 
 
-@feature("what was acknowledged is there after kill -9", own_broker=True)
+@feature("acknowledged records survive kill -9", own_broker=True)
 def kept(place):
     records = numbered(500, padding=100)
     place.wire.made(place.topic)

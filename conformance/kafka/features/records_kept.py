@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is sent comes back as it was: bytes, nulls, headers, times, sizes, compression, order."""
+"""Records arrive unchanged: bytes, nulls, headers, timestamps, sizes, compression, order."""
 
 import time
 
@@ -10,7 +10,7 @@ from wire import compressions
 
 BATCH_BYTES_MAX_DEFAULT = 1024 * 1024 + 12
 MESSAGE_TOO_LARGE = 10
-# A broker may answer before what was changed is told everywhere.
+# A broker may respond before the change has propagated.
 LISTED_S_MAX = 30
 
 
@@ -31,7 +31,7 @@ for each in ("none", "gzip", "snappy", "lz4", "zstd"):
     feature(f"compression {each}", name=f"compression_{each}")(compression(each))
 
 
-@feature("headers: repeated names, empty and null values, any letters")
+@feature("headers: repeated names, empty and null values, Unicode")
 def headers(place):
     several = (("trace", b"1"), ("trace", b"2"), ("empty", b""), ("größe", "ü".encode()))
     if place.client.says_null_headers:
@@ -65,7 +65,7 @@ def sizes(place):
     expect(contents(seen) == contents(records), "a large record came back changed")
 
 
-@feature("a record over max.message.bytes is refused, those after it are taken")
+@feature("a record over max.message.bytes is rejected; later records succeed")
 def too_large(place):
     place.wire.made(place.topic)
     large = Record(value=noise(BATCH_BYTES_MAX_DEFAULT + 1))
@@ -78,9 +78,9 @@ def too_large(place):
     equal(contents(place.client.read(place.topic, 0, ("earliest",), 1)), [(None, b"small", ())], "records")
 
 
-@feature("the time a record was made at is kept")
+@feature("CreateTime timestamps are preserved")
 def create_time(place):
-    # Of an hour ago: older than retention.ms, they may be gone before they are read.
+    # Go back only an hour: records older than retention.ms could expire before they are read.
     hour_ago_ms = int(time.time() * 1000) - 3_600_000
     records = [Record(value=b"%d" % number, timestamp_ms=hour_ago_ms + 1000 * number) for number in (3, 1, 2, 0)]
     place.wire.made(place.topic)
@@ -89,7 +89,7 @@ def create_time(place):
     equal([record.timestamp_ms for record in seen], [record.timestamp_ms for record in records], "times")
 
 
-@feature("20,000 records of one producer: order kept, offsets without holes")
+@feature("20,000 records of one producer: order kept, offsets without gaps")
 def order(place):
     records = [Record(value=record.value) for record in numbered(20_000)]
     place.wire.made(place.topic)
@@ -100,7 +100,7 @@ def order(place):
     expect(contents(seen) == contents(records), "a record came back in another place")
 
 
-@feature("four partitions: each record in the one it was sent to")
+@feature("four partitions: each record lands in its chosen partition")
 def partitions(place):
     place.wire.made(place.topic, 4)
     for partition in range(4):
@@ -115,13 +115,13 @@ def acks(place):
     place.wire.made(place.topic)
     for wanted in (0, 1, -1):
         place.client.write(place.topic, 0, numbered(5, start=10 * (wanted + 1)), acks=wanted)
-    # What was sent without an acknowledgement may come after what was sent later on another connection.
+    # A later connection may overtake records sent with acks=0.
     seen = place.client.read(place.topic, 0, ("earliest",), 15)
     wanted = numbered(5, start=0) + numbered(5, start=10) + numbered(5, start=20)
     equal(sorted(contents(seen)), sorted(contents(wanted)), "records")
 
 
-@feature("read_committed sees what read_uncommitted sees while there are no transactions")
+@feature("read_committed equals read_uncommitted without transactions")
 def isolation(place):
     place.wire.made(place.topic)
     place.client.write(place.topic, 0, numbered(10))
@@ -129,14 +129,14 @@ def isolation(place):
     equal(contents(seen), contents(numbered(10)), "records")
 
 
-@feature("writing to a topic that does not exist makes it")
+@feature("producing auto-creates a missing topic")
 def auto_creation(place):
     place.client.write(place.topic, 0, [Record(value=b"first")])
     expect(place.topic in place.wire.metadata([place.topic]), "the topic is not there")
     equal(contents(place.client.read(place.topic, 0, ("earliest",), 1)), [(None, b"first", ())], "records")
 
 
-@feature("topics are made, listed, refused twice, removed")
+@feature("topics are created, listed and deleted; duplicates are rejected")
 def topics(place):
     place.client.create_topic(place.topic, 3)
     until(lambda: place.topic in place.client.topics(), LISTED_S_MAX, "the topic is listed")
@@ -148,7 +148,7 @@ def topics(place):
     until(lambda: place.topic not in place.client.topics(), LISTED_S_MAX, "the topic is no longer listed")
     until(lambda: place.wire.metadata([place.topic])[place.topic][0] == 3, LISTED_S_MAX, "the topic is gone")
     refused_with(3, lambda: place.client.delete_topic(place.topic), "removing it again")
-    # The name is free again, and nothing of the old topic is in the new one.
+    # A recreated topic has none of the old records.
     place.client.create_topic(place.topic, 1)
     place.wire.settled(place.topic)
     equal(place.client.offsets(place.topic, 0), (0, 0), "offsets of the new topic")

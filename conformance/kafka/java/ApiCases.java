@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// What only the Java client can ask for, or says more of than the others: its consumer in groups, its Admin. One case a method, run by
-// name upon one JSON request a line (java_api.py); a case passes when its method returns.
+// Cases for the Java client's consumer and Admin APIs, which go beyond the other clients. Each case is a method that
+// java_api.py runs by name. A case passes if its method returns.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -148,7 +148,7 @@ public final class ApiCases {
     }
 
     private final String address;
-    // A name that nothing else uses, for the topic and the group of the case.
+    // A unique name for the case's topic and group.
     private final String name;
     private final Admin admin;
     private final List<AutoCloseable> opened = new ArrayList<>();
@@ -214,7 +214,7 @@ public final class ApiCases {
         check(Objects.equals(seen, wanted), what + ": " + seen + ", and not " + wanted);
     }
 
-    /** The call must fail with exactly this. */
+    /** Asserts that the call throws exactly this exception. */
     private static <T extends Throwable> T refused(Class<T> wanted, Callable<?> call) {
         Throwable error = null;
         try {
@@ -238,7 +238,7 @@ public final class ApiCases {
         }
     }
 
-    // What the cases begin with.
+    // Fixtures.
 
     private TopicPartition place(int partition) {
         return new TopicPartition(name, partition);
@@ -254,7 +254,7 @@ public final class ApiCases {
         for (int partition = 0; partition < partitions; partition++) {
             all.put(new TopicPartition(topic, partition), OffsetSpec.latest());
         }
-        // Elsewhere a topic is known and served a moment after it was made.
+        // Apache Kafka serves a new topic only after a short delay.
         until("the topic is served", () -> {
             try {
                 admin.listOffsets(all).all().get();
@@ -268,7 +268,7 @@ public final class ApiCases {
         });
     }
 
-    /** Records "0", "1", ... into each partition, an hour apart, the last of them an hour ago. */
+    /** Writes records "0", "1", ... to each partition, an hour apart and ending an hour ago. */
     private void records(int partitions, int count) throws Exception {
         long now = System.currentTimeMillis();
         Properties settings = new Properties();
@@ -419,7 +419,7 @@ public final class ApiCases {
         consumer.resume(List.of(place(0)));
         equal(take(consumer, 1).get(0).value(), "0", "the record after it was resumed");
         equal(consumer.currentLag(place(0)).orElse(-1), 5L, "the lag");
-        // An offset that does not exist is told to a consumer without a policy, and moves one with a policy.
+        // An out-of-range offset throws without a reset policy, and resets with one.
         KafkaConsumer<String, String> strict = consumer("auto.offset.reset", "none");
         strict.assign(List.of(place(0)));
         strict.seek(place(0), 100);
@@ -446,7 +446,7 @@ public final class ApiCases {
         @Override
         public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
             revoked.add(partitions(partitions));
-            // The last moment at which what was read can be told.
+            // This is the last chance to commit these partitions.
             consumer.commitSync();
         }
 
@@ -478,7 +478,7 @@ public final class ApiCases {
         }
         second.close();
         pollUntil("the first has all again", () -> first.assignment().size() == 4, first);
-        // Removed by an administrator, it loses what it had, and joins again.
+        // A member removed by an admin client loses its partitions and rejoins.
         admin.removeMembersFromConsumerGroup(name, new RemoveMembersFromConsumerGroupOptions()).all().get();
         pollUntil("the first hears that it lost its partitions", () -> !heard.lost.isEmpty(), first);
         equal(heard.lost, List.of(Set.of(0, 1, 2, 3)), "what the first lost");
@@ -525,14 +525,14 @@ public final class ApiCases {
         pollUntil("two static members share", () -> shared(4, first, second), first, second);
         int generation = first.groupMetadata().generationId();
         Set<TopicPartition> held = Set.copyOf(second.assignment());
-        // A static member that ends does not leave, and comes back to what it had without anybody else noticing.
+        // A closed static member stays in the group, and regains its partitions without a rebalance.
         second.close();
         KafkaConsumer<String, String> back = consumer("group.instance.id", "two");
         back.subscribe(List.of(name));
         pollUntil("it is back", () -> back.assignment().size() == 2, first, back);
         equal(back.assignment(), held, "what it comes back to");
         equal(first.groupMetadata().generationId(), generation, "the generation");
-        // A second one with the name of a living one takes its place.
+        // A second consumer with the same instance id fences the first.
         KafkaConsumer<String, String> twin = consumer("group.instance.id", "one");
         twin.subscribe(List.of(name));
         pollUntil("the twin has the place", () -> twin.assignment().size() == 2, twin, back);
@@ -576,7 +576,7 @@ public final class ApiCases {
         equal(state(), GroupState.STABLE, "the group after a member that remains in it closed");
         KafkaConsumer<String, String> second = consumer();
         second.subscribe(List.of(name));
-        // Whoever remained is dropped when its session ends.
+        // The absent static member is removed when its session expires.
         pollUntil("the next has all", () -> second.assignment().size() == 2, second);
         second.close();
         until("the group is empty after the next closed", () -> state() == GroupState.EMPTY);
@@ -610,7 +610,7 @@ public final class ApiCases {
         TopicDescription byId = admin.describeTopics(TopicCollection.ofTopicIds(List.of(id))).allTopicIds().get().get(id);
         equal(byId.name(), name, "the name as described by id");
         equal(admin.listTopics().namesToListings().get().get(name).topicId(), id, "the id as listed");
-        // A long list comes in pieces.
+        // A long partition list is paged.
         TopicDescription pieces = admin.describeTopics(List.of(name), new DescribeTopicsOptions().partitionSizeLimitPerResponse(1))
             .allTopicNames().get().get(name);
         equal(pieces.partitions().size(), 3, "partitions as described in pieces");
@@ -619,12 +619,12 @@ public final class ApiCases {
         check(allowed.contains(AclOperation.READ) && allowed.contains(AclOperation.WRITE), "what one may do: " + allowed);
         admin.deleteTopics(TopicCollection.ofTopicIds(List.of(id))).all().get();
         until("the topic is not listed", () -> !admin.listTopics().names().get().contains(name));
-        // Made again, it is another one.
+        // A recreated topic gets a new id.
         check(!admin.createTopics(List.of(wanted)).topicId(name).get().equals(id), "an id was used again");
         admin.deleteTopics(List.of(name)).all().get();
         equal(admin.createTopics(List.of(new NewTopic(name, Map.of(0, List.of(leader.id()), 1, List.of(leader.id())))))
             .numPartitions(name).get(), 2, "partitions of an assignment by hand");
-        // Nothing said: the broker's defaults.
+        // Omitted values take the broker's defaults.
         var defaults = admin.createTopics(List.of(new NewTopic(name + ".d", Optional.empty(), Optional.empty())));
         check(defaults.numPartitions(name + ".d").get() >= 1, "the default count of partitions");
     }
@@ -742,7 +742,7 @@ public final class ApiCases {
             settings(broker).get("background.threads").source(), ConfigEntry.ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG, "its source");
         change(every, AlterConfigOp.OpType.DELETE, "background.threads", null);
         until("the default of all brokers is gone", () -> settings(broker).get("background.threads").value().equals("10"));
-        // Apache Kafka calls it an invalid request here, and an invalid configuration where a topic is concerned.
+        // Apache Kafka returns INVALID_REQUEST for a broker, but INVALID_CONFIG for a topic.
         refused(ApiException.class, () -> {
             change(broker, AlterConfigOp.OpType.SET, "background.threads", "many");
             return null;
@@ -784,7 +784,7 @@ public final class ApiCases {
         equal(admin.listOffsets(Map.of(place(0), OffsetSpec.earliest())).all().get().get(place(0)).offset(), 4L, "the start as listed");
         refused(OffsetOutOfRangeException.class, () ->
             admin.deleteRecords(Map.of(place(0), RecordsToDelete.beforeOffset(7))).all().get());
-        // Less than was deleted already changes nothing.
+        // An offset before the current start changes nothing.
         equal(
             admin.deleteRecords(Map.of(place(0), RecordsToDelete.beforeOffset(1))).lowWatermarks().get(place(0)).get().lowWatermark(), 4L,
             "where it begins after less was asked for");
@@ -809,7 +809,7 @@ public final class ApiCases {
         QuorumInfo quorum = admin.describeMetadataQuorum().quorumInfo().get();
         check(quorum.leaderId() >= 0, "the quorum has no leader");
         check(quorum.voters().stream().anyMatch(each -> each.replicaId() == quorum.leaderId()), "the leader is no voter");
-        // Whatever is announced; it must only be an answer.
+        // Any feature list is fine, as long as the call succeeds.
         admin.describeFeatures().featureMetadata().get();
     }
 
@@ -831,7 +831,7 @@ public final class ApiCases {
         equal(
             admin.describeReplicaLogDirs(List.of(replica)).all().get().get(replica).getCurrentReplicaLogDir(), folder.getKey(),
             "the folder of one replica");
-        // It is where it should go already.
+        // The replica is already in the target directory.
         admin.alterReplicaLogDirs(Map.of(replica, folder.getKey())).all().get();
     }
 
@@ -917,7 +917,7 @@ public final class ApiCases {
         admin.alterConsumerGroupOffsets(name, Map.of(place(0), text, place(1), new OffsetAndMetadata(4))).all().get();
         admin.alterConsumerGroupOffsets(other, Map.of(place(0), new OffsetAndMetadata(1))).all().get();
         equal(committed(name), Map.of(place(0), text, place(1), new OffsetAndMetadata(4)), "offsets");
-        // Some partitions of one group and all of another, in one question.
+        // One request covers some partitions of one group and all partitions of another.
         Map<String, ListConsumerGroupOffsetsSpec> some = new HashMap<>();
         some.put(name, new ListConsumerGroupOffsetsSpec().topicPartitions(List.of(place(1))));
         some.put(other, new ListConsumerGroupOffsetsSpec());
@@ -939,7 +939,7 @@ public final class ApiCases {
         until("the group is empty", () -> state() == GroupState.EMPTY);
         admin.deleteConsumerGroupOffsets(name, Set.of(place(0))).all().get();
         equal(committed(name).keySet(), Set.of(place(1)), "what is left");
-        // A topic that goes takes what was committed about it along.
+        // Deleting a topic deletes its committed offsets.
         admin.deleteTopics(List.of(name)).all().get();
         until("the offsets are gone with their topic", () -> committed(name).isEmpty());
     }
@@ -958,7 +958,7 @@ public final class ApiCases {
         equal(admin.describeConsumerGroups(List.of(name)).all().get().get(name).members().size(), 2, "members after that");
         admin.removeMembersFromConsumerGroup(name, new RemoveMembersFromConsumerGroupOptions()).all().get();
         equal(state(), GroupState.EMPTY, "the state without members");
-        // Whoever was removed cannot commit.
+        // A removed member cannot commit.
         Throwable error = null;
         try {
             first.commitSync(Map.of(place(0), new OffsetAndMetadata(1)));
@@ -969,7 +969,7 @@ public final class ApiCases {
         pollUntil("both are back", () -> shared(4, first), first);
     }
 
-    /** What this broker does not speak must fail at once and by name, not hang. */
+    /** Unsupported features must fail at once with a clear error, not hang. */
     private void notThere() throws Exception {
         topic(1);
         KafkaConsumer<String, String> newer = consumer("group.protocol", "consumer");

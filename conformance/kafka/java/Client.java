@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The Java client behind one JSON request a line (clients/line_program.py says what each means).
+// Drives the Java client with the JSON-lines protocol of clients/line_program.py.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -53,10 +53,10 @@ import org.apache.kafka.common.utils.AppInfoParser;
 
 public final class Client {
     private static final ObjectMapper JSON = new ObjectMapper();
-    // A fetch that waits at the end of a partition is no reason to wait for it.
+    // Closing need not wait for a pending long poll.
     private static final CloseOptions NO_WAIT = CloseOptions.timeout(Duration.ofMillis(50));
 
-    // As DescribeConfigs numbers them.
+    // The source numbers of DescribeConfigs.
     private static final Map<ConfigEntry.ConfigSource, Integer> SOURCES = Map.of(
         ConfigEntry.ConfigSource.DYNAMIC_TOPIC_CONFIG, 1,
         ConfigEntry.ConfigSource.DYNAMIC_BROKER_CONFIG, 2,
@@ -75,7 +75,7 @@ public final class Client {
 
     private static final class Taker {
         final KafkaConsumer<byte[], byte[]> inner;
-        // One poll may bring more than was asked for.
+        // One poll may return more records than requested.
         final Queue<ConsumerRecord<byte[], byte[]>> left = new ArrayDeque<>();
 
         Taker(KafkaConsumer<byte[], byte[]> inner) {
@@ -115,7 +115,7 @@ public final class Client {
     private static ObjectNode refused(Throwable error) {
         Throwable cause = error instanceof ExecutionException && error.getCause() != null ? error.getCause() : error;
         ObjectNode answer = JSON.createObjectNode();
-        // The consumer has an exception of its own for this one.
+        // The consumer has its own exception class for this code.
         Errors known = cause instanceof OffsetOutOfRangeException ? Errors.OFFSET_OUT_OF_RANGE : Errors.forException(cause);
         answer.put("code", known.code());
         answer.put("error", cause.toString());

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// One member of a group: a thread polls all the while, keeps what came, and does what it is asked for between two polls, because a
-// consumer may be used by one thread only. What each request means stands in clients/line_program.py (LineMember).
+// A group member. The consumer is not thread-safe, so one thread polls, buffers the records, and executes requests
+// between polls. LineMember in clients/line_program.py defines the requests.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
@@ -100,7 +100,7 @@ final class Member {
                     came.notifyAll();
                 }
             } catch (KafkaException error) {
-                // What a member sees now and then, such as being fenced, is told to whoever asks it for something.
+                // Only log background errors such as fencing; the next request reports them.
                 System.err.println(error);
             }
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// kafkajs behind one JSON request a line (clients/line_program.py says what each means).
+// Drives kafkajs with the JSON-lines protocol of clients/line_program.py.
 
 const readline = require('node:readline')
 const { Kafka, CompressionTypes, CompressionCodecs, ConfigResourceTypes, logLevel } = require('kafkajs')
@@ -18,7 +18,7 @@ const TYPES = {
   zstd: CompressionTypes.ZSTD,
 }
 
-// Snappy may come in the framing of its Java library: a head of 16 bytes, then blocks with their length before them.
+// Snappy may use the Java library's framing: a 16-byte header, then length-prefixed blocks.
 function snappyFrom(bytes) {
   if (!bytes.subarray(0, 8).equals(Buffer.from([0x82, 0x53, 0x4e, 0x41, 0x50, 0x50, 0x59, 0]))) {
     return snappy.uncompress(bytes)
@@ -32,7 +32,7 @@ function snappyFrom(bytes) {
   return Buffer.concat(pieces)
 }
 
-// Frame by hand, blocks by the library: it takes a block's checksum for a block.
+// Parse the frame by hand, because the library mistakes a block checksum for a block.
 function lz4From(bytes) {
   const [flags, block] = [bytes[4], bytes[5]]
   const first = 7 + (flags & 8 ? 8 : 0) + (flags & 1 ? 4 : 0)
@@ -48,7 +48,7 @@ function lz4From(bytes) {
   return whole.subarray(0, end)
 }
 
-// Java reads only frames whose blocks stand for themselves. One block does, whatever the frame says: so it is made to say it.
+// Java reads only frames with independent blocks. A single block is always independent, so set that flag.
 function lz4To(bytes) {
   const frame = Buffer.from(lz4.compress(bytes))
   frame[4] |= 0x20
@@ -72,7 +72,7 @@ CompressionCodecs[CompressionTypes.ZSTD] = () => ({
 const encoded = bytes => (bytes === null || bytes === undefined ? null : Buffer.from(bytes).toString('base64'))
 const decoded = text => (text === null ? null : Buffer.from(text, 'base64'))
 
-// What came, until it is asked for.
+// Buffers events until a request takes them.
 class Queue {
   constructor() {
     this.records = []
@@ -159,7 +159,7 @@ class Program {
 
   async admin() {
     if (this.keptAdmin === null) {
-      // What an administrator is refused is to be told, not tried again.
+      // Use few retries, so that admin errors surface quickly.
       this.keptAdmin = this.kafka.admin({ retry: { retries: 5 } })
       await this.keptAdmin.connect()
     }
@@ -191,7 +191,7 @@ class Program {
     const producer = this.producers.get(asked.producer)
     const from = producer.outcomes.length
     asked.records.forEach(() => producer.outcomes.push(null))
-    // Its batches are what it is handed at once.
+    // kafkajs makes one batch per send call.
     const batches = []
     let size = Infinity
     for (const record of asked.records) {
@@ -203,7 +203,7 @@ class Program {
       }
       batches[batches.length - 1].messages.push(message(record))
     }
-    // It has no queue of its own: one send after another keeps the order.
+    // kafkajs has no send queue, so chain the sends to preserve their order.
     producer.last = producer.last.then(async () => {
       let at = from
       for (const { topic, messages } of batches) {
@@ -215,7 +215,7 @@ class Program {
             acks: producer.asked.acks,
             compression: TYPES[producer.asked.compression],
           })
-          // Of several partitions it tells the first offset of one.
+          // For a send to several partitions, only one base offset is available.
           const told = producer.asked.acks !== 0 && new Set(messages.map(each => each.partition)).size === 1
           outcome = index => (told ? { offset: Number(answer.baseOffset) + index } : {})
         } catch (error) {
@@ -240,7 +240,7 @@ class Program {
     this.producers.delete(asked.producer)
   }
 
-  // It reads in groups only: each reader is a group of its own, that looks at one partition and commits nothing.
+  // kafkajs consumes only in groups. Each reader is a private group that reads one partition and never commits.
   async open_reader(asked) {
     let offset = asked.number
     if (asked.at !== 'offset') {
@@ -284,7 +284,7 @@ class Program {
   }
 
   async close_reader(asked) {
-    // A fetch that waits at the end of a partition is no reason to wait for it.
+    // Closing need not wait for a pending long poll.
     this.readers.get(asked.reader).inner.disconnect().catch(() => {})
     this.readers.delete(asked.reader)
   }
@@ -299,7 +299,7 @@ class Program {
     const ends = await this.offsets(asked)
     const found = await (await this.admin()).fetchTopicOffsetsByTimestamp(asked.topic, asked.timestamp_ms)
     const offset = Number(found.find(each => each.partition === asked.partition).offset)
-    // It tells the end where no record is that late.
+    // kafkajs returns the end offset if no record is that recent.
     return { offset: offset === ends.latest ? null : offset }
   }
 
@@ -308,7 +308,7 @@ class Program {
     const topic = { topic: asked.topic, numPartitions: asked.partitions, replicationFactor: 1, configEntries }
     const made = await (await this.admin()).createTopics({ topics: [topic], waitForLeaders: true })
     if (!made) {
-      // How it tells that the topic is there already.
+      // kafkajs signals an existing topic this way.
       return { code: 36, error: 'not made' }
     }
   }
@@ -344,10 +344,10 @@ class Program {
 
   async delete_records(asked) {
     const partitions = [{ partition: asked.partition, offset: String(asked.before) }]
-    // Its administrator must have heard of the topic.
+    // The admin client needs the topic's metadata first.
     await (await this.admin()).fetchTopicMetadata({ topics: [asked.topic] })
     await (await this.admin()).deleteTopicRecords({ topic: asked.topic, partitions })
-    // It does not tell what is left; that is looked for.
+    // The library does not return the new start offset, so look it up.
     return { low: (await this.offsets(asked)).earliest }
   }
 
@@ -421,7 +421,7 @@ class Program {
         eachMessage: async ({ topic, partition, message }) => queue.put(told(topic, partition, message)),
       })
     }
-    // Behind the answer, as the protocol of lines wants it.
+    // Join in the background, as the line protocol requires.
     join().catch(error => queue.fail(error))
   }
 
@@ -456,7 +456,7 @@ class Program {
   }
 }
 
-// The protocol's number is in the error, in what it was made of, or in one of several.
+// Finds the Kafka error code in the error, its cause, or its nested errors.
 function code(error) {
   const partitions = (error.partitions || []).map(each => each.error)
   for (const each of [error, error.cause, error.originalError, ...(error.errors || []), ...partitions]) {
@@ -474,7 +474,7 @@ function refused(error) {
 async function main() {
   await zstd.init()
   const program = new Program(process.argv[2])
-  // One request after another, as they were asked.
+  // Handle requests one at a time, in order.
   for await (const line of readline.createInterface({ input: process.stdin, crlfDelay: Infinity })) {
     let answer
     try {

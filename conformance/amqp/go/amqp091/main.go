@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Program amqp091 is amqp091-go behind one JSON request a line (client.py says what each means).
+// Program amqp091 drives amqp091-go with the JSON-lines protocol of client.py.
 package main
 
 import (
@@ -56,7 +56,7 @@ type Request struct {
 // Answer to a request.
 type Answer map[string]any
 
-// channel of the connection, and what came on it until it is asked for.
+// channel buffers a channel's events until a request takes them.
 type channel struct {
 	*amqp.Channel
 	confirms   []*amqp.DeferredConfirmation
@@ -72,7 +72,7 @@ type program struct {
 	channels   map[int]*channel
 }
 
-// queue of what was pushed by the library.
+// queue buffers items that the library pushes.
 type queue[T any] struct {
 	mutex sync.Mutex
 	items []T
@@ -91,7 +91,7 @@ func (q *queue[T]) put(item T) {
 	}
 }
 
-// take waits until there are `count`; fewer at the deadline.
+// take waits for `count` items, and returns fewer on timeout.
 func (q *queue[T]) take(count int, deadlineMs int64) []T {
 	end := time.After(time.Duration(deadlineMs) * time.Millisecond)
 	for {
@@ -115,7 +115,7 @@ func (q *queue[T]) take(count int, deadlineMs int64) []T {
 	}
 }
 
-// follow copies what a channel of the library's brings.
+// follow copies items from a library channel into a queue.
 func follow[F, T any](from <-chan F, to *queue[T], as func(F) T) {
 	go func() {
 		for each := range from {
@@ -269,7 +269,7 @@ func (p *program) answer(asked *Request, told Answer) error {
 	case "consume":
 		tag := asked.Consumer
 		if tag == "" {
-			// The library makes its own when it is given none; it never asks the broker for one.
+			// The library never asks the broker for a tag, so generate one here.
 			tag = fmt.Sprintf("%s-%d", asked.Queue, time.Now().UnixNano())
 		}
 		var deliveries <-chan amqp.Delivery
@@ -324,7 +324,7 @@ func refused(err error) Answer {
 	return Answer{"code": -1, "error": err.Error()}
 }
 
-// version of a module that this program was built with.
+// version returns the version of a module in this build.
 func version(path string) string {
 	info, _ := debug.ReadBuildInfo()
 	for _, module := range info.Deps {

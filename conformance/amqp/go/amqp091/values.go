@@ -11,10 +11,10 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// value of a field, as it travels (values.py).
+// value is a field value in the JSON encoding of values.py.
 type value struct{ inner any }
 
-// MarshalJSON writes it in JSON's own types, or as an object of one key.
+// MarshalJSON writes a native JSON value or a single-key object.
 func (v value) MarshalJSON() ([]byte, error) {
 	switch inner := v.inner.(type) {
 	case []byte:
@@ -33,7 +33,7 @@ func (v value) MarshalJSON() ([]byte, error) {
 	return json.Marshal(v.inner)
 }
 
-// UnmarshalJSON reads the same.
+// UnmarshalJSON is the inverse of MarshalJSON.
 func (v *value) UnmarshalJSON(text []byte) error {
 	var raw any
 	if err := json.Unmarshal(text, &raw); err != nil {
@@ -175,7 +175,7 @@ func fromReturn(r amqp.Return) message {
 	}
 }
 
-// body without null: that of an empty message is none for the library.
+// body replaces the nil that the library returns for an empty message.
 func body(bytes []byte) []byte {
 	if bytes == nil {
 		return []byte{}

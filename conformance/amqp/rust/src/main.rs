@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! lapin behind one JSON request a line (`client.py` says what each means; `values.rs` how messages travel).
+//! Drives lapin with the JSON-lines protocol of `client.py`. `values.rs` encodes messages.
 
 mod values;
 
@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, timeout_at};
 
-/// What came on a channel, until it is asked for.
+/// Buffers a channel's events until a request takes them.
 struct Queue {
     sender: UnboundedSender<Value>,
     receiver: UnboundedReceiver<Value>,
@@ -28,7 +28,7 @@ impl Default for Queue {
 }
 
 impl Queue {
-    /// `count` of them, or fewer at the deadline.
+    /// Takes `count` items, or fewer on timeout.
     async fn take(&mut self, count: u64, asked: &Value) -> Vec<Value> {
         let end = Instant::now() + Duration::from_millis(asked["deadline_ms"].as_u64().unwrap_or(0));
         let mut some = Vec::new();
@@ -53,12 +53,12 @@ struct Mine {
 #[derive(Default)]
 struct Program {
     connection: Option<Connection>,
-    /// How the broker closed channels and connections, newest last.
+    /// The broker's channel and connection closes, oldest first.
     closings: Queue,
     channels: HashMap<u64, Mine>,
 }
 
-/// The broker's code and text, or -1 and the library's own.
+/// The broker's code and text, or -1 and the library's message.
 fn refusal(error: &lapin::Error) -> (i64, String) {
     match error.kind() {
         ErrorKind::ProtocolError(error) => (i64::from(error.get_id()), error.get_message().to_string()),
@@ -182,7 +182,8 @@ impl Mine {
                 let options = QueueDeclareOptions { passive, durable, exclusive, auto_delete, nowait: false };
                 let told = channel.queue_declare(queue.into(), options, arguments).await?;
                 return Ok(json!({
-                    "queue": told.name().to_string(), "messages": told.message_count(), "consumers": told.consumer_count(),
+                    "queue": told.name().to_string(), "messages": told.message_count(),
+                    "consumers": told.consumer_count(),
                 }));
             }
             "queue_bind" => {
@@ -279,7 +280,7 @@ async fn main() {
             Err(error) => {
                 let (code, text) = refusal(&error);
                 if code > 0 {
-                    // It is told as an event, too.
+                    // lapin also reports this close as an event; consume the duplicate.
                     program.closings.take(1, &json!({"deadline_ms": 1000})).await;
                 }
                 json!({"code": code, "error": text})

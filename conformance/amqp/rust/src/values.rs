@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Field values, properties and messages in JSON, as `values.py` says.
+//! Field values, properties and messages in the JSON encoding of `values.py`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -93,7 +93,7 @@ pub fn properties(given: &Value) -> BasicProperties {
     all
 }
 
-/// Its body, where it went, its properties.
+/// Encodes a delivery's body, routing and properties.
 pub fn message(delivery: &Delivery) -> Value {
     let given = &delivery.properties;
     let mut all = Map::new();

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// administrate does what an administrator is asked for; false when that was something else.
+// administrate handles an admin request, and returns false for any other request.
 func (p *program) administrate(ctx context.Context, asked *lines.Request, told lines.Answer) (bool, error) {
 	admin, err := p.administrator()
 	if err != nil {

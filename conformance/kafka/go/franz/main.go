@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// franz-go behind one JSON request a line (clients/line_program.py says what each means).
+// Drives franz-go with the JSON-lines protocol of clients/line_program.py.
 package main
 
 import (
@@ -82,7 +82,7 @@ func (p *program) Answer(ctx context.Context, asked *lines.Request, told lines.A
 		_, err = admin.DeleteTopic(ctx, asked.Topic)
 		return err
 	case "topics":
-		// Asked of the broker each time: kadm would answer from what it was told a moment ago.
+		// Use a new client, because kadm would answer from its metadata cache.
 		inner, err := p.client()
 		if err != nil {
 			return err
@@ -152,7 +152,8 @@ func (p *program) Answer(ctx context.Context, asked *lines.Request, told lines.A
 	return nil
 }
 
-// list asks for one offset: -2 earliest, -1 latest, -3 that of the largest time, else the first at or after a time (-1: none).
+// list looks up an offset: -2 earliest, -1 latest, -3 largest timestamp, otherwise the first at or after that time (-1
+// if none).
 func (p *program) list(ctx context.Context, asked *lines.Request, when int64) (int64, error) {
 	admin, err := p.administrator()
 	if err != nil {
@@ -179,7 +180,7 @@ func (p *program) list(ctx context.Context, asked *lines.Request, when int64) (i
 	return offset.Offset, offset.Err
 }
 
-// offsetAt tells -1 where kadm tells the end: no record is that late.
+// offsetAt returns -1 if no record is that recent; kadm returns the end offset instead.
 func (p *program) offsetAt(ctx context.Context, asked *lines.Request, timestampMs int64) (int64, error) {
 	offset, err := p.list(ctx, asked, timestampMs)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// member of a group. The client adds and takes away partitions one by one, so what it has is kept here.
+// member tracks its own assignment, because the client reports only incremental changes.
 type member struct {
 	inner   *kgo.Client
 	queue   *lines.Queue

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package lines is what the programs around Go's clients share: one JSON request a line, one JSON answer a line
-// (clients/line_program.py says what each means). It knows no client.
+// Package lines implements the JSON-lines protocol of clients/line_program.py for all Go drivers. It depends on no
+// client.
 package lines
 
 import (
@@ -17,13 +17,13 @@ import (
 	"time"
 )
 
-// CallMax is how long a client may take for one request, but for those with a deadline of their own.
+// CallMax is the timeout of a request without its own deadline.
 const CallMax = 30 * time.Second
 
-// Heartbeat of a member: short, so that it hears soon that its group changes.
+// Heartbeat is short, so that a member notices a rebalance quickly.
 const Heartbeat = 500 * time.Millisecond
 
-// Header of a record: a name that may come twice, and a value that may be null.
+// Header is a record header. Names may repeat, and values may be null.
 type Header struct {
 	Name  string
 	Value []byte
@@ -37,7 +37,7 @@ func (h *Header) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, &[]any{&h.Name, &h.Value})
 }
 
-// Record as it travels; bytes are base64.
+// Record is the JSON form of a record; bytes are base64.
 type Record struct {
 	Topic       string   `json:"topic,omitempty"`
 	Partition   int32    `json:"partition"`
@@ -48,7 +48,7 @@ type Record struct {
 	Offset      int64    `json:"offset"`
 }
 
-// Place is a partition of a topic, with an offset where one belongs to it.
+// Place is a topic partition with an optional offset.
 type Place struct {
 	Topic     string
 	Partition int32
@@ -94,19 +94,19 @@ type Request struct {
 	Offsets        []Place            `json:"offsets"`
 }
 
-// Deadline of a request that has one.
+// Deadline returns the request's timeout.
 func (r *Request) Deadline() time.Duration { return time.Duration(r.DeadlineMs) * time.Millisecond }
 
 // Answer to a request, or the outcome of a record.
 type Answer map[string]any
 
-// Program answers requests; Code finds the protocol's number in a client's error, -1 when there is none.
+// Program answers requests. Code extracts the Kafka error code from a client's error, or returns -1.
 type Program interface {
 	Answer(ctx context.Context, asked *Request, told Answer) error
 	Code(err error) int
 }
 
-// Serve answers line after line until there are no more.
+// Serve answers requests until standard input ends.
 func Serve(program Program) {
 	requests := bufio.NewReaderSize(os.Stdin, 1<<20)
 	answers := bufio.NewWriter(os.Stdout)
@@ -137,12 +137,12 @@ func Serve(program Program) {
 	}
 }
 
-// Refused is the answer that tells an error.
+// Refused builds the answer for an error.
 func Refused(program Program, err error) Answer {
 	return Answer{"code": program.Code(err), "error": err.Error()}
 }
 
-// Version of a module that this program was built with.
+// Version returns the version of a module in this build.
 func Version(path string) string {
 	info, _ := debug.ReadBuildInfo()
 	for _, module := range info.Deps {
@@ -153,14 +153,14 @@ func Version(path string) string {
 	return "unknown"
 }
 
-// Outcomes of the records of one producer, in the order in which they were sent.
+// Outcomes collects one producer's results in sending order.
 type Outcomes struct {
 	mutex   sync.Mutex
 	waiting sync.WaitGroup
 	list    []Answer
 }
 
-// Expect another one; the place that Settle wants.
+// Expect reserves a slot and returns its index for Settle.
 func (o *Outcomes) Expect() int {
 	o.waiting.Add(1)
 	o.mutex.Lock()
@@ -169,7 +169,7 @@ func (o *Outcomes) Expect() int {
 	return len(o.list) - 1
 }
 
-// Settle one.
+// Settle fills a slot.
 func (o *Outcomes) Settle(place int, outcome Answer) {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
@@ -179,7 +179,7 @@ func (o *Outcomes) Settle(place int, outcome Answer) {
 	}
 }
 
-// Flush waits for all of them, and forgets them.
+// Flush waits for all outcomes and removes them.
 func (o *Outcomes) Flush(deadline time.Duration) []Answer {
 	done := make(chan struct{})
 	go func() { o.waiting.Wait(); close(done) }()
@@ -200,7 +200,7 @@ func (o *Outcomes) Flush(deadline time.Duration) []Answer {
 	return outcomes
 }
 
-// Queue holds what a member or a reader got until it is asked for.
+// Queue buffers a member's or reader's records until a request takes them.
 type Queue struct {
 	mutex   sync.Mutex
 	records []Record
@@ -208,10 +208,10 @@ type Queue struct {
 	news    chan struct{}
 }
 
-// NewQueue makes an empty one.
+// NewQueue returns an empty queue.
 func NewQueue() *Queue { return &Queue{news: make(chan struct{}, 1)} }
 
-// Put something into it, or an error that whoever takes next is told.
+// Put adds records, or an error for the next Take.
 func (q *Queue) Put(err error, records ...Record) {
 	q.mutex.Lock()
 	q.records = append(q.records, records...)
@@ -239,7 +239,7 @@ func (q *Queue) cut(count int) ([]Record, error) {
 	return some, err
 }
 
-// Take waits until there are `least` records, and gives at most `most`; fewer at the deadline.
+// Take waits for `least` records and returns at most `most`; fewer on timeout.
 func (q *Queue) Take(least, most int, deadline time.Duration) ([]Record, error) {
 	end := time.After(deadline)
 	records := []Record{}
@@ -257,9 +257,9 @@ func (q *Queue) Take(least, most int, deadline time.Duration) ([]Record, error) 
 	}
 }
 
-// Member of a group: one client's way to do what the lines ask for. What it reads goes into its queue.
+// Member is one client's implementation of a group member. Its records go into a Queue.
 type Member interface {
-	// Assigned tells the partitions, and how many assignments there were.
+	// Assigned returns the partitions and the number of assignments so far.
 	Assigned() ([]Place, int)
 	Commit(ctx context.Context, offsets []Place) error
 	Seek(place Place) error
@@ -268,7 +268,7 @@ type Member interface {
 	Leave() error
 }
 
-// AnswerMember does what is asked of a member; false when that was something else.
+// AnswerMember handles a member request, and returns false for any other request.
 func AnswerMember(ctx context.Context, member Member, queue *Queue, asked *Request, told Answer) (bool, error) {
 	place := Place{asked.Topic, asked.Partition, asked.Number}
 	var err error

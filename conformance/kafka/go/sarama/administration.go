@@ -13,7 +13,7 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// administrate does what an administrator is asked for; false when that was something else.
+// administrate handles an admin request, and returns false for any other request.
 func (p *program) administrate(asked *lines.Request, told lines.Answer) (bool, error) {
 	client, err := p.client()
 	if err != nil {
@@ -70,7 +70,7 @@ func (p *program) administrate(asked *lines.Request, told lines.Answer) (bool, e
 			err = refused.Err
 		}
 	case "delete_records":
-		// It does not tell what is left; that is looked for.
+		// The library does not return the new start offset, so look it up.
 		if err = admin.DeleteRecords(asked.Topic, map[int32]int64{asked.Partition: asked.Before}); err == nil {
 			told["low"], err = p.list(asked, sarama.OffsetOldest)
 		}
@@ -125,7 +125,7 @@ func describeCluster(client sarama.Client, admin sarama.ClusterAdmin, told lines
 	if err != nil {
 		return err
 	}
-	// Its administrator leaves the cluster's id out.
+	// Sarama's admin client omits the cluster id.
 	broker, err := client.Controller()
 	if err != nil {
 		return err

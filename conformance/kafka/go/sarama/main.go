@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Sarama behind one JSON request a line (clients/line_program.py says what each means).
+// Drives Sarama with the JSON-lines protocol of clients/line_program.py.
 package main
 
 import (
@@ -51,7 +51,7 @@ func (p *program) Code(err error) int {
 func settings() *sarama.Config {
 	config := sarama.NewConfig()
 	config.Version = sarama.V4_0_0_0
-	// A broker that is away for a moment is waited for.
+	// Retry through a broker outage.
 	config.Metadata.Retry.Max = 240
 	return config
 }
@@ -124,13 +124,13 @@ func (p *program) Answer(_ context.Context, asked *lines.Request, told lines.Ans
 	return nil
 }
 
-// list asks for one offset: the ends, or the first at or after a time (-1: none).
+// list looks up an offset: earliest, latest, or the first at or after a time (-1 if none).
 func (p *program) list(asked *lines.Request, when int64) (int64, error) {
 	client, err := p.client()
 	if err != nil {
 		return 0, err
 	}
-	// What it was told of the topic before may be of another with the same name.
+	// Cached metadata may describe a deleted topic of the same name.
 	if err := client.RefreshMetadata(asked.Topic); err != nil {
 		return 0, err
 	}
@@ -151,7 +151,7 @@ func (p *program) openProducer(asked *lines.Request) error {
 	config.Producer.Partitioner = sarama.NewManualPartitioner
 	config.Producer.Return.Successes = true
 	if asked.Idempotent {
-		// It asks for both, and its order through a restart depends on how often it may try.
+		// Sarama's idempotence requires both settings, and ordering across a restart needs enough retries.
 		config.Net.MaxOpenRequests = 1
 		config.Producer.Retry.Max = 300
 	}

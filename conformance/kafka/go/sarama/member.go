@@ -13,7 +13,7 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// member of a group. The client makes a session for each generation, and hands it over with what it claims.
+// member is a group member. Sarama passes it one session with claims per generation.
 type member struct {
 	client  sarama.Client
 	inner   sarama.ConsumerGroup
@@ -23,7 +23,7 @@ type member struct {
 	mutex   sync.Mutex
 	session sarama.ConsumerGroupSession
 	changes int
-	// The last thing that went wrong in the background.
+	// The last background error.
 	failure error
 }
 

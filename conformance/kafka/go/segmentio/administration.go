@@ -11,7 +11,7 @@ import (
 	"github.com/segmentio/kafka-go"
 )
 
-// administrate does what an administrator is asked for; false when that was something else.
+// administrate handles an admin request, and returns false for any other request.
 func (p *program) administrate(ctx context.Context, asked *lines.Request, told lines.Answer) (bool, error) {
 	var err error
 	switch asked.Do {
@@ -103,7 +103,7 @@ func (p *program) administrate(ctx context.Context, asked *lines.Request, told l
 	return true, err
 }
 
-// fresh is a client that was told nothing yet: the other would answer from what it knows.
+// fresh returns a client with an empty metadata cache.
 func (p *program) fresh() *kafka.Client {
 	return &kafka.Client{Addr: p.client.Addr, Timeout: lines.CallMax, Transport: &kafka.Transport{}}
 }

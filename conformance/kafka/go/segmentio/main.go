@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Segment's kafka-go behind one JSON request a line (clients/line_program.py says what each means).
+// Drives Segment's kafka-go with the JSON-lines protocol of clients/line_program.py.
 package main
 
 import (
@@ -21,7 +21,7 @@ type sender struct {
 	outcomes lines.Outcomes
 }
 
-// mark goes along with a message: which outcome is its own, and where it goes.
+// mark tags a message with its outcome slot and partition.
 type mark struct {
 	place     int
 	partition int
@@ -43,7 +43,8 @@ type program struct {
 
 func main() {
 	address := os.Args[1]
-	// It keeps what it knows of topics for six seconds; here they come and go. It also waits no longer for an answer than that.
+	// The default six-second metadata TTL is too long for these short-lived topics. The TTL is also the metadata
+	// timeout.
 	transport := &kafka.Transport{MetadataTTL: 2 * time.Second}
 	client := &kafka.Client{Addr: kafka.TCP(address), Timeout: lines.CallMax, Transport: transport}
 	lines.Serve(&program{address: address, client: client, senders: map[string]*sender{}, takers: map[string]*taker{}})
@@ -111,7 +112,7 @@ func (p *program) Answer(ctx context.Context, asked *lines.Request, told lines.A
 	return nil
 }
 
-// list asks for one offset: the ends, or the first at or after a time (-1: none).
+// list looks up an offset: earliest, latest, or the first at or after a time (-1 if none).
 func (p *program) list(ctx context.Context, asked *lines.Request, when int64) (int64, error) {
 	wanted := []kafka.OffsetRequest{{Partition: int(asked.Partition), Timestamp: when}}
 	answer, err := p.client.ListOffsets(ctx, &kafka.ListOffsetsRequest{Topics: map[string][]kafka.OffsetRequest{asked.Topic: wanted}})
@@ -141,7 +142,7 @@ func (p *program) openProducer(asked *lines.Request) {
 	}
 	s := &sender{program: p}
 	s.inner = &kafka.Writer{
-		// With a transport of its own, it knows nothing of before.
+		// A private transport starts with an empty metadata cache.
 		Addr: p.client.Addr, Transport: &kafka.Transport{}, Compression: codecs[asked.Compression], Async: true,
 		RequiredAcks: kafka.RequiredAcks(asked.Acks), BatchBytes: int64(asked.RecordBytesMax), BatchSize: 1000,
 		BatchTimeout: max(time.Millisecond, time.Duration(asked.LingerMs)*time.Millisecond), AllowAutoTopicCreation: true,
@@ -176,7 +177,7 @@ func (s *sender) send(ctx context.Context, records []lines.Record) error {
 	}
 	for {
 		err := s.inner.WriteMessages(ctx, messages...)
-		// A topic that is only being made is the application's to wait for: its own example does so.
+		// The application must retry while a topic is being created, as kafka-go's own example does.
 		if errors.Is(err, kafka.UnknownTopicOrPartition) || errors.Is(err, kafka.LeaderNotAvailable) {
 			select {
 			case <-time.After(100 * time.Millisecond):
@@ -227,7 +228,7 @@ func (p *program) openReader(ctx context.Context, asked *lines.Request) error {
 	return nil
 }
 
-// listen puts what a reader reads into a queue, until it may no longer.
+// listen copies a reader's records into a queue until the reader fails or is cancelled.
 func listen(ctx context.Context, reader *kafka.Reader, queue *lines.Queue) {
 	defer reader.Close()
 	for {
@@ -247,7 +248,7 @@ func told(one kafka.Message) lines.Record {
 	timestampMs := one.Time.UnixMilli()
 	headers := []lines.Header{}
 	for _, h := range one.Headers {
-		// Empty or null: it does not tell.
+		// The library does not distinguish empty from null.
 		headers = append(headers, lines.Header{Name: h.Key, Value: append([]byte{}, h.Value...)})
 	}
 	return lines.Record{

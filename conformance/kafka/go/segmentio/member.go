@@ -13,7 +13,7 @@ import (
 	"github.com/segmentio/kafka-go"
 )
 
-// member of a group: a reader for each partition of the generation that it is in.
+// member is a group member with one reader per assigned partition.
 type member struct {
 	address    string
 	inner      *kafka.ConsumerGroup

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs the main classes of Apache Kafka's own tools, unmodified, in one JVM: starting one for each would cost more than what they do.
-// One JSON request a line, one JSON answer a line (tools.py says what each means).
+// Runs Apache Kafka's unmodified tools in one JVM, because JVM startup would dominate their run time. tools.py defines
+// the JSON-lines protocol.
 //
-// A run has its own standard input and output. Kafka's tools end by way of Kafka's class Exit, which has a place for what exit shall do;
-// here it notes the code and leaves the thread. Tools that call System.exit themselves cannot be run by this.
+// Each run has its own standard input and output. A hook in Kafka's Exit class records the exit code and ends only the
+// thread. Tools that call System.exit directly cannot run here.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -29,7 +29,7 @@ public final class Tools {
     // Threads that a tool starts belong to its run, too.
     private static final InheritableThreadLocal<Run> RUN = new InheritableThreadLocal<>();
 
-    /** What leaves a tool's thread when it wants to exit. */
+    /** Unwinds a tool's thread when the tool exits. */
     private static final class Ended extends Error {
         private static final long serialVersionUID = 1L;
 
@@ -67,7 +67,7 @@ public final class Tools {
         }
     }
 
-    /** Where what is written goes depends on who writes. */
+    /** Routes output to the current thread's run. */
     private static final class Output extends OutputStream {
         final PrintStream otherwise;
         final boolean isError;
@@ -112,7 +112,7 @@ public final class Tools {
     public static void main(String[] arguments) throws Exception {
         BufferedReader requests = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         PrintStream answers = System.out;
-        // Before any tool is loaded: some keep the streams that they found.
+        // Replace the streams before loading any tool, because some tools cache them.
         System.setIn(new Input());
         System.setOut(new PrintStream(new Output(System.err, false), true, StandardCharsets.UTF_8));
         System.setErr(new PrintStream(new Output(System.err, true), true, StandardCharsets.UTF_8));
@@ -138,7 +138,7 @@ public final class Tools {
             answers.write((JSON.writeValueAsString(answer) + "\n").getBytes(StandardCharsets.UTF_8));
             answers.flush();
         }
-        // Tools that are still running are not waited for.
+        // Do not wait for running tools.
         Runtime.getRuntime().halt(0);
     }
 
@@ -188,7 +188,7 @@ public final class Tools {
                     main.invoke(null, (Object) arguments.toArray(new String[0]));
                 } catch (InvocationTargetException error) {
                     if (!(error.getCause() instanceof Ended)) {
-                        // As a JVM of its own would end.
+                        // Mimic a JVM's exit on an uncaught exception.
                         error.getCause().printStackTrace();
                         code = 1;
                     }
@@ -223,7 +223,7 @@ public final class Tools {
         return answer;
     }
 
-    /** What an interrupt from the terminal starts: the hooks that run before a JVM ends. */
+    /** Simulates Ctrl-C by running the tool's shutdown hooks. */
     private static void interrupt(Run run) {
         List<Runnable> hooks;
         synchronized (run) {
