@@ -139,10 +139,11 @@ impl QueueOps<'_> {
         route: &Route,
     ) -> Result<Option<(Held, Batch)>, QueueError> {
         let Some(delay_ms) = route.delay_ms.filter(|delay_ms| *delay_ms > 0) else { return Ok(None) };
-        let delays =
-            self.journal.state().routes.named(namespace, &route.topic).is_some_and(|topic| topic.settings.delays);
-        if !delays {
-            return Ok(None);
+        let topic = self.journal.state().routes.named(namespace, &route.topic);
+        let Some(topic) = topic.filter(|topic| topic.settings.delays) else { return Ok(None) };
+        // The shard itself routes the record later, so this is the only chance to reject the client.
+        if topic.settings.internal {
+            return Err(QueueError::NotForThis);
         }
         let due_ms = now.wall_ms.saturating_add(delay_ms);
         let later = Later { due_ms, topic: route.topic.clone(), ttl_ms: route.ttl_ms };

@@ -303,7 +303,7 @@ impl QueueOps<'_> {
 
     /// Records were read for a queue, from this key on.
     fn piece_came(&mut self, now: Now, range: &BlockRange, key: u64, checked: Checked) {
-        let (now, id) = (self.queues.clock.at(now), range.partition);
+        let id = range.partition;
         let mut pieces = checked.pieces.into_iter();
         let Some(piece) = pieces.next() else {
             // It was read for nothing if the queue is beyond it by now; if not, it asks again.
@@ -316,6 +316,7 @@ impl QueueOps<'_> {
 
     /// Records that the queue's ledger waits for.
     pub(super) fn piece_is_here(&mut self, now: Now, id: PartitionId, piece: Piece) {
+        let now = self.queues.clock.at(now);
         self.queues.reading.remove(&id);
         if self.queue_with_turn(id).is_some() {
             self.queues.pieces.put(id, piece);

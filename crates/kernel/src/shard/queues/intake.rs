@@ -137,6 +137,7 @@ impl QueueOps<'_> {
             last = self.journal.log_share(now, places.to_vec(), load.origin, load.batch);
             for (id, ..) in places {
                 self.queue_with_turn(*id);
+                self.moved(*id, published(load.batch));
             }
             routed.queues += places.len() as u32;
         }
