@@ -28,7 +28,6 @@ use kernel::reply::{Described, DescribedProducer, Located, ProducerReady, Publis
 use kernel::{Catalog, Command, Ctx};
 use model::batch::{self, Batch, BatchError, HEADER_BYTES, Header, Keys};
 use model::compression::Compression;
-use model::limits::TOPIC_NAME_BYTES_MAX;
 use model::random::Random;
 use model::{LeaderEpoch, Now, Offset, PartitionId, ShardId, TopicId, crc};
 use std::sync::Arc;
@@ -74,11 +73,11 @@ impl TopicKey {
 }
 
 pub fn topic_named<'a>(catalog: &'a Catalog, who: &Ctx, name: &str) -> Result<&'a Arc<Topic>, ErrorCode> {
-    catalog.by_name(who, name).ok_or(ErrorCode::UnknownTopicOrPartition)
+    catalog.by_name(who, name).filter(|_| is_topic_name(name)).ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 pub fn topic_with_id<'a>(catalog: &'a Catalog, who: &Ctx, id: Uuid) -> Result<&'a Arc<Topic>, ErrorCode> {
-    catalog.by_id(who, TopicId(id)).ok_or(ErrorCode::UnknownTopicId)
+    catalog.by_id(who, TopicId(id)).filter(|topic| is_topic_name(&topic.name)).ok_or(ErrorCode::UnknownTopicId)
 }
 
 /// The place of a partition of a topic.
@@ -434,7 +433,15 @@ pub fn located(index: i32, located: Option<Located>) -> ListOffsetsPartitionResp
 
 // Topics
 
-/// Whether a topic may have that name. The kernel decides when one is made; this is for those that are only asked about.
+/// Kafka's limit, which is below the kernel's.
+const TOPIC_NAME_BYTES_MAX: usize = 249;
+
+/// Lists the topics that this client may see and Kafka can spell, in name order.
+pub fn topics<'a>(catalog: &'a Catalog, who: &'a Ctx) -> impl Iterator<Item = &'a Arc<Topic>> {
+    catalog.topics(who).filter(|topic| is_topic_name(&topic.name))
+}
+
+/// Tells whether Kafka can spell this name. Topics with other names do not exist for Kafka's clients.
 pub fn is_topic_name(name: &str) -> bool {
     let letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     !matches!(name, "" | "." | "..") && name.len() <= TOPIC_NAME_BYTES_MAX && name.bytes().all(letter)

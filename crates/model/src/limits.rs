@@ -17,8 +17,8 @@ pub const PAGE_BYTES: usize = 4096;
 /// Unit of checksumming and of reading in a segment; a block holds whole batches, so a larger batch is a block of its own.
 pub const BLOCK_BYTES: usize = 64 * 1024;
 
-/// Longest topic name in bytes (Kafka's bound, the narrowest of the four protocols).
-pub const TOPIC_NAME_BYTES_MAX: usize = 249;
+/// The longest topic name in bytes. Each head may set a lower limit.
+pub const TOPIC_NAME_BYTES_MAX: usize = 255;
 
 /// Most partitions of one topic, and most partitions made by one command.
 pub const PARTITIONS_PER_TOPIC_MAX: u32 = 100_000;

@@ -62,7 +62,8 @@ pub fn answer(cx: &Cx<'_>, request: DescribeTopicPartitionsRequest) -> Outcome {
 fn all_from(cx: &Cx<'_>, from: Option<&Cursor>, partitions_max: usize) -> BTreeSet<Text> {
     let name = from.map_or("", |cursor| cursor.topic_name.as_str());
     let at = map::topic_named(cx.catalog, cx.who, name).ok();
-    let topics = at.into_iter().chain(cx.catalog.topics_after(cx.who, name));
+    let topics =
+        at.into_iter().chain(cx.catalog.topics_after(cx.who, name)).filter(|topic| map::is_topic_name(&topic.name));
     topics.take(partitions_max + 1).map(|topic| Text::from(&*topic.name)).collect()
 }
 

@@ -38,7 +38,7 @@ pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Result<Run
     for kind in KNOWN.into_iter().filter(|kind| types.contains(kind)) {
         match kind {
             TOPIC => {
-                let topics = cx.catalog.topics(cx.who);
+                let topics = map::topics(cx.catalog, cx.who);
                 resources.extend(topics.map(|topic| resource(Text::from(&*topic.name), TOPIC)));
             }
             BROKER | BROKER_LOGGER => resources.push(resource(Text::from(cx.settings.node_id.to_string()), kind)),

@@ -142,7 +142,7 @@ impl Running {
     fn topics(&self, cx: &Cx<'_>) -> Vec<MetadataTopic> {
         let making: BTreeSet<&Text> = self.making.iter().collect();
         match &self.wanted {
-            Wanted::All => cx.catalog.topics(cx.who).map(|topic| self.topic(cx, topic)).collect(),
+            Wanted::All => map::topics(cx.catalog, cx.who).map(|topic| self.topic(cx, topic)).collect(),
             Wanted::These(topics) => topics.iter().map(|wanted| self.find(cx, wanted, &making)).collect(),
         }
     }

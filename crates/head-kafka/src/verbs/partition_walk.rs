@@ -46,7 +46,7 @@ impl Walk {
 
     /// All partitions of all topics.
     pub fn add_all(&mut self, cx: &Cx<'_>) {
-        for topic in cx.catalog.topics(cx.who) {
+        for topic in map::topics(cx.catalog, cx.who) {
             let indexes = 0..topic.partitions.len() as i32;
             let partitions = indexes.map(|index| (index, Err(ErrorCode::UnknownTopicOrPartition))).collect();
             self.topics.push(Visited { name: Text::from(&*topic.name), topic: Some(topic.clone()), partitions });

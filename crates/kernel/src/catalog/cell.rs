@@ -150,6 +150,7 @@ pub fn decide_delete(topics: &Topics, ctx: &Ctx, id: TopicId) -> Result<Arc<Topi
     }
 }
 
+/// Refuses only names that break a URL or a terminal. Each head checks its own protocol's alphabet.
 fn check_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
         return Err("a topic name is not empty");
@@ -158,10 +159,10 @@ fn check_name(name: &str) -> Result<(), &'static str> {
         return Err("a topic name is not \".\" or \"..\"");
     }
     if name.len() > TOPIC_NAME_BYTES_MAX {
-        return Err("a topic name has at most 249 characters");
+        return Err("a topic name has at most 255 bytes");
     }
-    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')) {
-        return Err("a topic name has only letters, digits, '.', '_' and '-'");
+    if name.chars().any(char::is_control) {
+        return Err("a topic name has no control characters");
     }
     Ok(())
 }
@@ -182,11 +183,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_become_neither_paths_nor_surprises() {
-        for bad in ["", ".", "..", "a/b", "a b", "ä", "a\0", &"x".repeat(250)] {
+    fn a_name_is_any_printable_text_of_up_to_255_bytes() {
+        for bad in ["", ".", "..", "a\n", "a\0", "\u{9b}", &"x".repeat(256), &"ä".repeat(128)] {
             assert!(check_name(bad).is_err(), "{bad:?}");
         }
-        for good in ["a", "...", "-", "A.b_c-9", &"x".repeat(249)] {
+        for good in ["a", "...", "-", "A.b_c-9", "%RETRY%g", "a|b", "a/b", "a b", "ä", &"x".repeat(255)] {
             assert_eq!(check_name(good), Ok(()), "{good:?}");
         }
     }
