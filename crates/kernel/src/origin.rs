@@ -6,6 +6,7 @@
 //!
 //! A head keeps protocol details, such as a checked user name, in a reserved record header. Clients of other protocols
 //! can write a header of the same name. A head therefore believes its reserved header only under its own origin.
+//! A head writes its reserved header first, so that no client's header can pass for the kernel's (`record_meta.rs`).
 //!
 //! A batch without a producer id has no use for its producer epoch, so the mark stands there: `0x5000 + number`.
 //! Spills, merges and compaction copy that field with the batch and need no knowledge of origins.
@@ -13,7 +14,7 @@
 //! Invariant: a stored batch carries only the mark that its head stated, never a mark that a client wrote.
 
 use model::ProducerEpoch;
-use model::batch::{Header, Numbering};
+use model::batch::{self, Header, Numbering};
 
 /// The high byte of a producer epoch that holds a mark. Clients without a producer id write -1 or 0 as their epoch.
 const MARK: u8 = 0x50;
@@ -52,5 +53,14 @@ impl Origin {
             return Numbering::NONE;
         }
         Numbering { producer_epoch: ProducerEpoch(i16::from_be_bytes([MARK, self.0])), ..Numbering::NONE }
+    }
+
+    /// Gives a batch this origin's mark, or removes a forged mark. Returns the header as stored.
+    pub(crate) fn mark(self, batch: &mut [u8], header: Header) -> Header {
+        if header.idempotent() || Origin::of_stored(&header) == self {
+            return header;
+        }
+        let producer_epoch = self.numbering().producer_epoch;
+        Header { producer_epoch, crc: batch::patch_producer_epoch(batch, producer_epoch), ..header }
     }
 }

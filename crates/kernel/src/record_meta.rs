@@ -19,27 +19,12 @@ use crate::origin::Origin;
 use crate::queue::{Death, Deaths, Sent};
 use crate::subscription::Why;
 use bytes::Bytes;
-use model::ProducerEpoch;
-use model::batch::{self, Batch, Builder, Header, Numbering, Record, Records};
+use model::batch::{self, Batch, Builder, Record, Records};
 use model::varint::write_u64;
 use std::borrow::Cow;
 use std::sync::Arc;
 
 const NAME: &[u8] = b"polylog";
-
-/// Segments do not say through which head a batch came. Into queues that is AMQP's, or records were copied there from a log: then the batch is numbered
-/// so, which without a producer's id means nothing else.
-const COPIED: Numbering = Numbering { producer_epoch: ProducerEpoch(0), ..Numbering::NONE };
-
-/// How a batch for queues is numbered.
-pub fn numbering(origin: Origin) -> Numbering {
-    if origin == Origin::COPIED { COPIED } else { Numbering::NONE }
-}
-
-/// Through which head a batch of a queue came, by its numbering.
-pub fn origin(header: &Header) -> Origin {
-    if header.producer_epoch == COPIED.producer_epoch { Origin::COPIED } else { Origin::of_head(2) }
-}
 
 /// Most queues and reasons that a record remembers to have died of. Beyond, the one longest ago is forgotten.
 const ROWS_MAX: usize = 64;
@@ -174,7 +159,7 @@ fn with_header(batch: &Batch, stored: &[u8]) -> Option<Batch> {
         headers.extend_from_slice(record.headers);
         builder.push(record.timestamp_ms, record.key, record.value, (record.header_count + 1, &headers));
     }
-    Some(builder.finish(numbering(origin(batch.header()))))
+    Some(builder.finish(Origin::of_stored(batch.header()).numbering()))
 }
 
 /// Takes the slip off a record: its deaths, and its fields without it. `None`: it has none.
@@ -197,7 +182,7 @@ pub fn take_off_all(batch: &Batch) -> Cow<'_, Batch> {
             builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
         }
     }
-    Cow::Owned(builder.finish(Numbering::NONE))
+    Cow::Owned(builder.finish(Origin::of_stored(batch.header()).numbering()))
 }
 
 fn put_keys(out: &mut Vec<u8>, keys: &[Bytes]) {
@@ -257,7 +242,7 @@ fn read_deaths(fields: &mut Fields<'_>) -> Deaths {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::batch::{HEADER_BYTES, NewRecord, build};
+    use model::batch::{HEADER_BYTES, NewRecord, Numbering, build};
     use proptest::prelude::*;
 
     fn death(queue: &str, why: Why, first_ms: u64) -> Death {

@@ -249,6 +249,17 @@ pub fn patch(batch: &mut [u8], base_offset: Offset, leader_epoch: LeaderEpoch) {
     batch[12..16].copy_from_slice(&leader_epoch.0.to_be_bytes());
 }
 
+/// Replaces the producer epoch of one whole batch. Returns the batch's new checksum.
+///
+/// # Panics
+/// If `batch` is shorter than a header.
+pub fn patch_producer_epoch(batch: &mut [u8], epoch: ProducerEpoch) -> u32 {
+    batch[51..53].copy_from_slice(&epoch.0.to_be_bytes());
+    let crc = crc::crc32c(&batch[CRC_START..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    crc
+}
+
 /// One record, borrowed from its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {

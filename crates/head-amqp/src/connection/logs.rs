@@ -20,6 +20,7 @@ use bytes::{Buf, Bytes};
 use kernel::catalog::Topic;
 use kernel::command::{Isolation, Locate, LocateBy, Read};
 use kernel::error::{LocateError, ReadError};
+use kernel::origin::Origin;
 use kernel::queue::{self, Lease};
 use kernel::reply::ReadReply;
 use kernel::subscription::{ConsumerId, Handle};
@@ -57,6 +58,7 @@ struct Came {
     offset: Offset,
     timestamp_ms: i64,
     fields: Bytes,
+    origin: Origin,
 }
 
 #[derive(Debug)]
@@ -257,7 +259,7 @@ impl Connection {
             reader.out += 1;
             reader.waiting_bytes -= came.fields.len();
             let (channel, number) = (reader.channel, reader.number);
-            let Came { partition, offset, timestamp_ms, fields } = came;
+            let Came { partition, offset, timestamp_ms, fields, origin } = came;
             let handle = Handle { lane: 0, key: offset.0, number: consumer.0 };
             let delivery = queue::Delivery {
                 consumer: Some(consumer),
@@ -267,7 +269,7 @@ impl Connection {
                 timestamp_ms,
                 record: fields,
                 room_bytes: 0,
-                origin: crate::ORIGIN,
+                origin,
                 deaths: None,
             };
             let Some(message) = map::record::of_log(&delivery, offset, &mut self.properties) else { continue };
@@ -353,13 +355,14 @@ fn take(place: &mut Place, read: ReadReply, waiting: &mut VecDeque<Came>) -> usi
             if let Ok(records) = batch::inflate(&whole, &header)
                 && !header.control()
             {
+                let origin = Origin::of_stored(&header);
                 for record in Records::of(&records, &header).map_while(Result::ok) {
                     let offset = header.base_offset.plus(record.offset_delta as u64);
                     if offset >= place.next {
                         let fields = records.slice_ref(record.fields);
                         let timestamp_ms = record.timestamp_ms;
                         bytes += fields.len();
-                        waiting.push_back(Came { partition: place.partition, offset, timestamp_ms, fields });
+                        waiting.push_back(Came { partition: place.partition, offset, timestamp_ms, fields, origin });
                     }
                 }
             }

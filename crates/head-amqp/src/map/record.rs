@@ -27,7 +27,7 @@ use crate::wire::{Properties, RawField, ShortString, Table, TableWriter, Value, 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kernel::queue::{Attributes, Death, Deaths, Delivery, Route};
 use kernel::subscription::Why;
-use model::batch::{self, Builder, Numbering, Record};
+use model::batch::{self, Builder, Record};
 use model::{Now, Offset};
 use std::sync::Arc;
 
@@ -159,7 +159,7 @@ impl Writer {
     pub fn finish(&mut self) -> Option<Route> {
         let Open { way, records } = self.open.take()?;
         let Way { topic, keys, attributes, priority, ttl_ms, delay_ms } = way;
-        let batch = records.finish(Numbering::NONE);
+        let batch = records.finish(crate::ORIGIN.numbering());
         self.batch_bytes = batch.bytes().len();
         Some(Route { topic, keys, attributes, batch, origin: crate::ORIGIN, priority, ttl_ms, delay_ms })
     }
@@ -303,27 +303,18 @@ pub struct Message {
 /// Makes a message of what a queue delivers. `out` is a buffer that is written into, and may be kept for the next. `None`: the record cannot
 /// be read.
 pub fn message(delivery: &Delivery, out: &mut BytesMut) -> Option<Message> {
-    let record = Record::of(&delivery.record, delivery.timestamp_ms)?;
-    let additions = Additions { delivery, offset: None, expiration: None };
-    let own = (delivery.origin == crate::ORIGIN).then(|| own(&record, additions, out)).flatten();
-    Some(finish(&record, additions, own, out))
+    message_with(Additions { delivery, offset: None, expiration: None }, out)
 }
 
-/// The same of what was read in a log, at this offset. Nobody says who wrote it: what it says of itself is looked at, and its user is not believed.
+/// Makes a message of the record at `offset` of a log. Returns `None` if the record is malformed.
 pub fn of_log(delivery: &Delivery, offset: Offset, out: &mut BytesMut) -> Option<Message> {
-    let record = Record::of(&delivery.record, delivery.timestamp_ms)?;
-    let additions = Additions { delivery, offset: Some(offset), expiration: None };
-    let own = own(&record, additions, out).filter(|_| Properties::new(Bytes::copy_from_slice(out)).is_ok());
-    Some(finish(&record, additions, own, out))
+    message_with(Additions { delivery, offset: Some(offset), expiration: None }, out)
 }
 
-fn finish(
-    record: &Record<'_>,
-    additions: Additions<'_>,
-    own: Option<(ShortString, ShortString)>,
-    out: &mut BytesMut,
-) -> Message {
+fn message_with(additions: Additions<'_>, out: &mut BytesMut) -> Option<Message> {
     let delivery = additions.delivery;
+    let record = &Record::of(&delivery.record, delivery.timestamp_ms)?;
+    let own = (delivery.origin == crate::ORIGIN).then(|| own(record, additions, out)).flatten();
     let body = record.value.map_or(Bytes::new(), |value| delivery.record.slice_ref(value));
     let (exchange, routing_key) = own.unwrap_or_else(|| {
         out.clear();
@@ -337,7 +328,7 @@ fn finish(
             (ShortString::clipped(&sent.topic), key.unwrap_or(routing_key))
         }
     };
-    Message { exchange, routing_key, content: Content { properties, body } }
+    Some(Message { exchange, routing_key, content: Content { properties, body } })
 }
 
 /// Puts the properties together as they came, but for what the queues have to add. `None`: it is no such record.
@@ -387,10 +378,6 @@ fn own(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) -> Opt
             DELIVERY_MODE => out.put_u8(delivery_mode),
             PRIORITY => out.put_u8(priority),
             TIMESTAMP => out.put_slice(headers.next()?.1?.first_chunk::<8>()?),
-            USER_ID if additions(None).offset.is_some() => {
-                headers.next()?;
-                flags &= !(1 << USER_ID);
-            }
             EXPIRATION if delivery.deaths.is_some() => {
                 // It died of it, or should not die again.
                 headers.next()?;

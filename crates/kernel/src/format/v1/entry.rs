@@ -33,8 +33,8 @@
 //! 44 ExchangePut      0              0                        a topic that routes (routes.rs)
 //! 45 ExchangeDelete   0              0                        its id 16 B
 //! ```
-//! `origin` says through which head a batch came (`command::Origin`), outside the batch, so that no client can forge it; it is 0
-//! elsewhere. A kind, origin or flag that is not in this table was written by a newer version: the start is refused by name.
+//! `origin` is the number of the head that wrote a batch (`origin.rs`), and 0 in other entries.
+//! A kind or flag outside this table comes from a newer version. The start then fails and names the kind or flag.
 
 use crate::catalog::Topic;
 use crate::coordinator::Note;
@@ -237,8 +237,8 @@ pub(crate) fn put_append(
     let pos = body.len();
     body.extend_from_slice(bytes);
     batch::patch(&mut body[pos..], base_offset, leader_epoch);
+    let header = origin.mark(&mut body[pos..], Header { base_offset, leader_epoch, ..*batch.header() });
     pad(body);
-    let header = Header { base_offset, leader_epoch, ..*batch.header() };
     let (value_bytes, expires) = weigh(origin, bytes, &header);
     Record::Append(Append { partition, origin, lane, appended_ms, header, pos: pos as u32, value_bytes, expires })
 }

@@ -17,7 +17,7 @@
 use crate::command::{Origin, Publish};
 use crate::format::v1::entry::entry_bytes;
 use crate::queue::{Attributes, Route};
-use crate::record_meta::{self, RecordMeta, Times};
+use crate::record_meta::{RecordMeta, Times};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::dead_letters::attributes;
@@ -140,7 +140,7 @@ impl QueueOps<'_> {
         let Open { set, records, subject, has_likeness } = gathered;
         let mut queues = self.journal.state().with_logs(set.queues.to_vec());
         queues.retain(|queue| *queue != own);
-        let batch = records.finish(record_meta::numbering(Origin::COPIED));
+        let batch = records.finish(Origin::COPIED.numbering());
         let route = Route::plain(Arc::from(""), vec![subject], batch, Origin::COPIED);
         let batch = match self.with_record_meta(now, &queues, &route) {
             // A client's header that looks like a slip is none: one is put before it.

@@ -10,7 +10,6 @@ use crate::auth::Action;
 use crate::command::{Ctx, Origin};
 use crate::format::v1::entry::{SHARE_PLACE_BYTES, SharePlace, entry_bytes, weigh};
 use crate::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
-use crate::record_meta;
 use crate::reply::Reply;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::delays::Held;
@@ -62,7 +61,7 @@ pub(super) fn singles(batch: &Batch) -> Vec<Batch> {
     }
     let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return Vec::new() };
     let records = Records::of(&inner, batch.header()).map_while(Result::ok);
-    let origin = record_meta::origin(batch.header());
+    let origin = Origin::of_stored(batch.header());
     records.map(|record| alone(&record, origin)).collect()
 }
 
@@ -70,7 +69,7 @@ pub(super) fn singles(batch: &Batch) -> Vec<Batch> {
 pub(super) fn alone(record: &Record<'_>, origin: Origin) -> Batch {
     let mut builder = Builder::default();
     builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
-    builder.finish(record_meta::numbering(origin))
+    builder.finish(origin.numbering())
 }
 
 impl QueueOps<'_> {

@@ -17,7 +17,7 @@ use crate::log::partition::RunRef;
 use crate::log::read::Walk;
 use crate::log::tail::{Tail, TailEntry};
 use crate::origin::Origin;
-use crate::record_meta::{self, Times};
+use crate::record_meta::Times;
 use crate::subscription::{Look, Meta, Outcome, Records};
 use bytes::Bytes;
 use model::batch::{self, Header};
@@ -248,7 +248,7 @@ impl Piece {
         let placed = record_at(records, header, header.base_offset.0, key, mark).ok_or(Look::Absent)?;
         let came_ms = placed.times.and_then(|times| times.came_ms).unwrap_or(placed.timestamp_ms.max(0) as u64);
         let fields = Where::Here(records.slice(placed.fields.clone()));
-        Ok(placed.found(fields, record_meta::origin(header), Lsn(0), came_ms))
+        Ok(placed.found(fields, Origin::of_stored(header), Lsn(0), came_ms))
     }
 }
 
