@@ -232,7 +232,7 @@ mod tests {
     const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
     fn corrupt() -> Corrupt {
-        Corrupt { name: "seg/00/000000000001".into(), at: 4096, why: "checksum".into() }
+        Corrupt { name: "seg/00/00000000-00000001".into(), at: 4096, why: "checksum".into() }
     }
 
     #[test]

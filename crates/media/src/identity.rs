@@ -18,7 +18,8 @@ use model::media::MediaError;
 use std::fmt;
 
 const MAGIC: [u8; 4] = *b"PLID";
-const FORMAT: u16 = 1;
+/// The format of the whole directory: its file names and the meaning of their contents. Format 1 was never released.
+const FORMAT: u16 = 2;
 const FEATURES_KNOWN: u32 = 0;
 const BYTES: usize = 64;
 const CRC_AT: usize = 60;
@@ -42,6 +43,10 @@ pub enum IdentityError {
         name: String,
         feature: String,
     },
+    /// The directory has an older format, which this version does not read.
+    Older {
+        format: u16,
+    },
     Media(MediaError),
 }
 
@@ -52,6 +57,11 @@ impl fmt::Display for IdentityError {
             IdentityError::Newer { name, feature } => {
                 write!(f, "{name} was written by a newer version: {feature} is not known to this one")
             }
+            IdentityError::Older { format } => write!(
+                f,
+                "the directory has the older format {format}, and this version reads only format {FORMAT}. \
+                 Use the version that wrote the directory, or start with an empty directory"
+            ),
             IdentityError::Media(error) => error.fmt(f),
         }
     }
@@ -139,7 +149,10 @@ pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
         return Err(corrupt(CRC_AT, format!("the checksum is {computed:08x}, written was {:08x}", word(CRC_AT))));
     }
     let format = u16::from_le_bytes([head[4], head[5]]);
-    if format != FORMAT {
+    if format < FORMAT {
+        return Err(IdentityError::Older { format });
+    }
+    if format > FORMAT {
         return Err(newer(format!("identity format {format}")));
     }
     let unknown = word(8) & !FEATURES_KNOWN;
@@ -185,9 +198,9 @@ mod tests {
             assert!(matches!(decode(&bad), Err(IdentityError::Corrupt(_))), "bit {bit}");
         }
         assert!(matches!(decode(&good[..63]), Err(IdentityError::Corrupt(Corrupt { at: 63, .. }))));
-        for (at, name) in [(4, "identity format 2"), (8, "directory feature bit 1")] {
+        for (at, value, name) in [(4, 3, "identity format 3"), (8, 2, "directory feature bit 1")] {
             let mut newer = good.clone();
-            newer[at] = 2;
+            newer[at] = value;
             let crc = crc32c(&newer[..CRC_AT]);
             newer[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
             let expected = IdentityError::Newer { name: "identity".into(), feature: name.into() };

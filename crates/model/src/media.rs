@@ -136,12 +136,20 @@ impl BlobOp {
     }
 }
 
+/// Returns the number of the segment or checkpoint that an epoch writes as its `count`th, starting at 1.
+///
+/// The epoch fills the upper half. Two epochs therefore never share a name, and numbers sort by epoch first.
+pub const fn blob_number(epoch: ShardEpoch, count: u32) -> u64 {
+    (epoch.0 as u64) << 32 | count as u64
+}
+
 impl fmt::Display for BlobName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (shard, number) = (self.shard.0, self.number);
+        let (epoch, count) = (number >> 32, number as u32);
         match self.kind {
-            BlobKind::Segment => write!(f, "seg/{shard:02}/{number:012}"),
-            BlobKind::Checkpoint => write!(f, "ckpt/{shard:02}/{number:012}"),
+            BlobKind::Segment => write!(f, "seg/{shard:02}/{epoch:08x}-{count:08x}"),
+            BlobKind::Checkpoint => write!(f, "ckpt/{shard:02}/{epoch:08x}-{count:08x}"),
             BlobKind::Scratch => write!(f, "scratch/{shard:02}/{number:012}"),
             BlobKind::Slot => write!(f, "wal/{shard:02}/{number:04}"),
         }

@@ -173,7 +173,7 @@ fn what_cannot_be_read_has_its_number_and_no_bytes() {
 #[test]
 fn damage_and_a_silent_medium_are_told_apart() {
     let mut client = Client::with_topic("t", 1);
-    let corrupt = Corrupt { name: "seg/00/000000000001".into(), at: 1, why: "checksum".into() };
+    let corrupt = Corrupt { name: "seg/00/00000000-00000001".into(), at: 1, why: "checksum".into() };
     for (error, code) in [(ReadError::Corrupt(corrupt), 2), (ReadError::Storage, 56), (ReadError::Denied, 29)] {
         client.kernel.instead.push_back(Reply::Read(Err(error)));
         assert_eq!(rows(&client.call(7, &fetch(&[(0, 0)]))), [(0, code, vec![])]);

@@ -122,8 +122,6 @@ pub(crate) enum BlobUse {
     },
     /// The spill's segment or checkpoint.
     SpillPut,
-    /// The same name is removed before it is put again, because an earlier try may have left it.
-    SpillClear,
     /// Something that nobody needs any more; these slots of the log go back with it.
     Delete {
         slots: Vec<u32>,
@@ -399,7 +397,6 @@ impl Journal {
         }
         match (what, done) {
             (BlobUse::SpillPut, BlobDone::Put(outcome)) => self.spill_put_done(now, outcome),
-            (BlobUse::SpillClear, BlobDone::Deleted(outcome)) => self.spill_clear_done(now, outcome),
             // What could not be removed is removed at the next start.
             (BlobUse::Delete { slots }, BlobDone::Deleted(outcome)) => self.deleted(slots, outcome.is_ok()),
             (BlobUse::MergeRead { segment }, BlobDone::Got(got)) => self.merge_read_done(segment, got),

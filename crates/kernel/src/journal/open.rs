@@ -47,7 +47,7 @@ pub struct Loaded {
     /// Indexes of the live segments, ascending by number.
     segments: Vec<SegmentIndex>,
     /// Live as the checkpoint says, and not there. The log must say that they were let go.
-    missing: Vec<u64>,
+    missing: BTreeSet<u64>,
     /// Blobs that are part of nothing.
     leftovers: Vec<BlobName>,
     segment_next: u64,
@@ -61,19 +61,12 @@ impl Loaded {
         let checkpoints = checkpoint::load(blobs, shard)?;
         let kind = BlobKind::Segment;
         let listed = read_blob::list(blobs, shard, kind)?;
-        let (mut segments, mut missing) = (Vec::new(), Vec::new());
-        for number in &checkpoints.segments {
-            let name = BlobName { shard, kind, number: *number };
-            let Some((_, bytes)) = listed.iter().find(|(listed, _)| *listed == name) else {
-                missing.push(*number);
-                continue;
-            };
-            segments.push(segment_index::load(blobs, name, *bytes)?);
-        }
+        let mut missing: BTreeSet<u64> = checkpoints.segments.iter().copied().collect();
+        let (live, unnamed): (Vec<_>, Vec<_>) =
+            listed.iter().copied().partition(|(name, _)| missing.remove(&name.number));
+        let segments = segment_index::load_all(blobs, &live)?;
         check_lent(shard, &segments)?;
-        let part_of_it = |name: &BlobName| checkpoints.segments.contains(&name.number);
-        let mut leftovers: Vec<BlobName> =
-            listed.iter().map(|(name, _)| *name).filter(|name| !part_of_it(name)).collect();
+        let mut leftovers: Vec<BlobName> = unnamed.into_iter().map(|(name, _)| name).collect();
         let passed_over = checkpoints.passed_over.iter().map(|passed_over| passed_over.number);
         let checkpoint = |number| BlobName { shard, kind: BlobKind::Checkpoint, number };
         leftovers.extend(checkpoints.leftovers.iter().copied().chain(passed_over).map(checkpoint));
@@ -125,7 +118,8 @@ fn check_lent(shard: ShardId, segments: &[SegmentIndex]) -> Result<(), OpenError
         for lent in &index.slots {
             if let Some(other) = lent_to.insert(lent.slot, index.number) {
                 let name = BlobName { shard, kind: BlobKind::Segment, number: index.number }.to_string();
-                let why = format!("records of it stand in log slot {}, which segment {other} has", lent.slot);
+                let other = BlobName { shard, kind: BlobKind::Segment, number: other };
+                let why = format!("the segment has records in log slot {}, which belongs to {other}", lent.slot);
                 return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
             }
         }
@@ -183,7 +177,8 @@ pub(crate) fn open(
             partition.run_bytes = partition.runs.iter().map(|run| segments.retain(run)).sum();
             if let Some(pair) = partition.runs.windows(2).find(|pair| pair[0].end > pair[1].first) {
                 let name = BlobName { shard: config.shard, kind: BlobKind::Segment, number: pair[1].segment };
-                let why = format!("holds offsets of partition {id} that segment {} holds too", pair[0].segment);
+                let other = BlobName { number: pair[0].segment, ..name };
+                let why = format!("holds offsets of partition {id} that {other} holds too");
                 return Err(OpenError::Corrupt(Corrupt { name: name.to_string(), at: 0, why }));
             }
             if partition.runs.last().is_some_and(|run| run.end > partition.next) {
@@ -238,7 +233,7 @@ pub(crate) fn open(
     let mut journal = Journal {
         epoch: wal.epoch,
         release: Release::new(Lsn(wal.next.0 - 1)),
-        spill: Spill::new(&checkpoints, segment_next, leftovers),
+        spill: Spill::new(&checkpoints, wal.epoch, segment_next, leftovers),
         merge: Default::default(),
         compaction: Compaction::new(compacted),
         timers: Wheel::new(now.mono_us),

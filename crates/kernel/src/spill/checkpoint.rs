@@ -8,7 +8,7 @@ use crate::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::head::HEAD_BYTES;
-use crate::spill::read_blob;
+use crate::spill::read_blob::{self, Range};
 use model::media::{BlobKind, BlobName, Blobs};
 use model::{Corrupt, Lsn, ShardEpoch, ShardId};
 use std::collections::BTreeMap;
@@ -56,17 +56,27 @@ pub fn load(blobs: &mut dyn Blobs, shard: ShardId) -> Result<LoadedCheckpoints, 
         .map(|(name, length)| (name.number, length))
         .collect();
     let Some(&highest_number) = listed.keys().next_back() else { return Ok(LoadedCheckpoints::default()) };
-    let (newest, passed_over) = match read_one(blobs, shard, highest_number, &listed) {
+    let name_of = |number| BlobName { shard, kind: BlobKind::Checkpoint, number };
+    let whole = |number| Range { name: name_of(number), at: 0, bytes: listed[&number] };
+    let mut read_one = |number| decode(name_of(number), &read_blob::read(blobs, whole(number))?);
+    let (newest, passed_over) = match read_one(highest_number) {
         Ok(newest) => (newest, None),
         Err(OpenError::Corrupt(corrupt)) => {
             let passed_over = Some(PassedOver { number: highest_number, corrupt });
             match listed.keys().rev().nth(1) {
-                Some(predecessor) => (read_one(blobs, shard, *predecessor, &listed)?, passed_over),
+                Some(predecessor) => (read_one(*predecessor)?, passed_over),
                 None => return Ok(LoadedCheckpoints { highest_number, passed_over, ..LoadedCheckpoints::default() }),
             }
         }
         Err(error) => return Err(error),
     };
+
+    // The chain lies between the base and the newest checkpoint, so one round of reads fetches every link.
+    // Failed writes may have left other files in between. Their errors do not count.
+    let between = newest.state.base_number..newest.state.name.number;
+    let ranges: Vec<Range> = listed.keys().copied().filter(|number| between.contains(number)).map(whole).collect();
+    let mut files = BTreeMap::new();
+    read_blob::read_each(blobs, &ranges, |index, read| drop(files.insert(ranges[index].name, read)));
 
     // Newest first, down to the base.
     let mut chain = vec![newest];
@@ -76,13 +86,13 @@ pub fn load(blobs: &mut dyn Blobs, shard: ShardId) -> Result<LoadedCheckpoints, 
         let (name, lsn, base_number) = (above.state.name, above.state.lsn, above.state.base_number);
         let broken = |why: String| FormatError::damaged(HEAD_BYTES as u64, why).named(name);
         // A delta without predecessor, or one that does not go down, was refused by the decoder.
-        let previous = above.state.previous.unwrap_or(0);
-        if !listed.contains_key(&previous) {
-            return Err(broken(format!("it builds on checkpoint {previous}, which is not there")));
-        }
-        let below = read_one(blobs, shard, previous, &listed)?;
+        let previous = name_of(above.state.previous.unwrap_or(0));
+        let Some(read) = files.remove(&previous) else {
+            return Err(broken(format!("the delta builds on {previous}, which is not there")));
+        };
+        let below = decode(previous, &read?)?;
         if below.state.lsn > lsn || below.state.base_number != base_number {
-            return Err(broken(format!("checkpoint {previous}, on which it builds, is not of its chain")));
+            return Err(broken(format!("the delta builds on {previous}, which belongs to another chain")));
         }
         chain.push(below);
     }
@@ -117,18 +127,10 @@ struct OneCheckpoint {
     objects: Vec<(ObjectKey, Option<Vec<u8>>)>,
 }
 
-fn read_one(
-    blobs: &mut dyn Blobs,
-    shard: ShardId,
-    number: u64,
-    listed: &BTreeMap<u64, u64>,
-) -> Result<OneCheckpoint, OpenError> {
-    let name = BlobName { shard, kind: BlobKind::Checkpoint, number };
-    let length = listed.get(&number).copied().unwrap_or(0);
-    let bytes = read_blob::read(blobs, name, 0, length)?;
+fn decode(name: BlobName, bytes: &[u8]) -> Result<OneCheckpoint, OpenError> {
     let mut objects = Vec::new();
     let state =
-        checkpoint::decode(&bytes, name, |key, value| objects.push((key, value))).map_err(|error| error.named(name))?;
+        checkpoint::decode(bytes, name, |key, value| objects.push((key, value))).map_err(|error| error.named(name))?;
     Ok(OneCheckpoint { state, objects })
 }
 

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads blobs at open, where there is nothing else to do but wait.
+//! Reads blobs during a start, many pieces at a time.
 //!
-//! Owns: cutting a long read into pieces and keeping some of them under way. Must not know: what the bytes mean.
+//! Owns: cutting ranges into pieces, and the limit on reads in flight. Must not know: what the bytes mean.
+//! Invariant: no operation is in flight when a function returns, even after a failure.
 
 use crate::error::OpenError;
 use bytes::Bytes;
@@ -11,8 +12,16 @@ use std::collections::BTreeMap;
 
 /// One read.
 const PIECE_BYTES: u64 = 4 * 1024 * 1024;
-/// Reads under way at once.
-const PIECES_MAX: u64 = 4;
+/// The most reads in flight. At 40 ms a read, a start makes 1,600 reads a second and opens 800 segments.
+pub const READS_MAX: usize = 64;
+
+/// Bytes of a blob. The caller knows from a listing or a checked trailer that the bytes exist.
+#[derive(Clone, Copy, Debug)]
+pub struct Range {
+    pub name: BlobName,
+    pub at: u64,
+    pub bytes: u64,
+}
 
 /// Lists the blobs of one kind of a shard with their lengths, ascending by number.
 pub fn list(blobs: &mut dyn Blobs, shard: ShardId, kind: BlobKind) -> Result<Vec<(BlobName, u64)>, OpenError> {
@@ -24,40 +33,42 @@ pub fn list(blobs: &mut dyn Blobs, shard: ShardId, kind: BlobKind) -> Result<Vec
     }
 }
 
-/// Reads `bytes` bytes at `at`; the caller knows from a listing or a checked trailer that they are there.
-pub fn read(blobs: &mut dyn Blobs, name: BlobName, at: u64, bytes: u64) -> Result<Bytes, OpenError> {
-    let piece_count = bytes.div_ceil(PIECE_BYTES);
-    let mut out: Vec<u8> = Vec::new();
-    // Pieces that came before their turn.
-    let mut early: BTreeMap<u64, Bytes> = BTreeMap::new();
-    let (mut submitted, mut taken, mut under_way) = (0, 0, 0);
-    let mut failed = None;
-    while under_way > 0 || (taken < piece_count && failed.is_none()) {
-        while failed.is_none() && submitted < piece_count && submitted < taken + PIECES_MAX {
-            let from = submitted * PIECE_BYTES;
-            let len = PIECE_BYTES.min(bytes - from) as u32;
-            blobs.submit(BlobTag(submitted), BlobOp::Get { name, at: at + from, len });
-            submitted += 1;
-            under_way += 1;
+/// Reads one range.
+pub fn read(blobs: &mut dyn Blobs, range: Range) -> Result<Bytes, OpenError> {
+    let mut outcome = Ok(Bytes::new());
+    read_each(blobs, &[range], |_, read| outcome = read);
+    outcome
+}
+
+/// Reads all ranges concurrently. Calls `done` once for each range, with the range's index, in any order.
+pub fn read_each(blobs: &mut dyn Blobs, ranges: &[Range], mut done: impl FnMut(usize, Result<Bytes, OpenError>)) {
+    let mut pieces = Vec::new();
+    for (index, range) in ranges.iter().enumerate() {
+        if range.bytes == 0 {
+            done(index, Ok(Bytes::new()));
         }
-        let (tag, done) = blobs.wait_done();
-        under_way -= 1;
-        match done {
-            BlobDone::Got(Ok(piece)) if piece_count == 1 => return Ok(piece),
-            BlobDone::Got(Ok(piece)) => {
-                early.insert(tag.0, piece);
-            }
-            BlobDone::Got(Err(error)) => failed = failed.or(Some(refused(error))),
-            other => failed = failed.or(Some(unexpected(&format!("{other:?}")))),
-        }
-        while let Some(piece) = early.remove(&taken) {
-            out.extend_from_slice(&piece);
-            taken += 1;
-        }
+        pieces.extend((0..range.bytes).step_by(PIECE_BYTES as usize).map(|from| (index, from)));
     }
-    match failed {
-        Some(error) => Err(error),
-        None => Ok(out.into()),
+    let mut arrived = vec![BTreeMap::new(); ranges.len()];
+    let mut submitted = 0;
+    for answered in 0..pieces.len() {
+        while submitted < pieces.len().min(answered + READS_MAX) {
+            let (index, from) = pieces[submitted];
+            let Range { name, at, bytes } = ranges[index];
+            let len = PIECE_BYTES.min(bytes - from) as u32;
+            blobs.submit(BlobTag(submitted as u64), BlobOp::Get { name, at: at + from, len });
+            submitted += 1;
+        }
+        let (tag, piece) = match blobs.wait_done() {
+            (tag, BlobDone::Got(piece)) => (tag, piece.map_err(refused)),
+            (tag, other) => (tag, Err(unexpected(&format!("{other:?}")))),
+        };
+        let (index, from) = pieces[tag.0 as usize];
+        arrived[index].insert(from, piece);
+        if arrived[index].len() as u64 == ranges[index].bytes.div_ceil(PIECE_BYTES) {
+            let whole: Result<Vec<Bytes>, _> = std::mem::take(&mut arrived[index]).into_values().collect();
+            done(index, whole.map(|mut parts| if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() }));
+        }
     }
 }
 

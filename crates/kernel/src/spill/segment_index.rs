@@ -7,9 +7,10 @@ use crate::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::head::{FileHead, HEAD_BYTES};
 use crate::format::v1::segment::{self, SegmentIndex, Trailer};
-use crate::spill::read_blob;
+use crate::spill::read_blob::{self, Range};
 use model::media::{BlobName, Blobs};
 use model::planted::{Bug, planted};
+use std::collections::BTreeMap;
 
 /// A footer is read in one piece with the trailer when it fits in this.
 const TAIL_BYTES: u64 = 64 * 1024;
@@ -19,21 +20,67 @@ const TAIL_BYTES: u64 = 64 * 1024;
 /// # Errors
 /// `Corrupt`: file and byte of the damage. `Newer`: it has a feature that this version does not know.
 pub fn load(blobs: &mut dyn Blobs, name: BlobName, length: u64) -> Result<SegmentIndex, OpenError> {
-    let named = |error: FormatError| error.named(name);
-    let too_short = || named(FormatError::damaged(length, "the file is too short for a segment"));
-    if planted(Bug::RecoveryReadsAll) {
-        read_blob::read(blobs, name, 0, length)?;
+    Ok(load_all(blobs, &[(name, length)])?.remove(0))
+}
+
+/// Loads the indexes of segments, given as names and lengths, and returns the indexes in the same order.
+///
+/// One round of concurrent reads fetches all heads and tails. A second round fetches footers that exceed their tails.
+///
+/// # Errors
+/// As [`load`], for the first segment in `files` that fails.
+pub fn load_all(blobs: &mut dyn Blobs, files: &[(BlobName, u64)]) -> Result<Vec<SegmentIndex>, OpenError> {
+    let mut ends = Vec::new();
+    for &(name, length) in files {
+        if planted(Bug::RecoveryReadsAll) {
+            read_blob::read(blobs, Range { name, at: 0, bytes: length })?;
+        }
+        ends.push(Range { name, at: 0, bytes: length.min(HEAD_BYTES as u64) });
+        ends.push(Range { name, at: length.saturating_sub(TAIL_BYTES), bytes: length.min(TAIL_BYTES) });
     }
-    let trailer_at = length.checked_sub(HEAD_BYTES as u64).ok_or_else(too_short)?;
-    let head = read_blob::read(blobs, name, 0, HEAD_BYTES as u64)?;
-    let tail_at = length.saturating_sub(TAIL_BYTES);
-    let tail = read_blob::read(blobs, name, tail_at, length - tail_at)?;
-    FileHead::decode_named(&head, name).map_err(named)?;
-    let trailer = Trailer::decode(&tail[(trailer_at - tail_at) as usize..], name, length).map_err(named)?;
-    let (footer_at, footer_bytes) = trailer.footer();
-    let footer = match footer_at.checked_sub(tail_at) {
-        Some(from) => tail.slice(from as usize..(from + footer_bytes) as usize),
-        None => read_blob::read(blobs, name, footer_at, footer_bytes)?,
-    };
-    segment::decode_footer(&trailer, &footer, length).map_err(named)
+    // Each answer is decoded on arrival, so memory holds only the tails in flight.
+    let (mut heads, mut indexes) = (BTreeMap::new(), BTreeMap::new());
+    let (mut trailers, mut footers) = (Vec::new(), Vec::new());
+    read_blob::read_each(blobs, &ends, |end, read| {
+        let (file, is_head) = (end / 2, end % 2 == 0);
+        let (name, length) = files[file];
+        let named = |error: FormatError| error.named(name);
+        if is_head {
+            heads.insert(file, read.and_then(|head| FileHead::decode_named(&head, name).map_err(named)));
+            return;
+        }
+        match read.and_then(|tail| decode_tail(&tail, name, length).map_err(named)) {
+            Ok(Footer::Decoded(index)) => drop(indexes.insert(file, Ok(index))),
+            Ok(Footer::Longer(trailer)) => {
+                let (at, bytes) = trailer.footer();
+                footers.push(Range { name, at, bytes });
+                trailers.push((file, trailer));
+            }
+            Err(error) => drop(indexes.insert(file, Err(error))),
+        }
+    });
+    read_blob::read_each(blobs, &footers, |footer, read| {
+        let (file, trailer) = trailers[footer];
+        let (name, length) = files[file];
+        let decode =
+            |footer: &[u8]| segment::decode_footer(&trailer, footer, length).map_err(|error| error.named(name));
+        indexes.insert(file, read.and_then(|footer| decode(&footer)));
+    });
+    heads.into_values().zip(indexes.into_values()).map(|(head, index)| head.and(index)).collect()
+}
+
+enum Footer {
+    Decoded(SegmentIndex),
+    /// The footer begins before the tail and needs another read.
+    Longer(Trailer),
+}
+
+fn decode_tail(tail: &[u8], name: BlobName, length: u64) -> Result<Footer, FormatError> {
+    let (before, trailer) = tail.split_at(tail.len().saturating_sub(HEAD_BYTES));
+    let trailer = Trailer::decode(trailer, name, length)?;
+    let (_, footer_bytes) = trailer.footer();
+    match (before.len() as u64).checked_sub(footer_bytes) {
+        Some(from) => segment::decode_footer(&trailer, &before[from as usize..], length).map(Footer::Decoded),
+        None => Ok(Footer::Longer(trailer)),
+    }
 }

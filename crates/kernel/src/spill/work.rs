@@ -23,6 +23,12 @@ use model::{Corrupt, Lsn, Offset, PartitionId, ShardEpoch, ShardId};
 pub enum Work {
     BuildSegment(SegmentPlan),
     EncodeCheckpoint(CheckpointPlan),
+    /// Prepares the checkpoint `name`, whose write failed, for a retry under `number`.
+    RenumberCheckpoint {
+        name: BlobName,
+        parts: Vec<Bytes>,
+        number: u64,
+    },
     MergeCopy(MergeCopy),
     MergeFinish(Box<SegmentWriter>),
     CompactNote(CompactNote),
@@ -188,6 +194,9 @@ impl Work {
         match self {
             Work::BuildSegment(plan) => build_segment(plan),
             Work::EncodeCheckpoint(plan) => encode_checkpoint(plan),
+            Work::RenumberCheckpoint { name, parts, number } => {
+                WorkDone::Checkpoint { number, parts: checkpoint::renumbered(&parts, name, number) }
+            }
             Work::MergeCopy(copy) => WorkDone::MergeCopied(merge_copy(copy)),
             Work::MergeFinish(writer) => {
                 let (parts, index) = writer.finish();

@@ -11,7 +11,7 @@ use model::batch::{NewRecord, Numbering, build};
 use model::media::BlobKind;
 use model::{Lsn, Offset, PartitionId, ShardId, TopicId};
 
-fn declared() -> System {
+pub fn declared() -> System {
     declared_with_tail(1 << 20)
 }
 
@@ -21,7 +21,7 @@ fn declared_with_tail(tail_bytes_max: u64) -> System {
         topic: TopicId([1; 16]),
         name: "t".into(),
         partition_count: 1,
-        settings: TopicSettings::default(),
+        settings: TopicSettings { retention_ms: None, ..TopicSettings::default() },
         validate_only: false,
     };
     system.submit(ShardId(0), 1, 1, Command::DeclareTopic(declare));
@@ -29,7 +29,7 @@ fn declared_with_tail(tail_bytes_max: u64) -> System {
     system
 }
 
-fn publish(system: &mut System) {
+pub fn publish(system: &mut System) {
     let batch = build(&[NewRecord::default()], Numbering::NONE);
     let publish = Publish {
         partition: PartitionId(0),
@@ -43,7 +43,7 @@ fn publish(system: &mut System) {
     system.pump();
 }
 
-fn checkpoint(system: &mut System) {
+pub fn checkpoint(system: &mut System) {
     system.checkpoint();
     system.pump();
 }
@@ -110,7 +110,10 @@ fn a_damaged_newest_checkpoint_is_passed_over_only_while_the_log_reaches_back() 
     checkpoint(&mut system);
     let newest = *system.members[0].blobs.files.keys().last().expect("a checkpoint");
     system.members[0].blobs.files.get_mut(&newest).expect("it")[70] ^= 1;
-    assert!(corrupt(&mut system).starts_with("corrupt: ckpt/00/000000000002"), "the log was trimmed on its account");
+    assert!(
+        corrupt(&mut system).starts_with("corrupt: ckpt/00/00000001-00000002"),
+        "the log was trimmed on its account"
+    );
     // The process ended between the checkpoint and the trim.
     system.members[0].wal = log;
     system.crash_without_hello(0).expect("the log still holds everything");

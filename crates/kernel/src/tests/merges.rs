@@ -8,8 +8,8 @@ use crate::journal::spill::merge::SOURCES_MAX;
 use crate::log::read::Walk;
 use bytes::Bytes;
 use model::batch::{NewRecord, Numbering, build};
-use model::media::{BlobKind, BlobName};
-use model::{Offset, PartitionId, ShardId, Ticket, TopicId};
+use model::media::{BlobKind, BlobName, blob_number};
+use model::{Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::BTreeSet;
 
 /// More than a merge of these segments takes, with the checkpoint before and after it.
@@ -134,7 +134,7 @@ fn place(system: &mut System) {
 fn segments_whose_records_stand_in_slots_are_read_and_merged_as_others() {
     let mut system = with_segments();
     system.crash(0);
-    assert_eq!(system.segment_files(), BTreeSet::from([1, 2, 3, 4]));
+    assert_eq!(system.segment_files(), BTreeSet::from([1, 2, 3, 4].map(|count| blob_number(ShardEpoch(1), count))));
     place(&mut system);
     system.crash(0);
     assert_eq!(system.members[0].wal.lent, BTreeSet::from([1, 2, 3, 4]));
@@ -142,7 +142,7 @@ fn segments_whose_records_stand_in_slots_are_read_and_merged_as_others() {
     assert_eq!(system.offsets(1, 0), [0, 1]);
     checkpoint(&mut system);
     assert!(
-        system.members[0].shard.figures().merges > 0 && system.segment_files().contains(&2),
+        system.members[0].shard.figures().merges > 0 && system.segment_files().contains(&blob_number(ShardEpoch(1), 2)),
         "{:?}",
         system.segment_files()
     );

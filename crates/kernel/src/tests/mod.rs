@@ -2,6 +2,7 @@
 //! Tests of whole shards, through their own surface: text scripts, a random driver against a plain model, figures.
 
 mod cells;
+mod blob_names;
 mod compaction;
 mod counter;
 mod fanout_check;
@@ -13,8 +14,10 @@ mod lending;
 pub(crate) mod measured;
 mod merges;
 mod model_check;
+mod origins;
 mod queue_check;
 mod queue_script;
 mod route_script;
 mod script;
+mod start_reads;
 pub(crate) mod system;

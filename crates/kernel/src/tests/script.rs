@@ -13,8 +13,8 @@ use crate::queue::{Lease, QueueSettings};
 use crate::reply::{ReadReply, Reply};
 use bytes::Bytes;
 use model::batch::{Batch, CRC_START, HEADER_BYTES, Header, NewRecord, Numbering, Records, build, inflate};
-use model::media::{BlobKind, BlobName};
-use model::{HolderId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, TopicId, crc};
+use model::media::{BlobKind, BlobName, blob_number};
+use model::{HolderId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, ShardId, TopicId, crc};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
@@ -292,13 +292,19 @@ impl Script {
                 }
             }
             "rot" => {
-                let number = line.number("segment").expect("segment=");
+                let number = blob_number(
+                    ShardEpoch(line.number("epoch").unwrap_or(1)),
+                    line.number("segment").expect("segment="),
+                );
                 let name = BlobName { shard: ShardId(0), kind: BlobKind::Segment, number };
                 let at: usize = line.number("at").expect("at=");
                 self.system.members[0].blobs.files.get_mut(&name).expect("a segment")[at] ^= 1;
             }
             "lose" => {
-                let number = line.number("segment").expect("segment=");
+                let number = blob_number(
+                    ShardEpoch(line.number("epoch").unwrap_or(1)),
+                    line.number("segment").expect("segment="),
+                );
                 let name = BlobName { shard: ShardId(0), kind: BlobKind::Segment, number };
                 self.system.members[0].blobs.files.remove(&name).expect("a segment");
             }

@@ -98,6 +98,8 @@ pub struct TestBlobs {
     begun: BTreeMap<BlobName, Vec<u8>>,
     waiting: VecDeque<(BlobTag, BlobOp)>,
     pub no_space: bool,
+    /// Puts of this kind store the blob and then report a failure.
+    pub loses_answers: Option<BlobKind>,
     /// None for the last piece of a blob that is put in pieces.
     pub no_space_for_pieces: bool,
     /// So many bytes are free; removing gives back.
@@ -106,16 +108,17 @@ pub struct TestBlobs {
     pub reserve: u64,
     reserve_bytes: u64,
     reserve_in_use: bool,
-    was_short: bool,
-    /// Names that could once be put, to see that none is used for other bytes.
-    pub ever: BTreeMap<BlobName, Vec<u8>>,
+    /// The names of all puts so far, including failed puts.
+    tried: BTreeSet<BlobName>,
 }
 
 impl TestBlobs {
     fn run(&mut self, op: BlobOp) -> BlobDone {
+        if let BlobOp::Put { name, .. } = &op {
+            assert!(self.tried.insert(*name), "{name} is put a second time");
+        }
         match op {
             BlobOp::Put { name, .. } if self.no_space => {
-                self.was_short = true;
                 BlobDone::Put(Err(MediaError::NoSpace { name: name.to_string() }))
             }
             BlobOp::PutPiece { name, is_last: true, .. } if self.no_space_for_pieces => {
@@ -140,14 +143,12 @@ impl TestBlobs {
                     return BlobDone::Put(Err(MediaError::Exists { name: name.to_string() }));
                 }
                 if !self.take_room(bytes.len() as u64) {
-                    self.was_short = true;
                     return BlobDone::Put(Err(MediaError::NoSpace { name: name.to_string() }));
                 }
-                let earlier = self.ever.insert(name, bytes.clone());
-                // Short of space, what a crash left behind is removed before a checkpoint remembers its number.
-                let same = earlier.is_none_or(|earlier| earlier == bytes);
-                assert!(same || self.was_short, "{name} was used for other bytes before");
                 self.files.insert(name, bytes);
+                if self.loses_answers == Some(name.kind) {
+                    return BlobDone::Put(Err(MediaError::Io { name: name.to_string(), why: "timed out".into() }));
+                }
                 BlobDone::Put(Ok(()))
             }
             BlobOp::Get { name, at, len } => BlobDone::Got(match self.files.get(&name) {

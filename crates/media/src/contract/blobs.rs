@@ -104,7 +104,7 @@ fn a_range_beyond_the_end_is_an_error(blobs: &mut impl Blobs) {
     put(blobs, segment(3), &[b"12345"]).unwrap();
     for (at, len) in [(0, 6), (5, 1), (3, 3), (1 << 40, 1), (0, u32::MAX)] {
         match get(blobs, segment(3), at, len) {
-            Err(MediaError::Corrupt(corrupt)) => assert_eq!(corrupt.name, "seg/00/000000000003"),
+            Err(MediaError::Corrupt(corrupt)) => assert_eq!(corrupt.name, "seg/00/00000000-00000003"),
             other => panic!("{len} bytes at {at}: {other:?}"),
         }
     }

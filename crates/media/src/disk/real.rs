@@ -11,9 +11,9 @@
 
 use super::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
 use bytes::Bytes;
-use model::media::{BlobKind, BlobName};
+use model::media::{BlobKind, BlobName, blob_number};
 use model::planted::{Bug, planted};
-use model::{ShardId, media::MediaError};
+use model::{ShardEpoch, ShardId, media::MediaError};
 use rustix::fd::OwnedFd;
 use rustix::fs::{Advice, AtFlags, FallocateFlags, Mode, OFlags};
 use rustix::io::Errno;
@@ -460,7 +460,12 @@ fn parse(dir: DirName, name: &str) -> Option<FileName> {
 }
 
 fn blob(shard: ShardId, kind: BlobKind, number: &str) -> Option<BlobName> {
-    Some(BlobName { shard, kind, number: number.parse().ok()? })
+    let hex = |digits| u32::from_str_radix(digits, 16).ok();
+    let number = match number.split_once('-') {
+        Some((epoch, count)) => blob_number(ShardEpoch(hex(epoch)?), hex(count)?),
+        None => number.parse().ok()?,
+    };
+    Some(BlobName { shard, kind, number })
 }
 
 fn refused(error: Errno) -> DiskError {
@@ -556,7 +561,7 @@ mod tests {
         for file in [FileName::Blob(segment(7)), FileName::BlobTmp(segment(8)), FileName::Blob(segment(u64::MAX))] {
             run(&mut disk, DiskOp::Create { file }).unwrap();
         }
-        for foreign in ["7", "000000000007.bak", "+00000000007", "notes.txt", "00000000000x"] {
+        for foreign in ["7", "000000000007", "0-7", "00000000-00000007.bak", "00000000-+0000007", "0-x", "notes.txt"] {
             std::fs::write(dir.path().join("seg/03").join(foreign), "x").unwrap();
         }
         let names: Vec<FileName> = list(&mut disk, blobs).unwrap().into_iter().map(|(name, _)| name).collect();

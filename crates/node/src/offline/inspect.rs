@@ -13,7 +13,8 @@ use kernel::format::v1::object::{Compacted, Object};
 use kernel::format::v1::segment::{SHARED, SegmentIndex, Trailer, decode_footer};
 use kernel::queue::RoutedTopic;
 use kernel::routing::Binding;
-use media::identity;
+use media::disk::real::RealDisk;
+use media::identity::{self, IdentityError};
 use media::local::wal::frame::FrameKind;
 use media::local::wal::offline::{FrameReport, FrameState, inspect_slot};
 use media::local::wal::slot::SlotPage;
@@ -53,6 +54,9 @@ pub fn run(path: &Path) -> Result<Inspected, CannotRun> {
     let length = metadata.len();
     let mut source = Source { file: &mut file, length };
     let start = source.read(0, PAGE_BYTES as u64).map_err(cannot)?;
+    if let Some(older) = older_format(path, &start) {
+        return Err(CannotRun(format!("{}: {older}", path.display())));
+    }
     let mut inspected = match head::kind_of(&start) {
         Some(BlobKind::Segment) => segment(&mut source, &start).map_err(cannot)?,
         Some(BlobKind::Checkpoint) => checkpoint(&mut source).map_err(cannot)?,
@@ -66,6 +70,16 @@ pub fn run(path: &Path) -> Result<Inspected, CannotRun> {
     inspected.json["bytes"] = json!(length);
     inspected.json["damaged"] = json!(inspected.is_damaged);
     Ok(inspected)
+}
+
+/// Returns the refusal if the file is an identity of an older format, or lies in a directory with such an identity.
+fn older_format(path: &Path, start: &[u8]) -> Option<IdentityError> {
+    let is_older = |error: &IdentityError| matches!(error, IdentityError::Older { .. });
+    identity::decode(start).err().filter(is_older).or_else(|| {
+        // All other files lie at `<directory>/<kind>/<shard>/<name>`.
+        let mut disk = RealDisk::open_read_only(path.canonicalize().ok()?.ancestors().nth(3)?).ok()?;
+        identity::read(&mut disk).err().filter(is_older)
+    })
 }
 
 /// A file read by position.
@@ -366,7 +380,8 @@ fn checkpoint(source: &mut Source<'_>) -> std::io::Result<Inspected> {
         let kind = if state.is_base {
             "base".to_owned()
         } else {
-            format!("delta on {:?} of base {}", state.previous.unwrap_or(0), state.base_number)
+            let name = |number| BlobName { number, ..state.name };
+            format!("delta on {} of base {}", name(state.previous.unwrap_or(0)), name(state.base_number))
         };
         text.push_str(&format!(
             "{kind}, state as of frame {}, {}\n",

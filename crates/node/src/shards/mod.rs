@@ -6,6 +6,7 @@
 pub mod asker;
 pub mod disk_usage;
 pub mod jobs;
+mod read_pool;
 pub mod shard_cell;
 pub mod storage;
 pub mod timers;

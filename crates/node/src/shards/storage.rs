@@ -12,6 +12,7 @@ use crate::heads;
 use crate::process::clock::Clock;
 use crate::process::random;
 use contract::settings::Values;
+use crate::shards::read_pool::ReadPool;
 use kernel::Shard;
 use kernel::shard::{Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
 use media::disk::real::{DirLock, RealDisk};
@@ -217,8 +218,8 @@ impl Storage {
                 tracing::info!(%shard, removed, "removed files that were half written when the node last ended");
             }
         }
-        let mut blobs = self.blobs_for_reading();
-        let loaded = Loaded::load(&config, &mut *blobs).map_err(|error| failed(&Told(&error)))?;
+        let loaded = Loaded::load(&config, &mut ReadPool::new(|| self.blobs_for_reading()))
+            .map_err(|error| failed(&Told(&error)))?;
         let loaded_us = clock.mono_us();
         health.starting(format!("shard {shard}: reading its log"));
         let (wal, opened) = self.open_wal(shard, &loaded).map_err(|error| {

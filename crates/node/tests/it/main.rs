@@ -9,6 +9,7 @@ mod bad_peers;
 mod cells;
 mod cli;
 mod client;
+mod formats;
 mod groups;
 mod http;
 mod life;

@@ -83,6 +83,21 @@ pub fn encode<'a>(
     writer.finish(&head, count)
 }
 
+/// Encodes the checkpoint `name` again under another number, which every block's checksum covers.
+///
+/// # Panics
+/// If `parts` did not come from [`encode`].
+pub fn renumbered(parts: &[Bytes], name: BlobName, number: u64) -> Vec<Bytes> {
+    let mut objects = Vec::new();
+    let decoded = decode(&parts.concat(), name, |key, value| objects.push((key, value)));
+    let mut state = decoded.expect("the encoder's output decodes");
+    state.name.number = number;
+    if state.is_base {
+        state.base_number = number;
+    }
+    encode(&state, objects.iter().map(|(key, value)| (key, value.as_deref())))
+}
+
 struct Writer {
     name: BlobName,
     out: Vec<u8>,

@@ -574,6 +574,26 @@ impl SegmentWriter {
     }
 }
 
+/// Gives a finished segment another number. Only the head and the trailer change, so no record is copied.
+///
+/// # Panics
+/// If `parts` did not come from [`SegmentWriter::finish`] or from this function.
+pub fn renumber(parts: &mut Vec<Bytes>, number: u64) {
+    let with_number = |old: Bytes, at: usize| {
+        let mut bytes = [0; HEAD_BYTES];
+        bytes.copy_from_slice(&old);
+        bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
+        head::seal(&mut bytes);
+        Bytes::copy_from_slice(&bytes)
+    };
+    let head = with_number(parts[0].split_to(HEAD_BYTES), 32);
+    let last = parts.last_mut().expect("a segment has a trailer");
+    let trailer = with_number(last.split_off(last.len() - HEAD_BYTES), 24);
+    parts.retain(|part| !part.is_empty());
+    parts.insert(0, head);
+    parts.push(trailer);
+}
+
 fn encode_footer(head: &FileHead, index: &SegmentIndex) -> Vec<u8> {
     let mut runs = Vec::with_capacity(index.runs.len() * 8);
     let mut before: Option<&Run> = None;

@@ -29,7 +29,7 @@ pub(super) mod reserve;
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
 use crate::format::v1::object;
-use crate::format::v1::segment::{Place, Run, SHARED, SegmentIndex};
+use crate::format::v1::segment::{self, Place, Run, SHARED, SegmentIndex};
 use crate::journal::Journal;
 use crate::journal::cold::BlobUse;
 use crate::journal::upkeep::Timer;
@@ -42,14 +42,16 @@ use crate::state::capture::Captured;
 use bytes::Bytes;
 use lending::Large;
 use merge::Merged;
-use model::media::{BlobKind, BlobName, BlobOp, MediaError, WalOp};
+use model::media::{BlobKind, BlobName, BlobOp, MediaError, WalOp, blob_number};
 use model::planted::{Bug, planted};
-use model::{Lsn, Now, Offset, PartitionId};
+use model::{Lsn, Now, Offset, PartitionId, ShardEpoch};
 use reserve::Reserve;
 use std::collections::BTreeMap;
 
 /// Between tries of a put that failed.
 const RETRY_MS: u64 = 2_000;
+/// The most names of failed checkpoints that a shard remembers. The next start finds any others by listing.
+const LEFTOVERS_MAX: usize = 1_024;
 /// Segments that one record lets go.
 const GONE_A_RECORD_MAX: usize = 1_024;
 /// Work of one slice of a capture.
@@ -134,10 +136,16 @@ enum Stage {
 }
 
 impl Spill {
-    pub(crate) fn new(loaded: &LoadedCheckpoints, segment_next: u64, leftovers: Vec<BlobName>) -> Spill {
+    pub(crate) fn new(
+        loaded: &LoadedCheckpoints,
+        epoch: ShardEpoch,
+        segment_next: u64,
+        leftovers: Vec<BlobName>,
+    ) -> Spill {
+        let first = blob_number(epoch, 1);
         Spill {
-            segment_next,
-            checkpoint_next: loaded.highest_number + 1,
+            segment_next: first.max(segment_next),
+            checkpoint_next: first.max(loaded.highest_number + 1),
             chain: loaded.chain.clone(),
             base_bytes: loaded.base_bytes,
             delta_bytes: loaded.delta_bytes,
@@ -190,6 +198,11 @@ impl Spill {
         self.segment_next - 1
     }
 
+    fn take_checkpoint_number(&mut self) -> u64 {
+        self.checkpoint_next += 1;
+        self.checkpoint_next - 1
+    }
+
     /// There is more to do for which no event must be waited.
     pub(crate) fn wants_slice(&self) -> bool {
         self.job.as_ref().is_some_and(|job| matches!(job.stage, Stage::Capturing | Stage::Moving))
@@ -230,8 +243,7 @@ impl Journal {
         let is_base = spill.chain.is_empty()
             || spill.chain.len() >= CHAIN_MAX
             || spill.delta_bytes > spill.base_bytes.max(DELTA_BYTES_MIN);
-        let checkpoint = spill.checkpoint_next;
-        spill.checkpoint_next += 1;
+        let checkpoint = spill.take_checkpoint_number();
         self.state.begin_capture(is_base);
         self.merge.spill_begins(self.tail.bytes());
         let mut segments = self.segments.referred();
@@ -428,6 +440,7 @@ impl Journal {
     pub(crate) fn spill_put_done(&mut self, now: Now, outcome: Result<(), MediaError>) {
         if let Err(error) = outcome {
             self.figures.spill_failures += 1;
+            self.abandon_name();
             self.spill.no_space = matches!(error, MediaError::NoSpace { .. });
             if self.spill.no_space {
                 self.give_back_merged();
@@ -452,18 +465,34 @@ impl Journal {
         }
     }
 
-    /// Tries a put again. An earlier try may have left the name behind, so that is cleared away first.
-    pub(crate) fn spill_retry(&mut self) {
+    /// Gives up the name of a failed put, which may have stored the blob all the same.
+    fn abandon_name(&mut self) {
         let Some(job) = &self.spill.job else { return };
-        let op = BlobOp::Delete { name: job.name };
-        self.start_blob(BlobUse::SpillClear, op);
+        if job.stage == Stage::PuttingSegment {
+            self.delete_blob(job.name);
+        } else if self.spill.leftovers.len() < LEFTOVERS_MAX {
+            // The next epoch may build on this checkpoint. A delete is safe only once a later checkpoint is durable.
+            self.spill.leftovers.push(job.name);
+        }
     }
 
-    pub(crate) fn spill_clear_done(&mut self, now: Now, outcome: Result<(), MediaError>) {
-        match outcome {
-            Ok(()) => self.spill_put(),
-            Err(error) => self.spill_put_done(now, Err(error)),
+    /// Retries a failed put under a new name, because the put or a delete of the old name may still arrive.
+    pub(crate) fn spill_retry(&mut self) {
+        let Some(mut job) = self.spill.job.take() else { return };
+        if let (Stage::PuttingSegment, Some(index)) = (job.stage, &mut job.index) {
+            let number = self.spill.take_segment_number();
+            segment::renumber(&mut job.parts, number);
+            job.segments.retain(|live| *live != index.number);
+            job.segments.push(number);
+            (index.number, job.name.number) = (number, number);
+            self.spill.job = Some(job);
+            return self.spill_put();
         }
+        let number = self.spill.take_checkpoint_number();
+        (job.stage, job.checkpoint) = (Stage::EncodingCheckpoint, number);
+        let work = Work::RenumberCheckpoint { name: job.name, parts: std::mem::take(&mut job.parts), number };
+        self.spill.job = Some(job);
+        self.effects.push_back(Effect::Work(work));
     }
 
     /// The checkpoint is durable: everything moves to the cut.

@@ -92,7 +92,7 @@ fn a_damaged_newest_one_is_passed_over_and_named() {
         assert_eq!(shown(&loaded), "Some(3) lsn 200 segments [20, 21]: a=1 c=1 d=2");
         assert_eq!(loaded.highest_number, 5);
         let passed_over = loaded.passed_over.unwrap();
-        assert_eq!((passed_over.number, passed_over.corrupt.name.as_str()), (5, "ckpt/00/000000000005"));
+        assert_eq!((passed_over.number, passed_over.corrupt.name.as_str()), (5, "ckpt/00/00000000-00000005"));
         assert!(loaded.leftovers.is_empty());
     }
     let mut blobs = TestBlobs::default();
@@ -131,7 +131,7 @@ fn files_that_changed_places_are_damage() {
     blobs.files.insert(name(2), third);
     blobs.files.insert(name(3), second);
     let Err(OpenError::Corrupt(corrupt)) = load(&mut blobs, SHARD) else { panic!("swapped") };
-    assert_eq!(corrupt.why, "the file says it is ckpt/00/000000000002");
+    assert_eq!(corrupt.why, "the file says it is ckpt/00/00000000-00000002");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn a_checkpoint_of_many_pieces_is_read_whole() {
         objects: objects.clone(),
     };
     let WorkDone::Checkpoint { parts, .. } = Work::EncodeCheckpoint(plan).run() else { panic!("asked so") };
-    assert!(parts.iter().map(bytes::Bytes::len).sum::<usize>() > 18_000_000, "more pieces than are read at once");
+    assert!(parts.iter().map(bytes::Bytes::len).sum::<usize>() > 18_000_000, "the file has several pieces");
     blobs.put(name(1), &parts);
     let loaded = load(&mut blobs, SHARD).unwrap();
     let objects: BTreeMap<ObjectKey, Vec<u8>> =

@@ -89,7 +89,7 @@ fn damage_names_the_file_and_the_byte() {
     blobs.files.get_mut(&NAME).unwrap()[length - 30] ^= 4;
     let refused = segment_index::load(&mut blobs, NAME, length as u64);
     let Err(OpenError::Corrupt(corrupt)) = refused else { panic!("a flipped bit") };
-    assert_eq!((corrupt.name.as_str(), corrupt.at), ("seg/00/000000000004", length as u64 - 64));
+    assert_eq!((corrupt.name.as_str(), corrupt.at), ("seg/00/00000000-00000004", length as u64 - 64));
     for length in [0, 1, 63, 64, 127] {
         let refused = segment_index::load(&mut blobs, NAME, length);
         assert!(matches!(refused, Err(OpenError::Corrupt(_))), "cut to {length}: {refused:?}");

@@ -282,7 +282,7 @@ fn a_segment_under_another_name_is_refused() {
         BlobName { kind: BlobKind::Checkpoint, ..NAME },
     ] {
         let refused = read(&file, name);
-        assert_eq!(refused, Err(FormatError::damaged(0, "the file says it is seg/03/000000000077")), "{name}");
+        assert_eq!(refused, Err(FormatError::damaged(0, "the file says it is seg/03/00000000-0000004d")), "{name}");
     }
 }
 

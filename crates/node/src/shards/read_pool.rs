@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Runs the reads of a start concurrently. A disk handle blocks its caller, so each read in flight needs a thread.
+//!
+//! Owns: the reader threads, which start on demand and end with the pool. Must not know: what the start reads.
+//! Bound: `READS_MAX` threads. At the bound, or if the system refuses a thread, the caller performs the read.
+
+use kernel::spill::read_blob::READS_MAX;
+use model::media::{BlobDone, BlobOp, BlobTag, Blobs};
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+/// An outcome, and the index of the reader that has become idle.
+type Answer = (Option<usize>, (BlobTag, BlobDone));
+
+/// Spreads operations over threads that each own a handle from `open`.
+pub struct ReadPool<F> {
+    open: F,
+    readers: Vec<Sender<(BlobTag, BlobOp)>>,
+    idle: Vec<usize>,
+    answer: Sender<Answer>,
+    answers: Receiver<Answer>,
+}
+
+impl<F: Fn() -> Box<dyn Blobs + Send>> ReadPool<F> {
+    pub fn new(open: F) -> ReadPool<F> {
+        let (answer, answers) = channel();
+        ReadPool { open, readers: Vec::new(), idle: Vec::new(), answer, answers }
+    }
+
+    fn start_reader(&mut self) -> Option<usize> {
+        let reader = self.readers.len();
+        if reader == READS_MAX {
+            return None;
+        }
+        let (sender, ops) = channel();
+        let (mut blobs, answer) = ((self.open)(), self.answer.clone());
+        let serve = move || {
+            for (tag, op) in ops {
+                blobs.submit(tag, op);
+                if answer.send((Some(reader), blobs.wait_done())).is_err() {
+                    return;
+                }
+            }
+        };
+        std::thread::Builder::new().name("start-read".into()).spawn(serve).ok()?;
+        self.readers.push(sender);
+        Some(reader)
+    }
+}
+
+impl<F: Fn() -> Box<dyn Blobs + Send>> Blobs for ReadPool<F> {
+    fn submit(&mut self, tag: BlobTag, op: BlobOp) {
+        if let Some(reader) = self.idle.pop().or_else(|| self.start_reader()) {
+            return self.readers[reader].send((tag, op)).expect("a reader lives as long as the pool");
+        }
+        let mut blobs = (self.open)();
+        blobs.submit(tag, op);
+        self.answer.send((None, blobs.wait_done())).expect("the pool holds the receiver");
+    }
+
+    fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
+        let (reader, done) = self.answers.try_recv().ok()?;
+        self.idle.extend(reader);
+        Some(done)
+    }
+
+    fn wait_done(&mut self) -> (BlobTag, BlobDone) {
+        let (reader, done) = self.answers.recv().expect("the pool holds a sender");
+        self.idle.extend(reader);
+        done
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::ShardId;
+    use model::media::BlobKind;
+    use std::sync::{Arc, Condvar, Mutex};
+    use std::time::Duration;
+
+    /// Blocks in `submit`, as a disk does, until `READS_MAX` operations have arrived.
+    struct Gate {
+        arrived: Arc<(Mutex<usize>, Condvar)>,
+        passed: Option<BlobTag>,
+    }
+
+    impl Blobs for Gate {
+        fn submit(&mut self, tag: BlobTag, _: BlobOp) {
+            let (count, changed) = &*self.arrived;
+            let mut count = count.lock().unwrap();
+            *count += 1;
+            changed.notify_all();
+            let (mut count, wait) =
+                changed.wait_timeout_while(count, Duration::from_secs(60), |count| *count < READS_MAX).unwrap();
+            *count = READS_MAX;
+            self.passed = Some(if wait.timed_out() { BlobTag(u64::MAX) } else { tag });
+        }
+
+        fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
+            Some((self.passed.take()?, BlobDone::Listed(Ok(Vec::new()))))
+        }
+
+        fn wait_done(&mut self) -> (BlobTag, BlobDone) {
+            self.poll_done().unwrap()
+        }
+    }
+
+    #[test]
+    fn the_pool_runs_64_blocking_reads_at_once_and_starts_no_more_threads() {
+        let arrived = Arc::default();
+        let mut pool = ReadPool::new(|| Box::new(Gate { arrived: Arc::clone(&arrived), passed: None }));
+        let tags: Vec<BlobTag> = (0..70).map(BlobTag).collect();
+        for tag in &tags {
+            pool.submit(*tag, BlobOp::List { shard: ShardId(0), kind: BlobKind::Segment });
+        }
+        let mut answered: Vec<BlobTag> = tags.iter().map(|_| pool.wait_done().0).collect();
+        answered.sort();
+        assert_eq!((answered, pool.readers.len(), pool.idle.len()), (tags, 64, 64));
+    }
+}
