@@ -126,7 +126,7 @@ fn place(system: &mut System) {
             writer.push_lent(*partition, bytes, place, offsets, header.max_timestamp_ms);
         }
         files.insert(name, writer.finish().0.concat());
-        files.insert(BlobName { kind: BlobKind::Slot, ..name }, slot);
+        files.insert(BlobName { kind: BlobKind::Slot, number: u64::from(number as u32), ..name }, slot);
     }
 }
 

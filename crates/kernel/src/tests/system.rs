@@ -108,13 +108,15 @@ pub struct TestBlobs {
     pub reserve: u64,
     reserve_bytes: u64,
     reserve_in_use: bool,
-    /// The names of all puts so far, including failed puts.
+    /// The names of all segments and checkpoints so far, including failed puts.
     tried: BTreeSet<BlobName>,
 }
 
 impl TestBlobs {
     fn run(&mut self, op: BlobOp) -> BlobDone {
-        if let BlobOp::Put { name, .. } = &op {
+        if let BlobOp::Put { name, .. } = &op
+            && name.kind != BlobKind::Scratch
+        {
             assert!(self.tried.insert(*name), "{name} is put a second time");
         }
         match op {
