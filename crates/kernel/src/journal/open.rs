@@ -20,7 +20,6 @@ use crate::coordinator::Coordinator;
 use crate::effect::Effect;
 use crate::error::OpenError;
 use crate::figures::ShardFigures;
-use crate::format::FormatError;
 use crate::format::v1::entry::{Entries, Record};
 use crate::format::v1::object::{Compacted, Object};
 use crate::format::v1::segment::SegmentIndex;
@@ -134,7 +133,6 @@ pub(crate) fn open(
     coordinators: Vec<Box<dyn Coordinator>>,
     now: Now,
 ) -> Result<Journal, OpenError> {
-    let from = loaded.wal_from();
     check_reach(&config, &loaded, &wal)?;
     let Loaded { checkpoints, segments: indexes, missing, leftovers, mut segment_next } = loaded;
 
@@ -147,79 +145,18 @@ pub(crate) fn open(
     });
     state.make_room(&checkpoints.objects);
     for (key, value) in &checkpoints.objects {
-        let object = Object::decode(key, value).map_err(|error| refuse(&name, error))?;
+        let object = Object::decode(key, value).map_err(|error| error.named(&name))?;
         match object {
             Object::Spill { segment_next: next } => segment_next = segment_next.max(next),
             Object::Compacted(id, row) => drop(compacted.insert(id, row)),
             _ => {}
         }
-        state.load(object).map_err(|error| refuse(&name, error))?;
+        state.load(object).map_err(|error| error.named(&name))?;
     }
     state.join_queues();
     state.applied = checkpoints.lsn;
-    let mut segments = Segments::default();
-    for index in indexes {
-        for (number, run) in index.runs.iter().enumerate() {
-            if let Some(partition) = state.partitions.get_mut(run.partition)
-                && run.last_offset >= partition.start
-                && !compacted
-                    .get(&run.partition)
-                    .is_some_and(|row: &Compacted| row.replaces(index.number, run.first_offset))
-            {
-                partition.runs.push(RunRef::of(index.number, number, run));
-            }
-        }
-        segments.insert(index);
-    }
-    for id in state.partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
-        if let Some(partition) = state.partitions.get_mut(id) {
-            partition.runs.sort_by_key(|run| run.first);
-            partition.run_bytes = partition.runs.iter().map(|run| segments.retain(run)).sum();
-            if let Some(pair) = partition.runs.windows(2).find(|pair| pair[0].end > pair[1].first) {
-                let name = BlobName { shard: config.shard, kind: BlobKind::Segment, number: pair[1].segment };
-                let other = BlobName { number: pair[0].segment, ..name };
-                let why = format!("holds offsets of partition {id} that {other} holds too");
-                return Err(OpenError::Corrupt(Corrupt { name: name.to_string(), at: 0, why }));
-            }
-            if partition.runs.last().is_some_and(|run| run.end > partition.next) {
-                let name = format!("checkpoint of frame {}", checkpoints.lsn);
-                let why = format!("partition {id} ends at {}, a segment goes on", partition.next);
-                return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
-            }
-        }
-    }
-
-    let mut tail = Tail::new(from);
-    for (lsn, body) in wal.frames {
-        if lsn < from {
-            continue;
-        }
-        let name = format!("wal/{:02}, frame {lsn}", config.shard.0);
-        if lsn != tail.next() {
-            let why = format!("frame {} should stand here", tail.next());
-            return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
-        }
-        let mut batches = 0;
-        for record in Entries::of(&body) {
-            let record = record.map_err(|error| refuse(&name, error))?;
-            if !planted(Bug::OffsetReuse) {
-                state.check(&record).map_err(|error| refuse(&name, error))?;
-            }
-            batches += match &record {
-                Record::Append(_) => 1,
-                Record::Share(share) => share.queue_count() as u64,
-                _ => 0,
-            };
-            state.apply(lsn, &record);
-        }
-        state.applied = lsn;
-        tail.push(body, batches);
-    }
-    if tail.next() != wal.next {
-        let name = format!("wal/{:02}", config.shard.0);
-        let why = format!("the log goes on at frame {}, its frames end before {}", wal.next, tail.next());
-        return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
-    }
+    let mut segments = attach_runs(config.shard, &mut state, indexes, &compacted)?;
+    let (epoch, tail) = (wal.epoch, replay(config.shard, &mut state, wal)?);
     let gone = std::mem::take(&mut state.segments_gone);
     if let Some(number) = missing.iter().find(|number| !gone.contains(number)) {
         return Err(missed(&config, &checkpoints, *number));
@@ -231,9 +168,9 @@ pub(crate) fn open(
     settle_partitions(&mut state, &mut segments);
 
     let mut journal = Journal {
-        epoch: wal.epoch,
-        release: Release::new(Lsn(wal.next.0 - 1)),
-        spill: Spill::new(&checkpoints, wal.epoch, segment_next, leftovers),
+        epoch,
+        release: Release::new(state.applied),
+        spill: Spill::new(&checkpoints, epoch, segment_next, leftovers),
         merge: Default::default(),
         compaction: Compaction::new(compacted),
         timers: Wheel::new(now.mono_us),
@@ -255,6 +192,82 @@ pub(crate) fn open(
     };
     journal.start_upkeep(now);
     Ok(journal)
+}
+
+/// Gives each partition its live runs. Fails if runs overlap or pass the partition's end.
+fn attach_runs(
+    shard: ShardId,
+    state: &mut State,
+    indexes: Vec<SegmentIndex>,
+    compacted: &BTreeMap<PartitionId, Compacted>,
+) -> Result<Segments, OpenError> {
+    let mut segments = Segments::default();
+    for index in indexes {
+        for (number, run) in index.runs.iter().enumerate() {
+            if let Some(partition) = state.partitions.get_mut(run.partition)
+                && run.last_offset >= partition.start
+                && !compacted.get(&run.partition).is_some_and(|row| row.replaces(index.number, run.first_offset))
+            {
+                partition.runs.push(RunRef::of(index.number, number, run));
+            }
+        }
+        segments.insert(index);
+    }
+    for id in state.partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
+        if let Some(partition) = state.partitions.get_mut(id) {
+            partition.runs.sort_by_key(|run| run.first);
+            partition.run_bytes = partition.runs.iter().map(|run| segments.retain(run)).sum();
+            if let Some(pair) = partition.runs.windows(2).find(|pair| pair[0].end > pair[1].first) {
+                let name = BlobName { shard, kind: BlobKind::Segment, number: pair[1].segment };
+                let other = BlobName { number: pair[0].segment, ..name };
+                let why = format!("holds offsets of partition {id} that {other} holds too");
+                return Err(OpenError::Corrupt(Corrupt { name: name.to_string(), at: 0, why }));
+            }
+            if partition.runs.last().is_some_and(|run| run.end > partition.next) {
+                let name = format!("checkpoint of frame {}", state.applied);
+                let why = format!("partition {id} ends at {}, a segment goes on", partition.next);
+                return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
+            }
+        }
+    }
+    Ok(segments)
+}
+
+/// Applies the frames that follow the checkpoint, and returns those frames as the memory tail.
+fn replay(shard: ShardId, state: &mut State, wal: WalOpened) -> Result<Tail, OpenError> {
+    let from = state.applied.next();
+    let mut tail = Tail::new(from);
+    for (lsn, body) in wal.frames {
+        if lsn < from {
+            continue;
+        }
+        let name = format!("wal/{:02}, frame {lsn}", shard.0);
+        if lsn != tail.next() {
+            let why = format!("frame {} should stand here", tail.next());
+            return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
+        }
+        let mut batches = 0;
+        for record in Entries::of(&body) {
+            let record = record.map_err(|error| error.named(&name))?;
+            if !planted(Bug::OffsetReuse) {
+                state.check(&record).map_err(|error| error.named(&name))?;
+            }
+            batches += match &record {
+                Record::Append(_) => 1,
+                Record::Share(share) => share.queue_count() as u64,
+                _ => 0,
+            };
+            state.apply(lsn, &record);
+        }
+        state.applied = lsn;
+        tail.push(body, batches);
+    }
+    if tail.next() != wal.next {
+        let name = format!("wal/{:02}", shard.0);
+        let why = format!("the log goes on at frame {}, its frames end before {}", wal.next, tail.next());
+        return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
+    }
+    Ok(tail)
 }
 
 /// A segment that is not there, and nobody let go.
@@ -292,13 +305,6 @@ fn settle_partitions(state: &mut State, segments: &mut Segments) {
         }
         (partition.visible_start, partition.high) = (partition.start, partition.next);
         state.spread_bytes -= partition.release(|run| segments.release(run));
-    }
-}
-
-fn refuse(name: &str, error: FormatError) -> OpenError {
-    match error {
-        FormatError::Damaged { at, why } => OpenError::Corrupt(Corrupt { name: name.to_string(), at, why }),
-        FormatError::Newer { feature } => OpenError::Newer { name: name.to_string(), feature },
     }
 }
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tests of whole shards, through their own surface: text scripts, a random driver against a plain model, figures.
 
-mod cells;
 mod blob_names;
+mod cells;
 mod compaction;
 mod counter;
 mod fanout_check;

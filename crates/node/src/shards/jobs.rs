@@ -235,7 +235,7 @@ fn note_read(node: &Node, shard: ShardId, done: &BlobDone, took_us: u64) {
 fn made_by(work: &Work) -> Option<Making> {
     match work {
         Work::BuildSegment(_) => Some(Making::Segment),
-        Work::EncodeCheckpoint(_) => Some(Making::Checkpoint),
+        Work::EncodeCheckpoint(_) | Work::RenumberCheckpoint { .. } => Some(Making::Checkpoint),
         Work::MergeCopy(_) | Work::MergeFinish(_) => Some(Making::Merge),
         Work::CompactNote(_) | Work::CompactCopy(_) => Some(Making::Merge),
         Work::Look(_) => None,

@@ -11,8 +11,8 @@
 use crate::heads;
 use crate::process::clock::Clock;
 use crate::process::random;
-use contract::settings::Values;
 use crate::shards::read_pool::ReadPool;
+use contract::settings::Values;
 use kernel::Shard;
 use kernel::shard::{Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
 use media::disk::real::{DirLock, RealDisk};

@@ -443,52 +443,6 @@ impl<'a> Entries<'a> {
                 }
                 Record::Trim { partition: PartitionId(object), before: Offset(aux) }
             }
-            TOPIC_PUT => {
-                let mut fields = Fields::of(payload);
-                let topic = read_topic(&mut fields);
-                fields.end().map_err(|at| damaged(pos + at, "a topic is not well formed"))?;
-                Record::TopicPut(Arc::new(topic))
-            }
-            TOPIC_DELETE => {
-                let mut fields = Fields::of(payload);
-                let topic = TopicId(fields.id());
-                fields.end().map_err(|at| damaged(pos + at, "a topic id has 16 bytes"))?;
-                Record::TopicDelete(topic)
-            }
-            PARTITION_PUT => {
-                let mut fields = Fields::of(payload);
-                let hosted = Arc::new(read_hosted(&mut fields));
-                let mut rows = Vec::new();
-                while !fields.failed() && !fields.is_empty() {
-                    let row = HostedRow {
-                        partition: PartitionId(fields.u64()),
-                        index: fields.u32(),
-                        epoch_base: fields.i32(),
-                    };
-                    fields.require(row.partition.0 < u64::MAX);
-                    rows.push(row);
-                }
-                fields.end().map_err(|at| damaged(pos + at, "a hosted topic is not well formed"))?;
-                Record::PartitionPut { hosted, rows }
-            }
-            PARTITION_DROP => {
-                let mut fields = Fields::of(payload);
-                let mut partitions = Vec::new();
-                while !fields.failed() && !fields.is_empty() {
-                    partitions.push(PartitionId(fields.u64()));
-                }
-                fields.end().map_err(|at| damaged(pos + at, "a partition id has 8 bytes"))?;
-                Record::PartitionDrop { partitions }
-            }
-            SEGMENTS_GONE => {
-                let mut fields = Fields::of(payload);
-                let mut numbers = Vec::new();
-                while !fields.failed() && !fields.is_empty() {
-                    numbers.push(fields.u64());
-                }
-                fields.end().map_err(|at| damaged(pos + at, "a segment's number has 8 bytes"))?;
-                Record::SegmentsGone { numbers }
-            }
             PRODUCER_IDS => {
                 if aux > i64::MAX as u64 {
                     return Err(damaged(start, "a producer id beyond the last possible"));
@@ -511,41 +465,59 @@ impl<'a> Entries<'a> {
                 let value = has_value.then(|| Bytes::copy_from_slice(&payload[key_bytes..]));
                 Record::Note { which, note: Note { key, value } }
             }
-            QUEUE_PUT => {
-                let mut fields = Fields::of(payload);
-                let (namespace, queue) = queue::read_queue(PartitionId(object), &mut fields);
-                fields.end().map_err(|at| damaged(pos + at, "a queue is not well formed"))?;
-                Record::QueuePut { namespace, queue: Arc::new(queue) }
-            }
             QUEUE_DELETE => Record::QueueDelete(PartitionId(object)),
-            BIND | UNBIND => {
-                let mut fields = Fields::of(payload);
-                let binding = Arc::new(read_binding(&mut fields));
-                fields.end().map_err(|at| damaged(pos + at, "a binding is not well formed"))?;
-                Record::Route(if kind == BIND { RouteChange::Bind(binding) } else { RouteChange::Unbind(binding) })
-            }
-            ROUTED_TOPIC_PUT => {
-                let mut fields = Fields::of(payload);
-                let (namespace, routed_topic) = read_routed_topic(&mut fields);
-                fields.end().map_err(|at| damaged(pos + at, "a topic that routes is not well formed"))?;
-                Record::Route(RouteChange::Put(namespace, Arc::new(routed_topic)))
-            }
-            ROUTED_TOPIC_DELETE => {
-                let mut fields = Fields::of(payload);
-                let topic = TopicId(fields.id());
-                fields.end().map_err(|at| damaged(pos + at, "a topic id has 16 bytes"))?;
-                Record::Route(RouteChange::Delete(topic))
-            }
             kind if queue::OUTCOMES.contains(&kind) => {
                 let outcome = queue::read_outcome(kind, flags as u8, aux, payload);
                 let outcome = outcome.ok_or_else(|| damaged(pos, "an outcome is not well formed"))?;
                 Record::Outcome { queue: PartitionId(object), outcome }
             }
-            kind => return Err(FormatError::Newer { feature: format!("entry kind {kind}") }),
+            kind => read_fields(kind, object, payload, pos)?,
         };
         self.pos = padded;
         Ok(record)
     }
+}
+
+/// Decodes an entry whose payload, at `pos` of the frame, is a sequence of fields.
+fn read_fields(kind: u8, object: u64, payload: &[u8], pos: usize) -> Result<Record, FormatError> {
+    let mut fields = Fields::of(payload);
+    let (record, content) = match kind {
+        TOPIC_PUT => (Record::TopicPut(Arc::new(read_topic(&mut fields))), "topic"),
+        TOPIC_DELETE => (Record::TopicDelete(TopicId(fields.id())), "topic id"),
+        PARTITION_PUT => {
+            let hosted = Arc::new(read_hosted(&mut fields));
+            (Record::PartitionPut { hosted, rows: read_to_end(&mut fields, read_hosted_row) }, "hosted topic")
+        }
+        PARTITION_DROP => {
+            let partitions = read_to_end(&mut fields, |fields| PartitionId(fields.u64()));
+            (Record::PartitionDrop { partitions }, "partition id")
+        }
+        SEGMENTS_GONE => (Record::SegmentsGone { numbers: read_to_end(&mut fields, Fields::u64) }, "segment number"),
+        QUEUE_PUT => {
+            let (namespace, queue) = queue::read_queue(PartitionId(object), &mut fields);
+            (Record::QueuePut { namespace, queue: Arc::new(queue) }, "queue")
+        }
+        BIND => (Record::Route(RouteChange::Bind(Arc::new(read_binding(&mut fields)))), "binding"),
+        UNBIND => (Record::Route(RouteChange::Unbind(Arc::new(read_binding(&mut fields)))), "binding"),
+        ROUTED_TOPIC_PUT => {
+            let (namespace, routed_topic) = read_routed_topic(&mut fields);
+            (Record::Route(RouteChange::Put(namespace, Arc::new(routed_topic))), "routed topic")
+        }
+        ROUTED_TOPIC_DELETE => (Record::Route(RouteChange::Delete(TopicId(fields.id()))), "topic id"),
+        kind => return Err(FormatError::Newer { feature: format!("entry kind {kind}") }),
+    };
+    fields.end().map_err(|at| FormatError::damaged((pos + at) as u64, format!("a {content} is not well formed")))?;
+    Ok(record)
+}
+
+fn read_to_end<'a, T>(fields: &mut Fields<'a>, read_item: impl Fn(&mut Fields<'a>) -> T) -> Vec<T> {
+    std::iter::from_fn(|| (!fields.failed() && !fields.is_empty()).then(|| read_item(fields))).collect()
+}
+
+fn read_hosted_row(fields: &mut Fields<'_>) -> HostedRow {
+    let row = HostedRow { partition: PartitionId(fields.u64()), index: fields.u32(), epoch_base: fields.i32() };
+    fields.require(row.partition.0 < u64::MAX);
+    row
 }
 
 fn read_append(
