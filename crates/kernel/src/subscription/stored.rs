@@ -88,9 +88,12 @@ impl Ledger {
     }
 }
 
+/// A lane takes at least one byte for each of its five numbers and four counts.
+const LANE_BYTES_MIN: usize = 9;
+
 fn read_ledger(settings: Arc<Settings>, fields: &mut Fields<'_>) -> Ledger {
     let mut ledger = Ledger::new(settings);
-    for _ in 0..fields.count(10) {
+    for _ in 0..fields.count(LANE_BYTES_MIN) {
         let priority = fields.varint();
         let (floor, length) = (fields.varint(), fields.varint());
         let end = floor.saturating_add(length);
