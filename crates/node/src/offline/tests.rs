@@ -722,7 +722,7 @@ fn contents_there(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
 }
 
 #[test]
-fn records_of_a_second_cell_are_saved_when_its_checkpoints_are_lost() {
+fn records_of_a_second_cell_are_saved_when_only_its_segments_are_left() {
     use kernel::auth::facts::{Fact, FactKey, Namespace};
     use kernel::auth::registry;
     let (dir, namespace, cell) = (filled(2), NamespaceId(1), ShardId(1));
@@ -743,6 +743,10 @@ fn records_of_a_second_cell_are_saved_when_its_checkpoints_are_lost() {
     drop(broker);
     for file in files_of(&dir.data().join("ckpt/01")) {
         std::fs::write(file, b"damaged").unwrap();
+    }
+    // The WAL would still name the queue.
+    for file in files_of(&dir.data().join("wal/01")) {
+        std::fs::remove_file(file).unwrap();
     }
     salvage::run(&dir.data(), &dir.out()).unwrap();
     let mut broker = Broker::open(&dir.out(), 2).unwrap();
