@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //
-// A Kafka client to load a broker with: one process over librdkafka, so that the client costs little beside the broker.
+// A low-overhead Kafka load client built on librdkafka.
 //
 //   librdkafka produce broker=HOST:PORT topic=T partitions=P records=N bytes=B [linger_ms=5] [batch_bytes=131072] [rd.NAME=VALUE]
 //   librdkafka replay  broker=...       topic=T partitions=P records=N [rd.NAME=VALUE]
 //   librdkafka latency broker=...       topic=T partitions=P rate=R seconds=S warm_seconds=W bytes=B begin_ns=N slice_ms=M [rd.NAME=VALUE]
 //
-// It prints one line of JSON. Times of `latency` run from the moment at which a record was due to be sent, so a broker that
-// stalls is charged for every record that had to wait. It sends for a slice and pauses for a slice, in turns, from begin_ns of the
-// monotonic clock on: somebody else measures the bare disk in the pauses. librdkafka's own settings are given as rd.NAME=VALUE.
+// It prints one line of JSON. Latency counts from a record's scheduled send time, so a stall counts against every
+// record that it delays. Starting at begin_ns on the monotonic clock, `latency` alternates between sending and pausing
+// for one slice. The benchmark measures the bare disk during the pauses.
+// Pass librdkafka settings as rd.NAME=VALUE.
 //
 // cc -O2 -o librdkafka librdkafka.c -lrdkafka -lpthread
 #define _GNU_SOURCE
@@ -24,7 +25,7 @@
 #include <time.h>
 
 enum { SETTINGS_MAX = 32, STRIPE_RECORDS = 64, CONSUME_BATCH = 4096, STALLS_MAX = 100, SLICES_MAX = 10000 };
-// A record that took longer counts as a stall; slow records due within as much of each other are one.
+// A slower record counts as a stall. Slow records scheduled within this time of each other are one stall.
 static const uint64_t STALL_NS = 20000000u;
 
 struct plan {
@@ -108,7 +109,7 @@ static rd_kafka_topic_t *open_topic(rd_kafka_t *client, const struct plan *plan)
     return topic;
 }
 
-// Bytes that no compression would shrink; the same for every record, since the broker does not look.
+// Incompressible bytes. All records share them, since the broker ignores the content.
 static unsigned char *payload(long bytes) {
     unsigned char *out = malloc((size_t)bytes + 8);
     uint64_t state = 88172645463325252u;
@@ -241,7 +242,7 @@ static void *receive(void *argument) {
     uint64_t begin_ns = now_ns();
     while (!arrivals->stop) {
         rd_kafka_consume_callback_queue(queue, 50, on_message, arrivals);
-        // "From the end" is resolved by a request of its own: two seconds are plenty on loopback.
+        // Resolving the end offset takes a separate request. Two seconds are plenty on loopback.
         if (now_ns() - begin_ns > 2000000000u) arrivals->ready = 1;
     }
     return NULL;

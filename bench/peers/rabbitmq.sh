@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
 #
-# RabbitMQ 4.0.5 itself, to compare with: Debian trixie's package in a folder of its own, on 127.0.0.1 alone, guest/guest.
+# Runs RabbitMQ 4.0.5 for comparisons: Debian trixie's package in a separate directory, on 127.0.0.1, as guest/guest.
 #
 #   cargo xtask peer rabbitmq [--port N] [--data DIR] [--plugins A,B] [--management PORT] [--setting NAME=VALUE]...
 #
-# It installs itself once, for all working trees of this repository, and runs in the foreground. When it serves, it prints one line:
-#   {"amqp":"127.0.0.1:5672","pid":4711,"log":"…"}                     (pid: the virtual machine that does the work)
-# Port 0 is any free one. --data keeps what it stores in DIR; otherwise it begins empty and leaves nothing. --management starts the plugin
-# of that name on its port. A setting is a line of rabbitmq.conf.
+# It is installed once for all working trees and runs in the foreground. When ready, it prints one line:
+#   {"amqp":"127.0.0.1:5672","pid":4711,"log":"…"}                     (pid is the Erlang VM)
+# Port 0 picks a free port. Without --data, the node starts empty and its data is removed afterwards.
+# --management starts the management plugin on that port. Each --setting becomes a line of rabbitmq.conf.
 #
-# It ends with SIGINT or SIGTERM, and with whoever started it: the node lives in a process namespace of its own, with the port mapper
-# that Erlang leaves behind otherwise. Its mounts are in a namespace too. Both need root.
+# It exits on SIGINT or SIGTERM, or when its parent dies. A PID namespace ensures that Erlang's port mapper exits too.
+# The PID and mount namespaces need root.
 set -euo pipefail
 
 version=4.0.5
@@ -33,11 +33,11 @@ while [ $# -gt 0 ]; do
 done
 [ "$(id -u)" = 0 ] || say "only root can make its folder and its namespaces"
 
-# Ends with whoever started it, by a signal that lets it take the node along.
+# When the parent dies, receive a catchable signal so that the node is stopped too.
 [ -n "${PEER_BOUND:-}" ] || PEER_BOUND=1 exec setpriv --pdeathsig TERM "$0" "${arguments[@]}"
 
 here=$(cd "$(dirname "$0")/../.." && pwd)
-# The main working tree's, so that others need not install it again.
+# Install in the main working tree, so that other working trees share it.
 repository=$(git -C "$here" rev-parse --path-format=absolute --git-common-dir 2>/dev/null) || repository=$here/.git
 peers=$(dirname "$repository")/target/peers
 root=$peers/rabbitmq-$version
@@ -63,7 +63,7 @@ install
 exec {lock}>&-
 
 serves() { (exec 3<> "/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
-# Below the ports that the kernel gives to clients.
+# Stay below the ephemeral port range.
 free_port() {
     local port
     for port in $(shuf -i 20000-32000 -n 50); do
@@ -96,7 +96,7 @@ echo "[$plugins]." > "$data/run/plugins"
 
 environment=(
     HOME=/var/lib/rabbitmq LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin:/sbin:/bin
-    # The script of the package then becomes the virtual machine instead of waiting for it.
+    # The package's script then execs the VM instead of waiting for it.
     RUNNING_UNDER_SYSTEMD=true
     RABBITMQ_NODENAME=rabbit@localhost ERL_EPMD_ADDRESS=127.0.0.1 "ERL_EPMD_PORT=$(free_port)" "RABBITMQ_DIST_PORT=$(free_port)"
     "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}"

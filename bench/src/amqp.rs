@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Polylog beside RabbitMQ over AMQP 0-9-1: one lean client of ours for both, the same limits, the same machine, interleaved pairs in one run.
+//! Compares Polylog with RabbitMQ over AMQP 0-9-1. Both get the same lean client, limits and machine, in interleaved
+//! runs.
 //!
-//! Owns: the order of things, which brokers are up. Must not know: how a load is carried (`flow`, `paced`, `calls`, `drain`, `queue`), what is run
-//! and expected (`workload`), how it is shown (`comparison`).
+//! Owns: the schedule, and starting and stopping the brokers.
+//! Must not know: the load generators, the workloads and goals (`workload`), the tables (`comparison`).
 //!
-//! Polylog always runs on its default settings, so its confirms mean "on disk". RabbitMQ's classic queues confirm what is in the page cache; its
-//! quorum queues sync first, which makes the two mean the same.
+//! Polylog always uses its defaults, so a confirm means "on disk". RabbitMQ's classic queues confirm from the page
+//! cache. Its quorum queues fsync first, which makes them comparable.
 
 mod agents;
 mod calls;
@@ -34,33 +35,33 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use workload::{Load, WORKLOADS, Workload};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAIRS: u32 = 3;
-/// Begins no second pair after this, and nothing after twice as long.
+/// No second pair starts after this time, and nothing starts after twice this time.
 const QUICK_TIME_MAX: Duration = Duration::from_secs(8 * 60);
 const FULL_TIME_MAX: Duration = Duration::from_secs(40 * 60);
 const QUICK_SECONDS: u64 = 3;
 const FULL_SECONDS: u64 = 10;
-/// Until a start's memory is looked at.
+/// Idle time before measuring memory after a start.
 const IDLE: Duration = Duration::from_secs(2);
-/// What an idle broker may have, and 1 KiB for each of the 100,000 queues.
+/// The idle allowance plus 1 KiB for each of the 100,000 queues.
 const RESTART_MB_MAX: f64 = 100.0 + 102.4;
 
 const RABBITMQ: &str = "RabbitMQ";
 const RABBITMQ_SYNCED: &str = "RabbitMQ, quorum queues";
 
-/// What to do.
+/// Options of the AMQP benchmark.
 pub struct AmqpPlan {
     pub quick: bool,
     /// Only workloads whose names contain one of these; all when empty.
     pub only: Vec<String>,
     pub root: PathBuf,
     pub program: PathBuf,
-    /// Without the peer: for a look at Polylog alone. Nothing is written.
+    /// Run only Polylog, and record nothing.
     pub alone: bool,
-    /// Without Polylog: proves the client against the reference. Nothing is written.
+    /// Run only the peer, to validate the client, and record nothing.
     pub peer_only: bool,
-    /// For a look.
+    /// Run both brokers but record nothing.
     pub unrecorded: bool,
 }
 
@@ -68,17 +69,17 @@ struct Bench {
     plan: AmqpPlan,
     begin: Instant,
     journal: Journal,
-    /// Where everything that a run needs lies, on the disk that is measured.
+    /// The working directory, on the disk under test.
     folder: PathBuf,
     polylog: Option<Broker>,
     rabbitmq: Option<RabbitMq>,
     names: u32,
 }
 
-/// Runs everything and writes results and table.
+/// Runs all workloads and writes the results and tables.
 ///
 /// # Errors
-/// A sentence: a broker or a load failed.
+/// A broker or a load failed.
 pub fn run(plan: AmqpPlan) -> Result<(), String> {
     let folder = plan.root.join("target").join("bench");
     fs::create_dir_all(&folder).map_err(|error| error.to_string())?;
@@ -96,11 +97,11 @@ pub fn run(plan: AmqpPlan) -> Result<(), String> {
         bench.down()?;
     }
     bench.floors()?;
-    println!("{:.0} s in all", bench.begin.elapsed().as_secs_f64());
+    println!("{:.0} s in total", bench.begin.elapsed().as_secs_f64());
     bench.journal.end()
 }
 
-/// Rows and goals of its tables.
+/// The rows and goals of the AMQP tables.
 pub fn comparison() -> Comparison {
     let row = |workload: &Workload| Row {
         name: workload.name,
@@ -115,14 +116,14 @@ pub fn comparison() -> Comparison {
         rows: WORKLOADS.iter().map(row).collect(),
         start: StartRow {
             name: "restart-with-queues",
-            title: "start with the queues of the row before (Polylog 100,000, RabbitMQ 2,000)",
+            title: "start with the previous row's queues (Polylog 100,000, RabbitMQ 2,000)",
             first_answer_ms_max: 1000.0,
             memory_mb_max: RESTART_MB_MAX,
         },
     }
 }
 
-/// What a message says: bytes that do not compress.
+/// Generates an incompressible body.
 fn body(bytes: usize) -> Vec<u8> {
     let mut state = 0x2545_f491_4f6c_dd1d_u64;
     let next = || {
@@ -143,7 +144,7 @@ impl Bench {
         self.wants_name(workload.name) || self.plan.only.is_empty() && !(self.plan.quick && workload.full_only)
     }
 
-    /// A run of some rows has them where it asks for `floors`.
+    /// A partial run measures the floors only if it selects `floors`.
     fn floors(&mut self) -> Result<(), String> {
         match self.plan.only.is_empty() || self.wants_name("floors") {
             true => self.journal.floors(&self.folder, self.plan.quick),
@@ -158,7 +159,7 @@ impl Bench {
     fn pairs(&mut self, workload: &Workload) -> Result<(), String> {
         let late = if self.plan.quick { QUICK_TIME_MAX } else { FULL_TIME_MAX };
         if self.begin.elapsed() > 2 * late {
-            return self.journal.skip(workload.name, "the run's time is over");
+            return self.journal.skip(workload.name, "the run reached its time limit");
         }
         for pair in 1..=PAIRS {
             let mut order = [POLYLOG, RABBITMQ];
@@ -188,7 +189,7 @@ impl Bench {
     }
 
     fn recorded(&mut self, workload: &Workload, peer: &Peer, pair: u32) -> Result<(), String> {
-        // What earlier runs left dirty is written now and not during this one.
+        // Flush the dirty pages of earlier runs before measuring.
         rustix::fs::sync();
         std::thread::sleep(Duration::from_millis(500));
         self.names += 1;
@@ -198,7 +199,7 @@ impl Bench {
         self.journal.run(run)
     }
 
-    /// Starts those of the two that are wanted and not up, on empty directories.
+    /// Starts the requested brokers on empty directories, unless they already run.
     fn up(&mut self, polylog: bool, rabbitmq: bool) -> Result<(), String> {
         if polylog && self.polylog.is_none() && !self.plan.peer_only {
             let data = self.folder.join("data").join("polylog");
@@ -215,7 +216,7 @@ impl Bench {
 
     fn start_polylog(&mut self) -> Result<(), String> {
         let plan = BrokerPlan::new(&self.plan.program, &self.folder.join("data").join("polylog")).with_amqp();
-        self.polylog = Some(Broker::start(&plan, PATIENCE).map_err(|error| error.to_string())?);
+        self.polylog = Some(Broker::start(&plan, TIMEOUT).map_err(|error| error.to_string())?);
         Ok(())
     }
 
@@ -227,7 +228,7 @@ impl Bench {
 
     fn down(&mut self) -> Result<(), String> {
         self.rabbitmq = None;
-        match self.polylog.take().map(|broker| broker.stop(PATIENCE)) {
+        match self.polylog.take().map(|broker| broker.stop(TIMEOUT)) {
             None | Some(Ok(true)) => Ok(()),
             Some(Ok(false)) => Err("Polylog did not stop cleanly".to_owned()),
             Some(Err(error)) => Err(error.to_string()),
@@ -243,7 +244,7 @@ impl Bench {
         Some(Peer { name: POLYLOG, address: node.amqp?, pid: node.pid(), queue: None })
     }
 
-    /// Stops the broker cleanly and starts it again with what it has, until it knows a queue.
+    /// Restarts the broker cleanly on its data and waits until it finds a declared queue.
     fn restart(&mut self, broker: &'static str) -> Result<(), String> {
         self.down()?;
         if broker == POLYLOG {

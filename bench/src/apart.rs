@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A rig that mounts runs apart: in a mount and a process namespace of its own, so that its mounts, its loop devices and its children
-//! are gone with it, however it ends: an interrupt, a panic and `kill -9` included.
+//! Runs a rig in private mount and PID namespaces. Its mounts, loop devices and children then disappear with it, even
+//! after `kill -9`.
 //!
-//! Owns: starting this program once more in there. Must not know: what is run.
+//! Owns: re-executing this program in the namespaces.
+//! Must not know: the rig.
 //!
-//! `setpriv` and `unshare` are util-linux's: the first lets the namespace's first process die with this one, the second its children
-//! with that. Loop devices are mounted so that the system frees them with their mount.
+//! `setpriv` ties the namespace's first process to this process, and `unshare` ties the children to that first process.
+//! Both come from util-linux. Loop devices are freed with their mounts.
 
 use std::ffi::OsString;
 use std::process::Command;
 
-/// Set for the program inside. (Not by a name that begins like a setting of the broker, which would refuse it.)
+/// Marks the inner process. The name avoids the `POLYLOG_` prefix, because the broker rejects unknown settings.
 const INSIDE: &str = "TORTURE_APART";
 const NAMESPACES: &[&str] = &[
     "--pdeathsig",
@@ -25,23 +26,23 @@ const NAMESPACES: &[&str] = &[
     "--mount-proc",
 ];
 
-/// What became of the wish.
-pub enum Apart {
-    /// This is the inside: go on.
+/// The result of entering the namespaces.
+pub enum Isolation {
+    /// This is the inner process, which should continue.
     Inside,
-    /// It has run inside; true when that went well.
+    /// The inner process has finished; `true` means success.
     Ran(bool),
-    /// The machine does not let us: why.
+    /// The machine does not permit namespaces, for this reason.
     Impossible(String),
 }
 
-/// Runs the whole command line once more, apart, unless this is there already.
+/// Re-executes the command line in the namespaces, unless this is the inner process.
 ///
 /// # Errors
-/// A sentence: it began to run and was lost.
-pub fn run() -> Result<Apart, String> {
+/// The inner process started but could not be awaited.
+pub fn run() -> Result<Isolation, String> {
     if std::env::var_os(INSIDE).is_some() {
-        return Ok(Apart::Inside);
+        return Ok(Isolation::Inside);
     }
     let in_namespaces = |words: &[OsString]| {
         let mut command = Command::new("setpriv");
@@ -52,15 +53,15 @@ pub fn run() -> Result<Apart, String> {
         Ok(output) if output.status.success() => {}
         Ok(output) => {
             let why = String::from_utf8_lossy(&output.stderr).trim().replace('\n', " ");
-            return Ok(Apart::Impossible(format!("namespaces of its own cannot be made here ({why})")));
+            return Ok(Isolation::Impossible(format!("cannot create private namespaces ({why})")));
         }
-        Err(error) => return Ok(Apart::Impossible(format!("util-linux's setpriv cannot be run: {error}"))),
+        Err(error) => return Ok(Isolation::Impossible(format!("util-linux's setpriv cannot be run: {error}"))),
     }
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let words: Vec<OsString> = std::iter::once(program.into_os_string()).chain(std::env::args_os().skip(1)).collect();
     let status = in_namespaces(&words).status().map_err(|error| error.to_string())?;
     match status.code() {
-        Some(code) => Ok(Apart::Ran(code == 0)),
+        Some(code) => Ok(Isolation::Ran(code == 0)),
         None => Err(format!("the run ended with {status}")),
     }
 }

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The bare disk beside a broker that keeps a rate: a 4 KiB write and `fdatasync` for each record that the broker gets, into a file
-//! of its own whose blocks exist. It works in the slices in which the client pauses, so that neither waits for the other and both see the
-//! same machine.
+//! The bare disk baseline for paced runs: one 4 KiB write and `fdatasync` per record, into a preallocated file. The
+//! loop runs while the client pauses, so both see the same machine without contention.
 //!
-//! Owns: the loop, what counts as a stall, which slices lie beside each other. Must not know: any broker.
-//! Time runs from the moment at which a write was due, as the client's does: a stall is charged to every write that waited for it.
+//! Owns: the loop, the definition of a stall, the pairing of slices.
+//! Must not know: any broker.
+//!
+//! As for the client, latency starts at the scheduled time, so a stall counts against every delayed write.
 
 use crate::floors;
-use crate::outcome::{ClientOutcome, Slow, Waited, Waits};
+use crate::outcome::{ClientOutcome, LatencyRecorder, LatencySummary, Slow};
 use crate::results::Stall;
 use std::fs;
 use std::io;
@@ -20,20 +21,20 @@ use std::time::{Duration, Instant};
 const FILE_BYTES: u64 = 64 << 20;
 const WRITE_BYTES: u64 = 4 << 10;
 
-/// When and how often.
+/// The loop's schedule.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     pub begin: Instant,
     /// The broker's slice comes first, then the loop's, and so on.
     pub slice: Duration,
     pub rate: u64,
-    /// The first so many are not counted.
+    /// Warm-up writes, which are not measured.
     pub warm_count: u64,
     pub count: u64,
 }
 
-/// Runs the loop; the file lies in `folder` and is removed again.
-pub fn run(folder: &Path, pace: Pace) -> io::Result<Waited> {
+/// Runs the loop on a temporary file in `folder`.
+pub fn run(folder: &Path, pace: Pace) -> io::Result<LatencySummary> {
     let path = folder.join("bare-sync");
     let file = floors::prewritten(&path, FILE_BYTES)?;
     // The default slack of 50 us would be a quarter of the gap at 5,000/s.
@@ -41,7 +42,7 @@ pub fn run(folder: &Path, pace: Pace) -> io::Result<Waited> {
     let slice_count = (pace.slice.as_secs_f64() * pace.rate as f64) as u64;
     let gap = Duration::from_nanos(1_000_000_000 / pace.rate);
     let buffer = vec![7; WRITE_BYTES as usize];
-    let mut waits = Waits::default();
+    let mut waits = LatencyRecorder::default();
     for index in 0..pace.count {
         let slice = index / slice_count;
         let since_begin = pace.slice * (2 * slice as u32 + 1) + gap * (index % slice_count) as u32;
@@ -53,8 +54,8 @@ pub fn run(folder: &Path, pace: Pace) -> io::Result<Waited> {
             file.sync_data()?;
             due.elapsed()
         } else {
-            // A disk that does not keep the pace is not to write on in the broker's slice. What was due and not written waited until now
-            // at least.
+            // A slow disk must not write into the broker's slice. Count each skipped write as waiting until the slice's
+            // end.
             slice_end - due
         };
         if index >= pace.warm_count {
@@ -65,8 +66,9 @@ pub fn run(folder: &Path, pace: Pace) -> io::Result<Waited> {
     Ok(waits.end())
 }
 
-/// Both lists in one, by time, each with what the other did around it: the bare slice of a number comes right after the broker's.
-pub fn stalls(broker: &ClientOutcome, bare: &Waited, slice: Duration) -> Vec<Stall> {
+/// Merges both stall lists by time and adds the other side's worst nearby latency. Bare slice `n` follows broker slice
+/// `n`.
+pub fn stalls(broker: &ClientOutcome, bare: &LatencySummary, slice: Duration) -> Vec<Stall> {
     let slice_ms = slice.as_secs_f64() * 1e3;
     let worst = |slices: &[f64], around: [Option<usize>; 2]| {
         around.into_iter().flatten().filter_map(|index| slices.get(index)).fold(0.0_f64, |worst, ms| worst.max(*ms))
@@ -105,15 +107,18 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_is_listed_with_what_the_other_did_around_it() {
+    fn a_stall_is_listed_with_the_adjacent_baseline() {
         let slow = |at_ms, ms| Slow { at_ms, ms, count: 3 };
         let broker = ClientOutcome {
             stalls: vec![slow(1_100.0, 40.0)],
             slice_worst_ms: vec![2.0, 40.0, 5.0],
             ..ClientOutcome::default()
         };
-        let bare =
-            Waited { times: Times::default(), stalls: vec![slow(700.0, 30.0)], slice_worst_ms: vec![30.0, 1.0, 60.0] };
+        let bare = LatencySummary {
+            times: Times::default(),
+            stalls: vec![slow(700.0, 30.0)],
+            slice_worst_ms: vec![30.0, 1.0, 60.0],
+        };
         let listed = stalls(&broker, &bare, Duration::from_millis(500));
         let listed: Vec<_> = listed.iter().map(|stall| (stall.bare, stall.at_ms, stall.other_ms)).collect();
         assert_eq!(listed, [(true, 700.0, 40.0), (false, 1_100.0, 30.0)]);

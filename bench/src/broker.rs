@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The real `polylog` program as a child process: started on ports of the kernel's choice, known to serve by its ready line.
+//! Runs the real `polylog` binary as a child process on ephemeral ports.
 //!
 //! Owns: start, the ready line, `kill -9`, stop.
-//! Must not know: what is sent to it.
+//! Must not know: the load.
 //!
-//! The ready line comes over a pipe whose writing end the child inherits (`--ready-json FD`), so no test polls a port or sleeps.
+//! The ready line arrives over an inherited pipe (`--ready-json FD`), so no test polls a port or sleeps.
 
 use crate::process;
 use serde::Deserialize;
@@ -17,29 +17,28 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// So small that a short load fills several segments and checkpoints, and that the slots of the log come around; looked at so often that
-/// a short life compacts something.
+/// Small sizes and frequent checks, so a short load causes spills, checkpoints, WAL slot reuse and compaction.
 pub const SMALL_SETTINGS: &[(&str, &str)] = &[
     ("POLYLOG_MEMORY_TAIL_BYTES_MAX", "8MiB"),
     ("POLYLOG_WAL_SLOT_BYTES", "1MiB"),
     ("POLYLOG_RETENTION_CHECK_MS", "50ms"),
 ];
 
-/// What to start.
+/// The broker's command line and environment.
 #[derive(Clone, Debug)]
 pub struct BrokerPlan {
     pub program: PathBuf,
     pub data_dir: PathBuf,
-    /// Where its log goes, appended over restarts.
+    /// The log file, appended to across restarts.
     pub log: PathBuf,
     pub arguments: Vec<String>,
     pub environment: Vec<(String, String)>,
-    /// The door of a memory group that it enters before it starts.
+    /// The `cgroup.procs` file of a cgroup to enter before starting.
     pub memory_group: Option<PathBuf>,
 }
 
 impl BrokerPlan {
-    /// The program with its default settings on `data_dir`, whose log lies beside it.
+    /// Default settings on `data_dir`, with the log file next to that directory.
     pub fn new(program: &Path, data_dir: &Path) -> BrokerPlan {
         BrokerPlan {
             program: program.to_owned(),
@@ -51,14 +50,14 @@ impl BrokerPlan {
         }
     }
 
-    /// The same, and AMQP on a port of the kernel's choice.
+    /// Adds an AMQP listener on an ephemeral port.
     pub fn with_amqp(mut self) -> BrokerPlan {
         self.arguments.extend(["--amqp", "127.0.0.1:0"].map(str::to_owned));
         self
     }
 }
 
-/// It did not start: why, with the end of its log.
+/// A failed start, with the tail of the log.
 #[derive(Debug)]
 pub struct StartError {
     why: String,
@@ -87,14 +86,14 @@ struct ReadyListener {
     address: SocketAddr,
 }
 
-/// Where it serves.
+/// The broker's listener addresses.
 struct Addresses {
     kafka: SocketAddr,
     amqp: Option<SocketAddr>,
     http: Option<SocketAddr>,
 }
 
-/// A process that has not said yet that it serves. Dropping it kills it.
+/// A broker that is not ready yet. Dropping the value kills the process.
 pub struct Starting {
     child: Option<Child>,
     reader: OwnedFd,
@@ -108,8 +107,8 @@ impl Starting {
     }
 
     /// Waits for the ready line.
-    pub fn ready(mut self, patience: Duration) -> Result<Broker, StartError> {
-        match ready_line(&self.reader, patience) {
+    pub fn ready(mut self, time_limit: Duration) -> Result<Broker, StartError> {
+        match ready_line(&self.reader, time_limit) {
             Ok(ready) => {
                 let child = self.child.take().expect("taken here only");
                 let Addresses { kafka, amqp, http } = ready;
@@ -126,7 +125,7 @@ impl Starting {
         }
     }
 
-    /// `kill -9`, wherever it is on its way.
+    /// Sends `kill -9` at any point of the startup.
     pub fn kill(self) {
         drop(self);
     }
@@ -145,7 +144,7 @@ impl Drop for Starting {
 pub struct Broker {
     child: Child,
     pub address: SocketAddr,
-    /// AMQP, where it was asked for.
+    /// The AMQP address, if requested.
     pub amqp: Option<SocketAddr>,
     /// Metrics and health.
     pub http: Option<SocketAddr>,
@@ -182,33 +181,33 @@ impl Broker {
         Ok(Starting { child: Some(child), reader, log: plan.log.clone(), started })
     }
 
-    /// Starts it and waits for its ready line.
-    pub fn start(plan: &BrokerPlan, patience: Duration) -> Result<Broker, StartError> {
-        Broker::spawn(plan)?.ready(patience)
+    /// Starts the broker and waits for its ready line.
+    pub fn start(plan: &BrokerPlan, time_limit: Duration) -> Result<Broker, StartError> {
+        Broker::spawn(plan)?.ready(time_limit)
     }
 
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// True when the process has ended by itself.
+    /// Whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Waits until the process has ended by itself; `None` when it has not.
-    pub fn wait_end(&mut self, patience: Duration) -> io::Result<Option<ExitStatus>> {
+    /// Waits for the process to exit. Returns `None` on a timeout.
+    pub fn wait_end(&mut self, time_limit: Duration) -> io::Result<Option<ExitStatus>> {
         let begin = Instant::now();
         loop {
             let ended = self.child.try_wait()?;
-            if ended.is_some() || begin.elapsed() > patience {
+            if ended.is_some() || begin.elapsed() > time_limit {
                 return Ok(ended);
             }
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// `kill -9`, without waiting: a process that is in a system call that cannot be interrupted goes when that returns.
+    /// Sends `kill -9` without waiting. A process in an uninterruptible system call dies when the call returns.
     pub fn signal_kill(&mut self) -> io::Result<()> {
         self.child.kill()
     }
@@ -219,9 +218,9 @@ impl Broker {
         self.child.wait().map(drop)
     }
 
-    /// SIGTERM. True when it ended by itself with success within `patience`.
-    pub fn stop(mut self, patience: Duration) -> io::Result<bool> {
-        process::stop(&mut self.child, patience)
+    /// Sends SIGTERM. Returns whether the broker exited successfully in time.
+    pub fn stop(mut self, time_limit: Duration) -> io::Result<bool> {
+        process::stop(&mut self.child, time_limit)
     }
 }
 
@@ -234,7 +233,7 @@ impl Drop for Broker {
     }
 }
 
-/// The program, or a shell that becomes the program once it is in the memory group: the program then finds its limit.
+/// Builds the command. With a cgroup, a shell joins it before `exec`, so the broker sees its limit.
 fn program(plan: &BrokerPlan) -> Command {
     match &plan.memory_group {
         None => Command::new(&plan.program),
@@ -246,12 +245,12 @@ fn program(plan: &BrokerPlan) -> Command {
     }
 }
 
-fn ready_line(reader: &OwnedFd, patience: Duration) -> Result<Addresses, String> {
+fn ready_line(reader: &OwnedFd, time_limit: Duration) -> Result<Addresses, String> {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
-    let wait = Timespec::try_from(patience).map_err(|error| error.to_string())?;
+    let wait = Timespec::try_from(time_limit).map_err(|error| error.to_string())?;
     let mut waited = [PollFd::from_borrowed_fd(reader.as_fd(), PollFlags::IN)];
     if poll(&mut waited, Some(&wait)).map_err(|error| error.to_string())? == 0 {
-        return Err(format!("no ready line within {} s", patience.as_secs()));
+        return Err(format!("no ready line within {} s", time_limit.as_secs()));
     }
     let mut line = String::new();
     let reader = reader.try_clone().map_err(|error| error.to_string())?;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Cells of tables: medians with their ranges, short enough to read.
 
-/// What several runs gave.
+/// Median and range over several runs.
 pub struct Cell {
     pub median: f64,
     low: f64,
@@ -9,7 +9,7 @@ pub struct Cell {
     count: usize,
 }
 
-/// `None` for no run at all.
+/// Returns `None` without runs.
 pub fn cell<T>(measured: &[&T], figure: impl Fn(&T) -> f64) -> Option<Cell> {
     let mut values: Vec<f64> = measured.iter().map(|one| figure(one)).collect();
     values.sort_by(f64::total_cmp);
@@ -19,7 +19,7 @@ pub fn cell<T>(measured: &[&T], figure: impl Fn(&T) -> f64) -> Option<Cell> {
     Some(Cell { median, low, high, count: values.len() })
 }
 
-/// The same for a figure that not every run has: `None` where one has not.
+/// Like `cell`, but returns `None` if any run lacks the value.
 pub fn cell_of_all<T>(measured: &[&T], figure: impl Fn(&T) -> Option<f64>) -> Option<Cell> {
     let all: Option<Vec<f64>> = measured.iter().map(|one| figure(one)).collect();
     cell(&all?.iter().collect::<Vec<_>>(), |value| *value)
@@ -51,7 +51,7 @@ pub fn shown(cell: &Option<Cell>) -> String {
     }
 }
 
-/// Of two medians.
+/// Formats the ratio of two medians.
 pub fn ratio(left: &Option<Cell>, right: &Option<Cell>) -> String {
     match (left, right) {
         (Some(left), Some(right)) if right.median > 0.0 => format!("{:.2}", left.median / right.median),

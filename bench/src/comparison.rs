@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The tables of `docs/benchmarks.md` that put Polylog beside a peer, made from the raw results.
+//! Generates the comparison tables of `docs/benchmarks.md` from raw results.
 //!
-//! Owns: layout; which of several recorded runs a row comes from, which runs a median leaves out. Must not know: which peer it is. The page
-//! around the tables is written by hand; what stands between the two marks is not.
+//! Owns: the layout, the choice of run for each row, the exclusion of disturbed runs.
+//! Must not know: the specific peer.
 //!
-//! Each run of a bench leaves a file. A row comes from the newest full run that has it, and where there is none from the newest quick
-//! one: so a run of some rows replaces those rows alone. Why a goal is missed stands in `bench/reasons.txt`, one line a workload.
+//! Only the text between two markers is generated. Each benchmark run writes one file. A row comes from the newest full
+//! run that has it, or else the newest quick run. A partial run therefore replaces only its rows. `bench/reasons.txt`
+//! explains missed goals, one line per workload.
 
 use crate::cells::{cell, cell_of_all, ratio, short, shown};
 use crate::floors::Floors;
-use crate::goals::{Bound, Figures, Judged, Medians};
+use crate::goals::{Bound, Figures, GoalResult, Medians};
 use crate::meter::DISTURBED_PART_MAX;
 use crate::outcome::Times;
 use crate::page;
@@ -20,18 +21,18 @@ use std::fs;
 use std::path::Path;
 
 pub const POLYLOG: &str = "Polylog";
-/// What the name of a quick run ends with.
+/// Name suffix of a quick run.
 const QUICK: &str = "-quick";
-/// Stalls in the table; all are in the raw results.
+/// Most stalls in the table. The raw results have all stalls.
 const STALLS_SHOWN_MAX: usize = 40;
 
-/// Polylog beside one peer.
+/// A comparison of Polylog with one peer.
 pub struct Comparison {
-    /// What makes the tables; the marks on the page name it.
+    /// The generating command, which the page's markers name.
     pub command: &'static str,
-    /// What its runs are called; their files begin with it.
+    /// The run name and prefix of result files.
     pub bench: &'static str,
-    /// The peer on its defaults, and where it syncs before it acknowledges.
+    /// The peer's name with default settings, and with fsync before each ack.
     pub peers: [&'static str; 2],
     pub rows: Vec<Row>,
     pub start: StartRow,
@@ -45,17 +46,17 @@ pub struct Row {
     pub bounds: &'static [Bound],
 }
 
-/// What is worth a column.
+/// The set of columns for a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shows {
     Throughput,
-    /// The same without what only a writer has.
+    /// Throughput without the write-only columns.
     Reading,
-    /// End to end, beside the bare disk.
+    /// End-to-end latency next to the bare disk.
     Latency,
 }
 
-/// How long a start takes.
+/// The row for startup time.
 pub struct StartRow {
     pub name: &'static str,
     pub title: &'static str,
@@ -96,7 +97,7 @@ impl Recorded {
 }
 
 impl Comparison {
-    /// What a run is called.
+    /// The name of a full or quick run.
     pub fn run_name(&self, quick: bool) -> String {
         format!("{}{}", self.bench, if quick { QUICK } else { "" })
     }
@@ -109,10 +110,10 @@ impl Comparison {
         format!("{}-{}-{hour:02}{minute:02}{second:02}-{}{kind}.jsonl", self.bench, machine.date, machine.commit)
     }
 
-    /// Puts the tables into the page.
+    /// Writes the tables into the page.
     ///
     /// # Errors
-    /// A sentence: results cannot be read, or the page has lost its marks.
+    /// The results are unreadable, or the page lacks its markers.
     pub fn write(&self, root: &Path) -> Result<(), String> {
         page::write(root, self.command, &self.recorded_tables(root)?)
     }
@@ -144,7 +145,7 @@ impl Comparison {
         Ok(self.tables(&recorded, &read_reasons(&reasons)?))
     }
 
-    /// All tables as Markdown. The first file that has a row gives it.
+    /// Renders all tables as Markdown. Each row comes from the first file that has it.
     fn tables(&self, recorded: &[Recorded], reasons: &BTreeMap<&str, &str>) -> String {
         let mut out = String::new();
         let mut used: Vec<&Recorded> = Vec::new();
@@ -178,7 +179,7 @@ impl Comparison {
     fn goals(&self, out: &mut String, recorded: &[Recorded], start: Option<&Recorded>, reasons: &BTreeMap<&str, &str>) {
         out.push_str("| workload | goal | Polylog | met? | run |\n|---|---|---|---|---|\n");
         let mut missed: Vec<(&str, &str)> = Vec::new();
-        let mut line = |out: &mut String, name: &'static str, title: &'static str, judged: &Judged, run: &str| {
+        let mut line = |out: &mut String, name: &'static str, title: &'static str, judged: &GoalResult, run: &str| {
             let met = match judged.met {
                 Some(true) => "yes",
                 Some(false) => "**no**",
@@ -211,7 +212,7 @@ impl Comparison {
             let starts: Vec<_> = file.starts().into_iter().filter(|start| start.broker == POLYLOG).collect();
             let first = cell(&starts, |start| start.first_answer_ms).map(|cell| cell.median);
             let memory = cell(&starts, |start| start.idle_rss_mb).map(|cell| cell.median);
-            let judged = |what: &str, figure: Option<f64>, max: f64, unit: &str| Judged {
+            let judged = |what: &str, figure: Option<f64>, max: f64, unit: &str| GoalResult {
                 goal: format!("{what} <= {max} {unit}"),
                 figure: figure.map_or("not measured".to_owned(), |figure| format!("{} {unit}", short(figure))),
                 met: figure.map(|figure| figure <= max),
@@ -220,17 +221,17 @@ impl Comparison {
             line(out, name, title, &judged("memory then", memory, memory_mb_max, "MB"), &file.named());
         }
         if !missed.is_empty() {
-            out.push_str("\nWhere a goal is missed, why, and what would come next:\n\n");
+            out.push_str("\nReasons for missed goals, and next steps:\n\n");
         }
         for (name, title) in missed {
-            let reason = reasons.get(name).copied().unwrap_or("nobody has said why yet (`bench/reasons.txt`).");
+            let reason = reasons.get(name).copied().unwrap_or("no reason is recorded yet (`bench/reasons.txt`).");
             let _ = writeln!(out, "- {title}: {reason}");
         }
         out.push('\n');
     }
 
-    /// The runs of one cell. Disturbed ones are left out only where each of the two brokers keeps two undisturbed ones: a calm run of
-    /// one side against disturbed runs of the other would not be a comparison.
+    /// Selects the runs of one cell. Excludes disturbed runs only if both brokers keep two clean runs, which keeps the
+    /// comparison fair.
     fn of<'a>(&self, runs: &[&'a RunFigures], workload: &str, broker: &str) -> Vec<&'a RunFigures> {
         let calm_of = |broker: &str| {
             let of = runs.iter().filter(|run| run.workload == workload && run.broker == broker);
@@ -248,8 +249,9 @@ impl Comparison {
 
     fn throughput(&self, out: &mut String, recorded: &[Recorded]) {
         out.push_str(
-            "| workload (client) | broker | at the ack | records/s | MB/s | broker CPU s per million | client CPU s per million | RSS MB | \
-             request p50 / p99 / p99.9 ms | written a byte: device / process | runs |\n|---|---|---|---|---|---|---|---|---|---|---|\n",
+            "| workload (client) | broker | at the ack | records/s | MB/s | broker CPU s per million | client CPU s \
+             per million | RSS MB | request p50 / p99 / p99.9 ms | write amplification: device / process | runs \
+             |\n|---|---|---|---|---|---|---|---|---|---|---|\n",
         );
         for row in self.rows.iter().filter(|row| row.shows != Shows::Latency) {
             let Some(file) = source(recorded, row.name) else { continue };
@@ -285,7 +287,8 @@ impl Comparison {
                 let grown = beside(cell_of_all(&mine, |run| run.grown_bytes_per_record), "each", " bytes");
                 let _ = writeln!(
                     out,
-                    "| {title} | {broker} | {durable} | {} | {}{reader} | {} | {} | {}{grown} | {request} | {written} | {} |",
+                    "| {title} | {broker} | {durable} | {} | {}{reader} | {} | {} | {}{grown} | {request} | {written} \
+                     | {} |",
                     shown(&rate),
                     shown(&cell(&mine, |run| run.mb_per_s)),
                     shown(&cpu),
@@ -310,7 +313,8 @@ impl Comparison {
 
     fn latency(&self, out: &mut String, recorded: &[Recorded]) {
         out.push_str(
-            "\n| latency (client) | broker | at the ack | p50 ms | p99 ms | p99.9 ms | max ms | broker CPU s per million | runs |\n\
+            "\n| latency (client) | broker | at the ack | p50 ms | p99 ms | p99.9 ms | max ms | broker CPU s per \
+             million | runs |\n\
              |---|---|---|---|---|---|---|---|---|\n",
         );
         let rates = self.rows.iter().filter(|row| row.shows == Shows::Latency);
@@ -334,7 +338,8 @@ impl Comparison {
                         all.map(|at| shown(&cell(&mine, |run| at.of(&run.bare_sync.unwrap_or_default())))).join(" | ");
                     let _ = writeln!(
                         out,
-                        "| | *bare 4 KiB write + fdatasync in the pauses of {broker}* | synced to disk | {bare} | – | {count} |"
+                        "| | *bare 4 KiB write + fdatasync in the pauses of {broker}* | synced to disk | {bare} | – | \
+                         {count} |"
                     );
                 }
             }
@@ -347,8 +352,11 @@ impl Comparison {
     }
 
     fn starts(&self, out: &mut String, file: &Recorded) {
-        let _ =
-            writeln!(out, "\n| {} | first answer ms | memory then MB | starts |\n|---|---|---|---|", self.start.title);
+        let _ = writeln!(
+            out,
+            "\n| {} | first response ms | idle memory MB | starts |\n|---|---|---|---|",
+            self.start.title
+        );
         for broker in self.brokers() {
             let mine: Vec<_> = file.starts().into_iter().filter(|start| start.broker == broker).collect();
             if mine.is_empty() {
@@ -361,7 +369,7 @@ impl Comparison {
     }
 }
 
-/// `workload: sentence` on each line; lines with `#` are for who edits it.
+/// Parses `workload: sentence` lines and skips `#` comments.
 fn read_reasons(text: &str) -> Result<BTreeMap<&str, &str>, String> {
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| line.split_once(": ").ok_or(format!("a reason without its workload: {line}"))).collect()
@@ -376,8 +384,9 @@ fn head(out: &mut String, file: &Recorded) {
     let disturbed = runs.iter().filter(|run| run.disturbed).count();
     let _ = writeln!(
         out,
-        "Run `{}` of {} at commit `{}` on {}; load average before it {}. {} runs; {disturbed} of them disturbed (others and the \
-         host took more than {:.0} % of the machine) and left out where two undisturbed ones of each broker remain.\n",
+        "Run `{}` of {} at commit `{}` on {}; initial load average {}. Of {} runs, {disturbed} were disturbed: other \
+         processes and the host took over {:.0}% of the CPU. They are excluded if each broker has two undisturbed \
+         runs.\n",
         machine.bench,
         machine.date,
         machine.commit,
@@ -388,7 +397,7 @@ fn head(out: &mut String, file: &Recorded) {
     );
 }
 
-/// Which one.
+/// A reported percentile.
 #[derive(Clone, Copy)]
 enum Percentile {
     P50,
@@ -417,12 +426,12 @@ fn stalls(out: &mut String, row: &Row, file: &Recorded) {
     }
     let _ = writeln!(
         out,
-        "\n| stalls over 20 ms, {} | whose | at s | longest ms | waited | the other's longest just before and after, ms |\n\
-         |---|---|---|---|---|---|",
+        "\n| stalls over 20 ms, {} | source | at s | longest ms | delayed operations | other side's worst in adjacent \
+         slices, ms |\n|---|---|---|---|---|---|",
         row.title
     );
     for (run, stall) in stalls.iter().take(STALLS_SHOWN_MAX) {
-        let whose = if stall.bare { "the bare loop's" } else { &run.broker };
+        let whose = if stall.bare { "bare sync loop" } else { &run.broker };
         let _ = writeln!(
             out,
             "| beside {}, pair {} | {whose} | {:.2} | {} | {} | {} |",
@@ -444,7 +453,7 @@ fn floors(out: &mut String, file: &Recorded) {
     let all: Vec<_> = file.floors().iter().map(|floors| floors.rows()).collect();
     let Some(first) = all.first() else { return };
     let when = if all.len() > 1 { " before the brokers | after them |" } else { " |" };
-    let _ = writeln!(out, "\n| the machine itself, run of {} |{when}", file.named());
+    let _ = writeln!(out, "\n| machine limits, run of {} |{when}", file.named());
     let _ = writeln!(out, "|---|{}", "---|".repeat(all.len()));
     for (index, (name, _)) in first.iter().enumerate() {
         let figures: Vec<&str> = all.iter().map(|rows| rows[index].1.as_str()).collect();
@@ -521,7 +530,7 @@ mod tests {
         let text = text_of(&lines);
         assert!(
             text.contains("| Polylog | synced to disk | 100 k (5.00–300 k) |"),
-            "one calm run is no comparison: {text}"
+            "one undisturbed run is not enough to compare: {text}"
         );
         let lines: Vec<Line> = lines.into_iter().chain([run("write", PEER, 100e3, false)]).collect();
         let text = text_of(&lines);
@@ -541,18 +550,18 @@ mod tests {
     }
 
     #[test]
-    fn a_missed_goal_is_told_with_its_reason() {
+    fn a_missed_goal_is_shown_with_its_reason() {
         let lines = vec![run("write", POLYLOG, 100e3, false), run("write", PEER, 100e3, false)];
-        let reasons = read_reasons("# for who edits\nwrite: the disk was asleep.\n").unwrap();
+        let reasons = read_reasons("# a comment\nwrite: the disk was asleep.\n").unwrap();
         let text = comparison().tables(&[recorded("it", 1, lines)], &reasons);
         assert!(text.contains("broker CPU s per million <= 1.20 | 1.50 | **no** |"), "{text}");
         assert!(text.contains("- write: the disk was asleep."), "{text}");
-        assert!(text.contains("nobody has said why yet"), "rows that were not measured ask for a reason too: {text}");
+        assert!(text.contains("no reason is recorded yet"), "rows that were not measured ask for a reason too: {text}");
         assert!(read_reasons("without a workload").is_err());
     }
 
     #[test]
-    fn the_page_shows_what_the_recorded_results_make_and_every_reason_has_its_row() {
+    fn the_page_matches_the_results_and_every_reason_has_a_row() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let all = [kafka::comparison(), amqp::comparison()];
         for comparison in &all {
@@ -563,7 +572,7 @@ mod tests {
             let known = |comparison: &Comparison| {
                 comparison.start.name == *name || comparison.rows.iter().any(|row| row.name == *name)
             };
-            assert!(all.iter().any(known), "a reason for a workload that there is not: {name}");
+            assert!(all.iter().any(known), "a reason names an unknown workload: {name}");
         }
     }
 }

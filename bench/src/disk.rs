@@ -1,24 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The real broker on disks that misbehave: one that is full, one that fails, tears, stalls and loses its power, and one that forgets.
+//! Runs the real broker on faulty disks.
 //!
-//! Owns: which parts are run, the verdict. Must not know: how the broker keeps its promises.
+//! Owns: the selection of parts, the verdict.
+//! Must not know: the broker's internals.
 //!
-//! - `full.rs`: ext4 on a loop device of 64 MB, filled again and again.
-//! - `faults.rs`: the file system of `fuse.rs`, with faults by seed; what was not synced is gone after each loss of power.
-//! - The control (also there): the same disk forgets the syncs of the log. Then records *must* be lost, or the rig would see nothing.
+//! - `full.rs` repeatedly fills a 64 MB ext4 loop device.
+//! - `faults.rs` injects seeded errors, torn writes, stalls and power losses through `fuse.rs`.
+//! - The control, also in `faults.rs`, ignores WAL fsyncs. It *must* lose records, which proves that the rig detects
+//!   loss.
 //!
-//! What is right is the checker's to say, as in the kill loop. Times are printed, not judged.
+//! The checker decides correctness, as in the kill loop. Timings are only printed.
 
 mod faults;
 mod full;
 
-use crate::apart::{self, Apart};
+use crate::apart::{self, Isolation};
 use std::fs;
 use std::path::PathBuf;
 
-/// What to do.
+/// Options of the disk rig.
 pub struct DiskPlan {
-    /// Rounds with faults; a stretch has one of each kind.
+    /// Rounds with faults. Each stretch has one round of every kind.
     pub rounds: u64,
     pub seed: u64,
     pub program: PathBuf,
@@ -27,15 +29,15 @@ pub struct DiskPlan {
     pub only: Option<String>,
 }
 
-/// Runs the parts. True when nothing was wrong.
+/// Runs the parts and returns whether all passed.
 ///
 /// # Errors
-/// A sentence: the rig could not be set up.
+/// The rig could not be set up.
 pub fn run(plan: &DiskPlan) -> Result<bool, String> {
     match apart::run()? {
-        Apart::Inside => {}
-        Apart::Ran(good) => return Ok(good),
-        Apart::Impossible(why) => {
+        Isolation::Inside => {}
+        Isolation::Ran(good) => return Ok(good),
+        Isolation::Impossible(why) => {
             println!("skipped: disk, because {why}");
             return Ok(true);
         }
@@ -49,9 +51,9 @@ pub fn run(plan: &DiskPlan) -> Result<bool, String> {
     let parts: [(&str, Part); 3] = [("full", full::run), ("faults", faults::run), ("control", faults::control)];
     for (name, part) in parts {
         if plan.only.as_ref().is_none_or(|only| name.contains(only.as_str())) {
-            // A part that could not be carried to its end says nothing of the others, and is no good.
+            // An aborted part fails, but the other parts still run.
             good &= part(plan, &folder).unwrap_or_else(|why| {
-                println!("{name}: WRONG, it could not go on: {why}");
+                println!("{name}: FAILED: {why}");
                 false
             });
         }

@@ -1,19 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The real broker in 512 MiB of memory, flooded by clients that mean no good, while well-behaved ones go on.
+//! Floods the real broker, capped at 512 MiB, with hostile clients while well-behaved clients keep working.
 //!
-//! Owns: the order of the waves, what is measured in each, the verdict. Must not know: how the broker defends itself.
+//! Owns: the order of the waves, their measurements, the verdict.
+//! Must not know: the broker's defences.
 //!
-//! - `cap.rs`: the memory group that the broker is started in, and whether the system killed anything there.
-//! - `client.rs`: the well-behaved clients: one that sends at a steady pace, one that reads, two that commit.
-//! - `raw.rs`: connections that say whatever bytes they are given, from addresses of their own.
-//! - `waves.rs`, `lies.rs`, `bombs.rs`, `swarms.rs`, `amqp.rs`: the attacks. Each is bounded in time and in count.
-//! - The control: the same attacks against a broker whose memory bounds are raised beyond the cap. The system *must* kill it, or
-//!   the rig would see nothing.
+//! - `cap.rs`: the broker's memory cgroup and its OOM kill count.
+//! - `client.rs`: a steady producer, a reader and two committers.
+//! - `raw.rs`: connections that send arbitrary bytes from their own addresses.
+//! - `waves.rs`, `lies.rs`, `bombs.rs`, `swarms.rs`, `amqp.rs`: the attacks, each bounded in time and count.
+//! - The control raises the broker's memory limits beyond the cap. The system *must* kill that broker, or the rig is
+//!   blind.
 //!
-//! What must hold: the process lives, nothing in its memory group was killed, no connection of a well-behaved client was closed and
-//! nothing refused to it but for now (`Code::retriable`), and all that it was told is there, also after a `kill -9` and a restart
-//! within the same cap. Times and memory are printed, not judged. The attackers come from other addresses of the loopback network
-//! than the well-behaved, as they would elsewhere: bounds by address are bounds of theirs.
+//! The broker must survive without an OOM kill. Well-behaved clients must keep their connections and see only retriable
+//! errors (`Code::retriable`). Their acknowledged data must survive a `kill -9` and a restart under the same cap.
+//! Timings and memory are only printed.
+//!
+//! Attackers use separate loopback addresses, so per-address limits affect only them.
 
 mod amqp;
 mod bombs;
@@ -24,7 +26,7 @@ mod raw;
 mod swarms;
 mod waves;
 
-use crate::apart::{self, Apart};
+use crate::apart::{self, Isolation};
 use crate::broker::{Broker, BrokerPlan};
 use crate::kill::load;
 use crate::kill::shared::Shared;
@@ -35,23 +37,23 @@ use cap::MemoryCap;
 use checker::history::{Event, History};
 use checker::rng::Rng;
 use client::Pace;
-use raw::Field;
+use raw::WaveContext;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 const CAP_BYTES: u64 = 512 * 1024 * 1024;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SAMPLE_PAUSE: Duration = Duration::from_millis(50);
-/// The attackers' connections are closed; the broker's files come back to what they were, and these more.
+/// Extra open files tolerated after the attackers disconnect.
 const FILES_MORE_MAX: u64 = 64;
-/// Memory is looked at until it is back by so much, or for so long.
+/// After the waves, wait until memory is within this margin of idle, or until the timeout.
 const RESIDENT_MORE_BYTES: u64 = 64 << 20;
 const SETTLING_TIME_MAX: Duration = Duration::from_secs(20);
-/// More threads than the broker had at rest.
+/// Extra threads tolerated over the idle count.
 const THREADS_MORE_MAX: u64 = 8;
-/// Bounds of the broker that the control switches off by raising them.
+/// Limits that the control disables by raising them.
 const RAISED: &[(&str, &str)] = &[
     ("POLYLOG_MEMORY_REQUEST_BYTES_MAX", "1TiB"),
     ("POLYLOG_MEMORY_FETCH_BYTES_MAX", "1TiB"),
@@ -59,7 +61,7 @@ const RAISED: &[(&str, &str)] = &[
     ("POLYLOG_KAFKA_OUTPUT_BYTES_MAX", "1GiB"),
 ];
 
-/// What to do.
+/// Options of the flood rig.
 pub struct FloodPlan {
     /// How long each wave lasts.
     pub seconds: u64,
@@ -80,15 +82,15 @@ fn words(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// Runs the waves and the control. True when nothing was wrong.
+/// Runs the waves and the control, and returns whether all passed.
 ///
 /// # Errors
-/// A sentence: the rig could not be set up.
+/// The rig could not be set up.
 pub fn run(plan: &FloodPlan) -> Result<bool, String> {
     match apart::run()? {
-        Apart::Inside => {}
-        Apart::Ran(good) => return Ok(good),
-        Apart::Impossible(why) => {
+        Isolation::Inside => {}
+        Isolation::Ran(good) => return Ok(good),
+        Isolation::Impossible(why) => {
             println!("skipped: flood, because {why}");
             return Ok(true);
         }
@@ -107,7 +109,7 @@ pub fn run(plan: &FloodPlan) -> Result<bool, String> {
     let mut good = true;
     if plan.only.as_deref() != Some("control") {
         good &= flood(plan, &cap, &folder.join("waves")).unwrap_or_else(|why| {
-            println!("flood: WRONG, it could not go on: {why}");
+            println!("flood: FAILED: {why}");
             false
         });
     }
@@ -125,12 +127,12 @@ pub fn run(plan: &FloodPlan) -> Result<bool, String> {
 fn broker_plan(plan: &FloodPlan, cap: &MemoryCap, folder: &Path, more: &[(&str, &str)]) -> BrokerPlan {
     let mut broker = BrokerPlan::new(&plan.program, &folder.join("data")).with_amqp();
     broker.memory_group = Some(cap.door());
-    // Bounds by address are what they are by default; the attackers have more than one address.
+    // Per-address limits keep their defaults. The attackers use several addresses.
     broker.environment = more.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     broker
 }
 
-/// What was seen of the process in a wave.
+/// The broker's peak resource use during a wave.
 #[derive(Clone, Copy, Default)]
 struct Peak {
     resident_bytes: u64,
@@ -139,7 +141,7 @@ struct Peak {
 }
 
 impl Peak {
-    /// Looks until `done`; the process may end meanwhile.
+    /// Samples until `done` or until the process exits.
     fn watch(pid: u32, done: &AtomicBool) -> Peak {
         let mut peak = Peak::default();
         while !done.load(Ordering::Relaxed) {
@@ -169,8 +171,8 @@ fn flood(plan: &FloodPlan, cap: &MemoryCap, folder: &Path) -> Result<bool, Strin
     let mut wrong = Vec::new();
     let outcome = std::thread::scope(|scope| {
         let outcome = (|| {
-            let mut broker = Broker::start(&broker_plan, PATIENCE).map_err(words)?;
-            load::first_answer(&broker, PATIENCE).map_err(words)?;
+            let mut broker = Broker::start(&broker_plan, TIMEOUT).map_err(words)?;
+            load::first_answer(&broker, TIMEOUT).map_err(words)?;
             shared.serve_at(&broker);
             waves::prepare(broker.address)?;
             client::start(scope, &shared, &pace, plan.seed);
@@ -192,34 +194,34 @@ fn flood(plan: &FloodPlan, cap: &MemoryCap, folder: &Path) -> Result<bool, Strin
     if connections != client::CLIENTS {
         wrong.push(format!("{} connections of well-behaved clients broke", connections.abs_diff(client::CLIENTS)));
     }
-    // What a flood leaves behind must not keep the next start from its memory either.
+    // Recovery after the flood must also fit under the cap.
     broker.kill().map_err(words)?;
     let drained = Shared::new(history, begin);
     drained.record(|push| push(Event::Restart { power_lost: false }));
-    let broker = Broker::start(&broker_plan, PATIENCE).map_err(words)?;
-    let took = load::first_answer(&broker, PATIENCE).map_err(words)?;
+    let broker = Broker::start(&broker_plan, TIMEOUT).map_err(words)?;
+    let took = load::first_answer(&broker, TIMEOUT).map_err(words)?;
     let resident = process::resident_bytes(broker.pid()).map_err(words)?;
     println!("  after kill -9 and a start: first answer {:.0} ms, {} MiB", took.as_secs_f64() * 1e3, resident >> 20);
     drained.record(|push| push(Event::Drain));
-    let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+    let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
     load::read_everything(&mut connection, &drained, client::CLIENTS as u32 + 1).map_err(words)?;
-    if !broker.stop(PATIENCE).map_err(words)? {
-        wrong.push("the broker did not stop well".to_owned());
+    if !broker.stop(TIMEOUT).map_err(words)? {
+        wrong.push("the broker did not stop cleanly".to_owned());
     }
     if cap.killed()? > 0 {
-        wrong.push("the system killed for want of memory".to_owned());
+        wrong.push("the OOM killer ran".to_owned());
     }
     let history = drained.into_parts().0;
     let report = checker::check(&history);
     let good = tell("flood", &report, &findings) && wrong.is_empty();
-    wrong.iter().for_each(|why| println!("  WRONG: {why}"));
+    wrong.iter().for_each(|why| println!("  FAILED: {why}"));
     if !good {
         fs::write(folder.join("history.txt"), history.to_text()).map_err(words)?;
     }
     Ok(good)
 }
 
-/// One after another, with the broker and the well-behaved alive through all of them.
+/// Runs the waves in order against the same broker and well-behaved clients.
 fn all_waves(
     plan: &FloodPlan,
     broker: &mut Broker,
@@ -233,7 +235,8 @@ fn all_waves(
         "wave", "answers", "p50 ms", "p99 ms", "later", "CPU s", "MiB", "files", "thr."
     );
     for (number, wave) in (0..).zip(waves::WAVES).filter(|(_, wave)| wave.name == "idle" || plan.wants(wave.name)) {
-        let field = Field::new((&*broker).into(), Duration::from_secs(plan.seconds), Rng::of(plan.seed, 100 + number));
+        let field =
+            WaveContext::new((&*broker).into(), Duration::from_secs(plan.seconds), Rng::of(plan.seed, 100 + number));
         pace.take();
         let done = AtomicBool::new(false);
         let pid = broker.pid();
@@ -264,26 +267,26 @@ fn all_waves(
         print!("{said}");
         said.clear();
         if answers.took_ms.is_empty() {
-            wrong.push(format!("in the wave {:?} the steady sender got no answer at all", wave.name));
+            wrong.push(format!("the steady sender got no response during the wave {:?}", wave.name));
         }
         if peak.threads > at_rest.threads + THREADS_MORE_MAX {
             wrong.push(format!("{} threads in the wave {:?}, {} at rest", peak.threads, wave.name, at_rest.threads));
         }
     }
     if shared.ending() {
-        return Err("the load ended by itself".to_owned());
+        return Err("the load stopped unexpectedly".to_owned());
     }
     let begin = Instant::now();
     waves::clear_up(broker.address)?;
     let mut now = Peak::now(broker.pid()).map_err(words)?;
-    while now.files > at_rest.files + FILES_MORE_MAX && begin.elapsed() < PATIENCE {
+    while now.files > at_rest.files + FILES_MORE_MAX && begin.elapsed() < TIMEOUT {
         std::thread::sleep(SAMPLE_PAUSE);
         now = Peak::now(broker.pid()).map_err(words)?;
     }
     if now.files > at_rest.files + FILES_MORE_MAX {
         wrong.push(format!("{} files are open after the waves, {} before", now.files, at_rest.files));
     }
-    // Members that joined and went are waited for until their sessions are over.
+    // Abandoned group members stay until their sessions expire.
     while now.resident_bytes > at_rest.resident_bytes + RESIDENT_MORE_BYTES && begin.elapsed() < SETTLING_TIME_MAX {
         std::thread::sleep(SAMPLE_PAUSE);
         now = Peak::now(broker.pid()).map_err(words)?;
@@ -301,21 +304,21 @@ fn all_waves(
     Ok(())
 }
 
-/// A broker without bounds under the waves that fill memory by sheer size: the system must kill it.
+/// Floods a broker without memory limits. The system must kill that broker.
 fn control(plan: &FloodPlan, cap: &MemoryCap, folder: &Path) -> Result<bool, String> {
     let broker_plan = broker_plan(plan, cap, folder, RAISED);
     let before = cap.killed()?;
-    let mut broker = Broker::start(&broker_plan, PATIENCE).map_err(words)?;
-    load::first_answer(&broker, PATIENCE).map_err(words)?;
-    let field = Field::new((&broker).into(), Duration::from_secs(plan.seconds.max(20)), Rng::of(plan.seed, 99));
-    // Once it is dead nobody takes the attackers' bytes: what they say then does not matter.
+    let mut broker = Broker::start(&broker_plan, TIMEOUT).map_err(words)?;
+    load::first_answer(&broker, TIMEOUT).map_err(words)?;
+    let field = WaveContext::new((&broker).into(), Duration::from_secs(plan.seconds.max(20)), Rng::of(plan.seed, 99));
+    // The attackers' errors are expected once the broker is dead.
     let _ = waves::half_sent(&field);
     let died = broker.wait_end(Duration::from_secs(5)).map_err(words)?.is_some();
     let killed = cap.killed()? - before;
     if died && killed > 0 {
-        println!("flood control: with bounds beyond the cap the system killed the broker, as it must");
+        println!("flood control: a broker with limits above the cap was OOM-killed, as expected");
         return Ok(true);
     }
-    println!("flood control: WRONG, a broker without bounds lived ({killed} kills): the rig would see nothing");
+    println!("flood control: FAILED, a broker without limits survived ({killed} kills), so the rig proves nothing");
     Ok(false)
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The machine's floors: what this machine can do at best, whatever broker runs on it. Measured in the same run as the brokers,
-//! because a virtual machine is not the same from one hour to the next.
+//! Measures the machine's floors: its best possible performance without a broker. Each benchmark run measures them
+//! again, because virtual machines vary by the hour.
 //!
-//! Owns: loopback, disk, memory and checksum figures, as single numbers with their names.
+//! Owns: loopback, disk, memory and checksum measurements.
 //! Must not know: any broker.
 
 use crate::relay::{self, Relayed};
@@ -16,17 +16,17 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Of the loads that call over a broker.
+/// The caller counts of the request-reply workloads.
 const CALLERS: [usize; 3] = [1, 8, 100];
 
-/// What is shorter is a clock read, an interrupt, or the system's own work.
+/// Shorter gaps come from clock reads, interrupts or the kernel.
 const GAP_MIN: Duration = Duration::from_millis(1);
 
 /// How long each part runs.
 #[derive(Clone, Copy, Debug)]
 pub struct FloorPlan {
     pub loopback: Duration,
-    /// All processors at work. A host that rations them does so after a second or so.
+    /// Time with all CPUs busy. A host starts throttling after about a second.
     pub busy: Duration,
     pub syncs: usize,
     pub sequential_bytes: u64,
@@ -42,7 +42,7 @@ impl FloorPlan {
         sequential_bytes: 2 << 30,
         memory_bytes: 256 << 20,
     };
-    /// The disk over so much that no cache in between holds it.
+    /// Writes enough to overflow any cache above the disk.
     pub const FULL: FloorPlan = FloorPlan { sequential_bytes: 6 << 30, ..FloorPlan::QUICK };
 }
 
@@ -72,9 +72,9 @@ impl Spread {
     }
 }
 
-/// How much of their time processors that are all at work do not run: the host has others to serve, or rations them.
+/// The time that busy CPUs lose to the host's other guests or throttling.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Stolen {
+pub struct StealTime {
     pub percent: f64,
     pub longest_ms: f64,
 }
@@ -84,23 +84,23 @@ pub struct Stolen {
 pub struct Floors {
     /// One connection, 64 KiB writes.
     pub loopback_mb_s: f64,
-    /// A 64-byte message there and back.
+    /// Round trip of a 64-byte message.
     pub loopback_turn: Spread,
-    /// Calls that a thread passes on, by the number of callers.
+    /// Calls through a minimal relay, by number of callers.
     #[serde(default)]
     pub relayed: Vec<Relayed>,
     #[serde(default)]
-    pub stolen: Option<Stolen>,
-    /// Written into a file whose blocks exist, then `fdatasync`.
+    pub stolen: Option<StealTime>,
+    /// An overwrite of allocated blocks, then `fdatasync`.
     pub sync_4_kib: Spread,
     pub sync_64_kib: Spread,
     /// A new file in 1 MiB writes, `fdatasync` every 64 MiB.
     pub sequential_write_mb_s: f64,
-    /// The same into a file whose blocks exist, `fdatasync` after each 1 MiB: what a write-ahead log in recycled files can reach.
+    /// Overwrites with `fdatasync` after each 1 MiB: the ceiling for a WAL in recycled files.
     pub recycled_write_mb_s: f64,
-    /// Blocks far larger than the caches.
+    /// Copies of blocks far larger than the CPU caches.
     pub memory_copy_mb_s: f64,
-    /// Over the same blocks.
+    /// Checksums over the same blocks.
     pub crc32c_mb_s: f64,
 }
 
@@ -123,7 +123,7 @@ pub fn measure(folder: &Path, plan: FloorPlan) -> io::Result<Floors> {
 }
 
 impl Floors {
-    /// Name and figure, for people.
+    /// Formats each measurement as name and value.
     pub fn rows(&self) -> Vec<(String, String)> {
         let spread = |spread: &Spread| {
             format!(
@@ -133,15 +133,15 @@ impl Floors {
         };
         let mut rows = vec![
             ("loopback, one connection, 64 KiB writes".into(), format!("{:.0} MB/s", self.loopback_mb_s)),
-            ("loopback, 64 bytes there and back".into(), spread(&self.loopback_turn)),
+            ("loopback, 64-byte round trip".into(), spread(&self.loopback_turn)),
         ];
         rows.extend(self.relayed.iter().map(|relayed| {
             let calls = format!("{}, {:.1} CPU s per million", spread(&relayed.calls), relayed.cpu_s_per_million);
-            (format!("a thread that only passes calls on, {} at a time", relayed.callers), calls)
+            (format!("a thread that only forwards calls, {} at a time", relayed.callers), calls)
         }));
-        rows.extend(self.stolen.map(|Stolen { percent, longest_ms }| {
-            let taken = format!("{percent:.1} % of the time they do not run, {longest_ms:.0} ms at most");
-            ("all processors at work".into(), taken)
+        rows.extend(self.stolen.map(|StealTime { percent, longest_ms }| {
+            let taken = format!("descheduled {percent:.1}% of the time, for up to {longest_ms:.0} ms");
+            ("all CPUs busy".into(), taken)
         }));
         rows.extend([
             ("4 KiB write + fdatasync, existing blocks".into(), spread(&self.sync_4_kib)),
@@ -208,7 +208,7 @@ fn loopback_turns(time: Duration) -> io::Result<Spread> {
     Ok(spread)
 }
 
-fn stolen(time: Duration) -> io::Result<Stolen> {
+fn stolen(time: Duration) -> io::Result<StealTime> {
     let count = thread::available_parallelism()?.get();
     let begin = Instant::now();
     let work = move || {
@@ -222,7 +222,7 @@ fn stolen(time: Duration) -> io::Result<Stolen> {
     };
     let threads: Vec<_> = (0..count).map(|_| thread::spawn(work)).collect();
     let gaps: Vec<Duration> = threads.into_iter().flat_map(|thread| thread.join().expect("no panic")).collect();
-    Ok(Stolen {
+    Ok(StealTime {
         percent: 100.0 * gaps.iter().sum::<Duration>().as_secs_f64() / (time.as_secs_f64() * count as f64),
         longest_ms: gaps.iter().max().map_or(0.0, |gap| gap.as_secs_f64() * 1e3),
     })

@@ -1,21 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A file system of ours under the real broker, which does to its files what disks do: it forgets syncs, tears, fails, stalls, and
-//! loses power.
+//! A FUSE file system that injects disk faults under the real broker: ignored fsyncs, torn writes, errors, stalls and
+//! power loss.
 //!
-//! Owns: the mount, the threads that answer the system's requests, which fault hits which request. Must not know: who uses the files,
-//! or what is in them. `files.rs` holds the files (in memory), `wire.rs` the bytes of the kernel's FUSE protocol (its version 7, as
-//! in the system's `fuse.h`), spoken straight over `/dev/fuse`: no library, no helper program; mounting takes root.
+//! Owns: the mount, the worker threads, matching faults to requests.
+//! Must not know: the users or contents of the files.
+//! Bounds: `files::BYTES_MAX` of data, `THREADS` concurrent requests.
 //!
-//! Every file is opened for direct IO, so that no page cache stands between the broker and a fault. A fault is a rule that waits for its
-//! request: which call, on which files, after how many. What it does is seen and waited for (`hits`), so no test needs a clock.
+//! `files.rs` holds the files in memory. `wire.rs` implements FUSE protocol 7 (`fuse.h`) directly over `/dev/fuse`,
+//! without a library or helper. Mounting needs root.
 //!
-//! Bounds: `files::BYTES_MAX` of data, `THREADS` requests at once.
+//! All files use direct IO, so no page cache hides a fault. A fault rule names a call, a kind of file and a count.
+//! Tests wait for `hits` instead of sleeping.
 
 pub mod files;
 mod wire;
 
 use checker::rng::Rng;
-use files::{Call, Errno, Files, Place};
+use files::{Call, Errno, FileRole, Files};
 use rustix::mount::{MountFlags, UnmountFlags};
 use std::ffi::CString;
 use std::fs::File;
@@ -27,32 +28,32 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use wire::{Answer, Request};
 
-/// Requests answered at once: so many can stall before the others wait behind them.
+/// Worker threads, and thus the number of requests that can stall at once.
 const THREADS: usize = 8;
 
-/// What happens to a request.
+/// The fault to inject into a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It fails. A failed sync has written some of what it covered; a later one does not make up for the rest.
+    /// The request fails. A failed fsync persists some pages, and later fsyncs skip the rest.
     Fails(Errno),
-    /// Of a write only the first half of its bytes is taken, and that is what the caller is told.
+    /// A write stores half of its bytes and returns that count.
     Short,
-    /// Of a write only a part is taken, and the caller is told that it failed.
+    /// A write stores a part and returns an error.
     Torn,
-    /// It waits until [`Mounted::release`], or until the power goes.
+    /// The request blocks until [`Mounted::release`] or a power loss.
     Stalls,
-    /// A sync says yes and does nothing.
+    /// An fsync succeeds without persisting anything.
     Forgotten,
 }
 
-/// A fault that waits for its request.
+/// Injects a fault into matching requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Rule {
     pub call: Call,
-    pub place: Place,
-    /// So many such requests go well before.
+    pub place: FileRole,
+    /// Matching requests to let through first.
     pub after: u64,
-    /// So many then do not.
+    /// Matching requests to hit after that.
     pub times: u64,
     pub fault: Fault,
 }
@@ -81,21 +82,21 @@ impl Shared {
     }
 }
 
-/// The disk: what stays when nothing is mounted.
+/// The disk's contents, which outlive a mount.
 pub struct Disk {
     shared: Arc<Shared>,
 }
 
 impl Disk {
-    /// An empty one.
+    /// Creates an empty disk.
     pub fn new() -> Disk {
         Disk { shared: Arc::new(Shared { state: Mutex::default(), changed: Condvar::new() }) }
     }
 
-    /// Mounts it on `at`, a directory.
+    /// Mounts the disk on the directory `at`.
     ///
     /// # Errors
-    /// Why that is impossible here.
+    /// The system does not permit the mount.
     pub fn mount(&self, at: &Path) -> io::Result<Mounted> {
         {
             let mut state = self.shared.lock();
@@ -116,7 +117,7 @@ impl Disk {
         Ok(Mounted { shared: self.shared.clone(), at: at.to_owned(), threads })
     }
 
-    /// The power was lost: what was not synced is gone, or half there. Nothing may be mounted.
+    /// Discards or tears unsynced data. The disk must be unmounted.
     pub fn lose_power(&self, rng: &mut Rng) {
         let mut state = self.shared.lock();
         state.rules.clear();
@@ -124,7 +125,7 @@ impl Disk {
     }
 }
 
-/// The disk while it is mounted. Dropping it takes the mount away.
+/// A mounted disk, unmounted on drop.
 pub struct Mounted {
     shared: Arc<Shared>,
     at: PathBuf,
@@ -132,12 +133,12 @@ pub struct Mounted {
 }
 
 impl Mounted {
-    /// Puts a fault where it will be met.
+    /// Adds a fault rule.
     pub fn plant(&self, rule: Rule) {
         self.shared.lock().rules.push(rule);
     }
 
-    /// Takes all faults away, and lets what stalls go on.
+    /// Removes all rules and resumes stalled requests.
     pub fn release(&self) {
         let mut state = self.shared.lock();
         state.rules.clear();
@@ -145,12 +146,12 @@ impl Mounted {
         self.shared.changed.notify_all();
     }
 
-    /// Waits until `count` requests more than `before` have met a fault. False when they did not in time.
-    pub fn wait_hits(&self, before: u64, count: u64, patience: Duration) -> bool {
+    /// Waits for `count` hits beyond `before`. Returns `false` on a timeout.
+    pub fn wait_hits(&self, before: u64, count: u64, time_limit: Duration) -> bool {
         let begin = Instant::now();
         let mut state = self.shared.lock();
         while state.hits < before + count {
-            let left = patience.saturating_sub(begin.elapsed());
+            let left = time_limit.saturating_sub(begin.elapsed());
             if left.is_zero() {
                 return false;
             }
@@ -159,22 +160,22 @@ impl Mounted {
         true
     }
 
-    /// Requests that have met a fault so far.
+    /// Number of requests that a fault has hit.
     pub fn hits(&self) -> u64 {
         self.shared.lock().hits
     }
 
-    /// From here on nothing is done any more: what waits, fails without effect. The mount can then go whatever was under way.
+    /// Fails all pending and future requests without effect, so an unmount cannot block.
     pub fn power_off(&self) {
         let mut state = self.shared.lock();
         state.power_off = true;
         self.shared.changed.notify_all();
     }
 
-    /// Takes the mount away. All users must be gone.
+    /// Unmounts the disk. All its users must have exited.
     ///
     /// # Errors
-    /// The system's reason, or threads that did not end.
+    /// The unmount failed, or a worker thread did not end.
     pub fn unmount(mut self) -> io::Result<()> {
         self.take_away()
     }
@@ -209,12 +210,12 @@ fn serve(device: &File, shared: &Shared) {
             Ok(0) => return,
             Ok(count) => count,
             Err(error) if error.raw_os_error() == Some(Errno::NODEV.0) => return,
-            // Interrupted, or the request was taken back.
+            // The read was interrupted, or the request was cancelled.
             Err(_) => continue,
         };
         let Some(request) = Request::parse(&buffer[..count]) else { continue };
         let Some(answer) = answer(&request, shared) else { continue };
-        // A caller that was killed meanwhile wants no answer.
+        // The caller may have been killed meanwhile.
         let _ = (&mut &*device).write(&answer.bytes(request.unique));
     }
 }
@@ -244,8 +245,8 @@ fn answer(request: &Request<'_>, shared: &Shared) -> Option<Answer> {
     wire::carry_out(request, &mut state.files, fault.filter(|fault| *fault != Fault::Stalls))
 }
 
-/// The first rule for such a request whose turn has come.
-fn take(rules: &mut Vec<Rule>, call: Call, place: Place) -> Option<Fault> {
+/// Advances the first matching rule and returns its fault, if due.
+fn take(rules: &mut Vec<Rule>, call: Call, place: FileRole) -> Option<Fault> {
     let at = rules.iter().position(|rule| rule.call == call && rule.place == place)?;
     let rule = &mut rules[at];
     if rule.after > 0 {

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What can be expected of Polylog beside a peer, and whether the medians keep it.
+//! Performance goals relative to a peer, and their evaluation against medians.
 //!
-//! Owns: the kinds of goals, how each is judged. Must not know: which workload has which, how figures are shown or taken.
-//! Polylog is always on its default settings, synced before the acknowledgement; the peer is unsynced where nothing else is said.
+//! Owns: the kinds of goals and their evaluation.
+//! Must not know: workloads, measurement, presentation.
+//!
+//! Polylog always syncs before acknowledging, as by default. The peer does not sync unless stated.
 
 use crate::cells;
 use crate::results::RunFigures;
@@ -46,13 +48,13 @@ impl Medians {
     }
 }
 
-/// Everything around one workload.
+/// All measurements for one workload.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
     pub polylog: Medians,
     pub peer: Medians,
     pub peer_synced: Medians,
-    /// Polylog in the workload before: the same with nobody beside it, or with little stored.
+    /// Polylog's baseline: the previous workload, without the cold reader or with little data.
     pub polylog_before: Medians,
     /// The disk's sequential rate in the same run.
     pub disk_mb_per_s: Option<f64>,
@@ -62,39 +64,38 @@ pub struct Figures {
 pub enum Bound {
     RateTimes(f64),
     RateTimesSynced(f64),
-    /// The smaller of so many times the peer and that part of the disk's sequential rate.
+    /// The smaller of a multiple of the peer's rate and a fraction of the disk's sequential rate.
     RateTimesOrDisk(f64, f64),
     DiskPart(f64),
     CpuMax(f64),
     P50Max(f64),
-    /// p99 and p99.9 each so many times the bare loop's at most.
+    /// The percentile is at most this multiple of the bare disk's.
     P99TimesBare(f64),
     P99_9TimesBare(f64),
     WrittenMax(f64),
-    /// p99 so many times what it is without the reader.
+    /// p99 is at most this multiple of p99 without the reader.
     P99TimesBefore(f64),
-    /// This part of what it is with little stored.
+    /// The rate is at least this fraction of the rate with little data.
     RatePartOfBefore(f64),
     P99Max(f64),
     P99Part(f64),
     MemoryPart(f64),
-    /// Bytes that memory grows by for each record.
+    /// Memory growth per record, in bytes.
     GrownMax(f64),
 }
 
-/// One goal judged.
+/// An evaluated goal.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Judged {
+pub struct GoalResult {
     pub goal: String,
     pub figure: String,
-    /// `None`: something that it needs was not measured.
+    /// `None` if a required value was not measured.
     pub met: Option<bool>,
 }
 
 impl Bound {
-    /// What is missing gives a judgement without a verdict.
-    /// `names`: of the peer, and of the peer when it syncs.
-    pub fn judge(self, figures: &Figures, names: [&str; 2]) -> Judged {
+    /// Evaluates the goal. `names` holds the names of the default and the syncing peer.
+    pub fn judge(self, figures: &Figures, names: [&str; 2]) -> GoalResult {
         let (mine, peer, short) = (&figures.polylog, &figures.peer, cells::short);
         let [name, synced] = names;
         let times = |factor: f64, of: Option<f64>| of.map(|of| factor * of);
@@ -130,7 +131,7 @@ impl Bound {
                 (format!("p99.9 <= {factor} x the bare sync's"), mine.p99_9_ms, limit, false, " ms")
             }
             Bound::WrittenMax(max) => {
-                let goal = "bytes written to the device a byte ingested".to_owned();
+                let goal = "write amplification at the device".to_owned();
                 (goal, mine.device_written_per_byte, Some(max), false, "")
             }
             Bound::P99TimesBefore(factor) => {
@@ -139,7 +140,7 @@ impl Bound {
             }
             Bound::RatePartOfBefore(part) => {
                 let limit = times(part, figures.polylog_before.records_per_s);
-                (format!("records/s >= {part} x those of the row before"), mine.records_per_s, limit, true, "/s")
+                (format!("records/s >= {part} x the previous row"), mine.records_per_s, limit, true, "/s")
             }
             Bound::P99Max(max) => ("p99".to_owned(), mine.p99_ms, Some(max), false, " ms"),
             Bound::P99Part(part) => {
@@ -147,7 +148,7 @@ impl Bound {
                 (format!("p99 <= {part} x {name}"), mine.p99_ms, limit, false, " ms")
             }
             Bound::GrownMax(max) => {
-                ("memory a record".to_owned(), mine.grown_bytes_per_record, Some(max), false, " bytes")
+                ("memory per record".to_owned(), mine.grown_bytes_per_record, Some(max), false, " bytes")
             }
             Bound::MemoryPart(part) => {
                 (format!("memory <= {part} x {name}"), mine.rss_mb, times(part, peer.rss_mb), false, " MB")
@@ -161,7 +162,7 @@ impl Bound {
         };
         let met = figure.zip(limit).map(|(figure, limit)| if at_least { figure >= limit } else { figure <= limit });
         let figure = figure.map_or("not measured".to_owned(), |figure| format!("{}{unit}", short(figure)));
-        Judged { goal, figure, met }
+        GoalResult { goal, figure, met }
     }
 }
 
@@ -180,9 +181,17 @@ mod tests {
         assert_eq!(judged(Bound::RateTimesOrDisk(2.0, 0.85), &figures), None);
         figures.peer.mb_per_s = Some(300.0);
         figures.disk_mb_per_s = Some(450.0);
-        assert_eq!(judged(Bound::RateTimesOrDisk(2.0, 0.85), &figures), Some(true), "382 of the disk is the smaller");
+        assert_eq!(
+            judged(Bound::RateTimesOrDisk(2.0, 0.85), &figures),
+            Some(true),
+            "the disk's 382 is the lower limit"
+        );
         figures.disk_mb_per_s = Some(1000.0);
-        assert_eq!(judged(Bound::RateTimesOrDisk(2.0, 0.85), &figures), Some(false), "600 of the peer is");
+        assert_eq!(
+            judged(Bound::RateTimesOrDisk(2.0, 0.85), &figures),
+            Some(false),
+            "the peer's 600 is the lower limit"
+        );
         figures.polylog.broker_cpu_s_per_million = Some(1.3);
         assert_eq!(judged(Bound::CpuMax(1.2), &figures), Some(false));
         assert_eq!(judged(Bound::CpuMax(1.3), &figures), Some(true));
@@ -194,7 +203,7 @@ mod tests {
         (figures.polylog.p50_ms, figures.polylog.records_per_s) = (Some(0.5), Some(300.0));
         figures.peer_synced.records_per_s = Some(100.0);
         let judged = |bound: Bound| bound.judge(&figures, ["a peer", "a peer, synced"]);
-        let expected = Judged { goal: "p50 <= 0.60 ms".to_owned(), figure: "0.50 ms".to_owned(), met: Some(true) };
+        let expected = GoalResult { goal: "p50 <= 0.60 ms".to_owned(), figure: "0.50 ms".to_owned(), met: Some(true) };
         assert_eq!(judged(Bound::P50Max(0.6)), expected);
         assert_eq!(judged(Bound::RateTimesSynced(5.0)).goal, "records/s >= 5 x a peer, synced = 500/s");
     }

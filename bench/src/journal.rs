@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a run beside a peer says and writes down as it goes: a line on the terminal and one in its file of results.
+//! Reports a benchmark's progress to the terminal and to its result file.
 //!
-//! Owns: when the machine's floors are measured, how widely runs may differ. Must not know: which peer it is.
+//! Owns: the timing of floor measurements, the tolerated spread.
+//! Must not know: the specific peer.
 
 use crate::cells::short;
 use crate::comparison::{Comparison, POLYLOG};
@@ -9,22 +10,22 @@ use crate::floors::{self, FloorPlan};
 use crate::results::{self, Line, Results, RunFigures};
 use std::path::{Path, PathBuf};
 
-/// Runs that differ by more than this part of the best call for more of them.
+/// More runs are needed if results differ by more than this fraction of the best.
 const SPREAD_MAX: f64 = 0.15;
 
-/// Of one bench.
+/// The record of one benchmark run.
 pub struct Journal {
     comparison: Comparison,
     root: PathBuf,
-    /// `None`: for a look, nothing is written.
+    /// `None` for an unrecorded run.
     results: Option<Results>,
     runs: Vec<RunFigures>,
-    /// What went wrong. Other workloads are measured all the same; the run fails at its end.
+    /// Failed workloads. The other workloads still run, and the benchmark fails at the end.
     failures: Vec<String>,
 }
 
 impl Journal {
-    /// Begins with where, when and what.
+    /// Starts the record with machine, time and commit.
     pub fn begin(comparison: Comparison, root: &Path, quick: bool, recorded: bool) -> Result<Journal, String> {
         let machine = results::machine(&comparison.run_name(quick), root);
         let path = root.join("bench").join("results").join(comparison.file_name(&machine));
@@ -62,7 +63,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Once while no broker is up, and once more at the end.
+    /// Measures the floors. Called before the brokers start and again at the end.
     pub fn floors(&mut self, folder: &Path, quick: bool) -> Result<(), String> {
         if self.results.is_none() {
             return Ok(());
@@ -86,10 +87,10 @@ impl Journal {
         })
     }
 
-    /// Renews the page.
+    /// Regenerates the page.
     ///
     /// # Errors
-    /// What went wrong on the way.
+    /// A workload failed, or the page cannot be written.
     pub fn end(self) -> Result<(), String> {
         if let Some(results) = &self.results {
             println!("results: {}", results.path.display());
@@ -119,7 +120,8 @@ fn one_line(run: &RunFigures) -> String {
         format!(", bare sync p99 {:.2} p99.9 {:.2} ms, {stalls} stalls", bare.p99_ms, bare.p99_9_ms)
     });
     format!(
-        "{} #{} {}: {}/s, {:.0} MB/s, CPU {:.2} broker / {:.2} client, RSS {:.0} MB{grown}, {:.1} bytes to the disk a byte{latency}{beside}{}",
+        "{} #{} {}: {}/s, {:.0} MB/s, CPU {:.2} broker / {:.2} client, RSS {:.0} MB{grown}, write amplification \
+         {:.1}{latency}{beside}{}",
         run.workload,
         run.pair,
         run.broker,

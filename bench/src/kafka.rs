@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Polylog beside Apache Kafka: the same clients, the same limits, the same machine, interleaved pairs in one run.
+//! Compares Polylog with Apache Kafka. Both get the same clients, limits and machine, in interleaved runs.
 //!
-//! Owns: the order of things, and how long they may take. Must not know: how a figure is taken (`measure`), what is run (`workload`), what is
-//! expected (`goals`), how it is shown (`table`).
+//! Owns: the schedule and its time limits.
+//! Must not know: measurement (`measure`), workloads (`workload`), goals (`goals`), tables.
 //!
-//! Polylog always runs on its default settings, so its acknowledgements mean "on disk". Apache Kafka's mean "in the page cache" on
-//! its defaults; where the table says "synced" the topic has `flush.messages=1`, which makes the two mean the same.
+//! Polylog always uses its defaults, so an ack means "on disk". Apache Kafka by default acks from the page cache. Its
+//! "synced" rows use `flush.messages=1`, which makes them comparable.
 
 pub mod apache;
 pub mod crowd;
@@ -30,45 +30,45 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use workload::{Client, Kind, Stage, WORKLOADS, Workload};
 
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Until all partitions of a new topic have their leader: thousands of them take Apache Kafka a while.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for leader election on a new topic. Apache Kafka is slow with thousands of partitions.
 const TOPIC_PATIENCE: Duration = Duration::from_secs(300);
-/// A run makes only one pair of what comes after this, so that a quick one ends within ten minutes and a full one within forty.
+/// Later workloads get only one pair, so a quick run ends within ten minutes and a full run within forty.
 const QUICK_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 const FULL_TIME_MAX: Duration = Duration::from_secs(33 * 60);
-/// And no second three pairs after this.
+/// No extra pairs start after this time.
 const MORE_PAIRS_TIME_MAX: Duration = Duration::from_secs(20 * 60);
-/// Begins nothing after this.
+/// Nothing starts after this time.
 const QUICK_END: Duration = Duration::from_secs(7 * 60);
 const FULL_END: Duration = Duration::from_secs(40 * 60);
-/// Pairs of a workload; a full run takes as many again where they differ widely.
+/// Pairs per workload. A full run doubles them if the results vary widely.
 const PAIRS: u32 = 3;
-/// A start on an empty directory is looked at so often, its memory so long after the first answer.
+/// Measured starts on an empty directory. Memory is sampled `IDLE` after the first response.
 const STARTS: u32 = 3;
 const IDLE: Duration = Duration::from_secs(2);
-/// What a fresh Apache Kafka does unrecorded before a run of its own: a virtual machine of Java's kind needs it.
+/// Unrecorded warm-up volume for a fresh JVM.
 const WARM_BYTES: u64 = 400_000_000;
-/// Deleted data is to be gone before the next run needs the space; the default is a minute.
+/// Free deleted data before the next run. The default delay is a minute.
 const APACHE_TOPIC: &[(&str, &str)] = &[("file.delete.delay.ms", "1000")];
 const APACHE_SYNCED_TOPIC: &[(&str, &str)] = &[("file.delete.delay.ms", "1000"), ("flush.messages", "1")];
 
 pub const APACHE: &str = "Apache Kafka";
 pub const APACHE_SYNCED: &str = "Apache Kafka, synced";
 
-/// What to do.
+/// Options of the Kafka benchmark.
 pub struct KafkaPlan {
     pub quick: bool,
     /// Only workloads whose names contain one of these; all when empty.
     pub only: Vec<String>,
     pub root: PathBuf,
     pub program: PathBuf,
-    /// Without the peer: for a look at Polylog alone. Nothing is written.
+    /// Run only Polylog, and record nothing.
     pub alone: bool,
-    /// Without Polylog: proves the clients against the reference. Nothing is written.
+    /// Run only the peer, to validate the clients, and record nothing.
     pub peer_only: bool,
-    /// For a look.
+    /// Run both brokers but record nothing.
     pub unrecorded: bool,
-    /// Of the row that writes without a pause.
+    /// Volume of the bulk workload.
     pub bulk_gb: f64,
 }
 
@@ -77,9 +77,9 @@ struct Bench {
     begin: Instant,
     journal: Journal,
     client: Option<NativeClient>,
-    /// Kafka's classes, where they can be had.
+    /// Apache Kafka's jars, if available.
     jars: Option<PathBuf>,
-    /// Where everything that a run needs lies, on the disk that is measured.
+    /// The working directory, on the disk under test.
     folder: PathBuf,
     /// The brokers that are up.
     polylog: Option<(Broker, Peer)>,
@@ -87,10 +87,10 @@ struct Bench {
     topics: u32,
 }
 
-/// Runs everything and writes results and table.
+/// Runs all workloads and writes the results and tables.
 ///
 /// # Errors
-/// A sentence: a broker or a client failed.
+/// A broker or a client failed.
 pub fn run(plan: KafkaPlan) -> Result<(), String> {
     let said = |error: std::io::Error| error.to_string();
     let folder = plan.root.join("target").join("bench");
@@ -151,11 +151,11 @@ pub fn run(plan: KafkaPlan) -> Result<(), String> {
     bench.starts()?;
     bench.journal.floors(&folder, bench.plan.quick)?;
     let _ = fs::remove_dir_all(folder.join("data"));
-    println!("{:.0} s in all", bench.begin.elapsed().as_secs_f64());
+    println!("{:.0} s in total", bench.begin.elapsed().as_secs_f64());
     bench.journal.end()
 }
 
-/// Rows and goals of its tables.
+/// The rows and goals of the Kafka tables.
 pub fn comparison() -> Comparison {
     let row = |workload: &Workload| Row {
         name: workload.name,
@@ -181,7 +181,7 @@ pub fn comparison() -> Comparison {
     }
 }
 
-/// A produce and what follows it share their topic.
+/// Groups each produce workload with the workloads that reuse its topic.
 fn groups() -> impl Iterator<Item = &'static [Workload]> {
     WORKLOADS.chunk_by(|_, next| next.follows())
 }
@@ -196,14 +196,14 @@ impl Bench {
         can && group.iter().any(|workload| self.wants_name(workload.name))
     }
 
-    /// Starts those of the two that are wanted, on empty directories.
+    /// Starts the requested brokers on empty directories.
     fn up(&mut self, polylog: bool, apache: bool) -> Result<(), String> {
         if polylog && !self.plan.peer_only {
             let plan = BrokerPlan::new(&self.plan.program, &self.folder.join("data").join("polylog"));
-            let broker = Broker::start(&plan, PATIENCE).map_err(|error| error.to_string())?;
-            let mut connection = Connection::open(broker.address, PATIENCE).map_err(|error| error.to_string())?;
+            let broker = Broker::start(&plan, TIMEOUT).map_err(|error| error.to_string())?;
+            let mut connection = Connection::open(broker.address, TIMEOUT).map_err(|error| error.to_string())?;
             if let Some(api) = connection.first_unsupported().map_err(|error| error.to_string())? {
-                return Err(format!("Polylog does not speak {api:?} as the raw client does"));
+                return Err(format!("Polylog does not support the raw client's version of {api:?}"));
             }
             let peer = Peer {
                 name: POLYLOG,
@@ -231,7 +231,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Stops what is up and removes its data.
+    /// Stops the brokers and removes their data.
     fn down(&mut self) -> Result<(), String> {
         let said = |error: std::io::Error| error.to_string();
         self.apache = None;
@@ -249,7 +249,7 @@ impl Bench {
         polylog.chain(self.apache.iter().map(|(_, peer)| peer)).cloned().collect()
     }
 
-    /// A few starts on empty directories, in turns.
+    /// Measures alternating starts on empty directories.
     fn starts(&mut self) -> Result<(), String> {
         if !self.wants_name("start") {
             return Ok(());
@@ -260,7 +260,7 @@ impl Bench {
                 let (broker, pid, first_answer) = match (&self.polylog, &self.apache) {
                     (Some((broker, _)), _) => {
                         let mut connection =
-                            Connection::open(broker.address, PATIENCE).map_err(|error| error.to_string())?;
+                            Connection::open(broker.address, TIMEOUT).map_err(|error| error.to_string())?;
                         connection.metadata(&[], false).map_err(|error| error.to_string())?;
                         (POLYLOG, broker.pid(), broker.started.elapsed())
                     }
@@ -282,7 +282,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Both brokers do some of everything once, unrecorded: a virtual machine of Java's kind needs it.
+    /// Runs a short unrecorded version of each workload on both brokers, because the JVM needs a warm-up.
     fn warm(&mut self, groups: &[&[Workload]]) -> Result<(), String> {
         for peer in self.peers() {
             for group in groups.iter().filter(|group| !matches!(group[0].kind, Kind::Latency { .. })) {
@@ -297,7 +297,7 @@ impl Bench {
         Ok(())
     }
 
-    /// One topic a broker that stays through all pairs, and a first unrecorded run on it.
+    /// Creates and warms one topic per broker for use in all pairs.
     fn kept_topics(&mut self, workload: &Workload) -> Result<Vec<(&'static str, String)>, String> {
         let mut topics = Vec::new();
         for peer in self.peers() {
@@ -327,7 +327,7 @@ impl Bench {
                 return Ok(());
             }
             if elapsed > end {
-                return self.journal.skip(group[0].name, "the run's time is over");
+                return self.journal.skip(group[0].name, "the run reached its time limit");
             }
             pair += 1;
             let mut order = [POLYLOG, APACHE];
@@ -363,7 +363,7 @@ impl Bench {
         Ok(())
     }
 
-    /// A group on one broker; on Apache Kafka its first workload once more with a sync before each acknowledgement, where it asks for that.
+    /// Runs a group on one broker. If requested, Apache Kafka repeats the first workload with an fsync before each ack.
     fn group_once(&mut self, group: &[Workload], broker: &str, pair: u32) -> Result<(), String> {
         let Some(peer) = self.peers().into_iter().find(|peer| peer.name == broker) else { return Ok(()) };
         let topic = self.make_topic(&group[0], &peer)?;
@@ -393,7 +393,7 @@ impl Bench {
         topic: &str,
         pair: u32,
     ) -> Result<(), String> {
-        // What earlier runs left dirty is written now and not during this one.
+        // Flush the dirty pages of earlier runs before measuring.
         rustix::fs::sync();
         std::thread::sleep(Duration::from_millis(if workload.follows() { 200 } else { 1_000 }));
         let records = records.unwrap_or(workload.records(self.plan.quick, self.plan.bulk_gb));
@@ -418,7 +418,7 @@ impl Bench {
         let topic = format!("{}-{}", workload.name, self.topics);
         with_connection(peer.address, |connection| {
             connection.create_topic(&topic, workload.partitions, peer.topic_settings)?;
-            // Apache Kafka answers before every partition has its leader, and lists leaders that do not know it yet.
+            // Apache Kafka responds before all partitions have leaders, and lists leaders that are not ready.
             let begin = Instant::now();
             let waits = |error: WireError| {
                 let WireError::Refused { code, .. } = &error else { return Err(error) };
@@ -447,6 +447,6 @@ fn with_connection(
     address: SocketAddr,
     act: impl FnOnce(&mut Connection) -> Result<(), WireError>,
 ) -> Result<(), String> {
-    let mut connection = Connection::open(address, PATIENCE).map_err(|error| error.to_string())?;
+    let mut connection = Connection::open(address, TIMEOUT).map_err(|error| error.to_string())?;
     act(&mut connection).map_err(|error| error.to_string())
 }

@@ -1,21 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The kill loop: `kill -9` under load, start again, and look for anything that was acknowledged or seen and is not there.
+//! The kill loop: `kill -9` under load, restart, and check that no acknowledged or observed data is missing.
 //!
-//! Owns: the rounds, the moments of the kills, the verdict. The rules about records and commits are the checker's (`checker`),
-//! shared with the simulator; those about topics, settings and groups are the keepers' (`keep.rs`).
-//! Must not know: how the broker keeps its promises.
+//! Owns: the rounds, the kill times, the verdict. The `checker` crate has the rules for records and commits; `keep.rs`
+//! covers topics, settings and groups.
+//! Must not know: the broker's internals.
 //!
-//! Rounds come in groups, each with settings and a data directory of its own: default settings, and a tail and WAL slots so small
-//! that every round spills, writes checkpoints and trims; one shard and two. Within a group rounds come in stretches, and after a
-//! stretch everything is read once more and the whole history of the group is judged.
+//! Rounds run in groups, each with its own settings and data directory. Groups cover one and two shards, with default
+//! sizes and with a tiny tail that spills every round. After each *stretch* of rounds, the loop reads everything and
+//! checks the group's whole history.
 //!
-//! One round: the broker starts on the same directory (one time in eight it is killed on the way and started again), answers,
-//! serves idempotent senders, plain senders, readers, clients that commit offsets (alone, and as members of a group) and keepers, all
-//! of which live on through the kills, makes one more topic, and is killed at a random moment. Together they send every request that
-//! the broker announces to clients of Kafka, and every method that AMQP has for a channel; in a run of [`ALL_ASKED_ROUNDS`] one that
-//! was never sent is a failure of its own.
+//! In each round the broker starts, serves, creates one more topic and is killed at a random time. One start in eight
+//! is also killed. Idempotent and plain senders, readers, committers and keepers keep running across kills.
 //!
-//! With a planted bug ([`control`]) the loop must see it.
+//! Together the clients send every advertised Kafka request and every AMQP channel method. From [`ALL_ASKED_ROUNDS`]
+//! rounds on, an unsent request is a failure. The loop must also detect planted bugs ([`control`]).
 
 pub mod committer;
 mod control;
@@ -43,22 +41,22 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use verdict::{Findings, Tally, percentile, show, tell};
 
-/// After so many rounds everything is read and judged.
+/// Rounds between full checks.
 const STRETCH_ROUNDS_MAX: u64 = 25;
-const PATIENCE: Duration = Duration::from_secs(30);
-/// In so many rounds every request that the broker announces must have been sent at least once.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// A run of this many rounds must send every advertised request.
 const ALL_ASKED_ROUNDS: u64 = 20;
-/// The kill falls into this range after the broker's first answer.
+/// Time range from the broker's first response to the kill.
 const LOAD_MS: std::ops::Range<u64> = 80..1_100;
 
-/// What to do.
+/// Options of the kill loop.
 pub struct KillPlan {
     pub rounds: u64,
     pub seed: u64,
     pub program: PathBuf,
-    /// A mistake to be switched on in a broker that was built with them.
+    /// A bug to enable in a broker built with planted bugs.
     pub planted: Option<String>,
-    /// Where data directories and the evidence of a failure lie.
+    /// Holds the data directories and the evidence of failures.
     pub folder: PathBuf,
 }
 
@@ -75,7 +73,7 @@ const GROUPS: [Group; 4] = [
     Group { name: "two shards, small tail", arguments: &["--shards", "2"], environment: SMALL_SETTINGS },
 ];
 
-/// What came out of all groups.
+/// The combined result of all groups.
 #[derive(Default)]
 struct Verdict {
     tally: Tally,
@@ -84,15 +82,15 @@ struct Verdict {
     restart_ms: Vec<f64>,
     served: Duration,
     data_bytes_max: u64,
-    /// Numbers of the requests that the broker announces.
+    /// The API keys that the broker advertises.
     announced: BTreeSet<i16>,
 }
 
-/// Runs all rounds and prints the verdict as the last line. True when nothing was wrong, or, with a planted bug, when the loop saw it.
+/// Runs all rounds and prints the verdict last. Returns `true` if all checks passed, or if the planted bug was
+/// detected.
 ///
 /// # Errors
-/// A sentence: the loop could not be carried out, and says nothing about the broker's promises, unless the broker did not start
-/// again, which is a failure too.
+/// The loop could not run, or the broker failed to restart.
 pub fn run(plan: &KillPlan) -> Result<bool, String> {
     println!("kill loop: {} rounds, seed {}", plan.rounds, plan.seed);
     match &plan.planted {
@@ -115,11 +113,12 @@ fn honest(plan: &KillPlan) -> Result<bool, String> {
     }
     let never = verdict.never_sent(plan.rounds);
     if verdict.kills_while_starting > 0 {
-        println!("{} more kills fell into a start", verdict.kills_while_starting);
+        println!("{} more kills happened during startup", verdict.kills_while_starting);
     }
     let restarts = &verdict.restart_ms;
     println!(
-        "restart to first answer p50/p99 {:.0}/{:.0} ms over {} starts, under {} clients, {:.0} records acknowledged a second served, data up to {} MB",
+        "restart to first response p50/p99 {:.0}/{:.0} ms over {} starts, {} clients, {:.0} records acknowledged per \
+         second of uptime, data up to {} MB",
         percentile(restarts, 0.5),
         percentile(restarts, 0.99),
         restarts.len(),
@@ -133,7 +132,7 @@ fn honest(plan: &KillPlan) -> Result<bool, String> {
 }
 
 impl Verdict {
-    /// Prints how often each request was sent, and names those that the broker announces and nobody sent.
+    /// Prints request counts and returns the advertised requests that were never sent.
     fn never_sent(&self, rounds: u64) -> Vec<String> {
         let sent = wire::sent();
         let words: Vec<String> =
@@ -146,16 +145,16 @@ impl Verdict {
         let never_asked = channel::sent().filter(|(_, count)| *count == 0).map(|(name, _)| name.to_owned());
         let never: Vec<String> = never.chain(never_asked).collect();
         if !never.is_empty() {
-            println!("what the broker knows and nobody sent: {}", never.join(", "));
+            println!("supported requests that were never sent: {}", never.join(", "));
         }
         if rounds < ALL_ASKED_ROUNDS { Vec::new() } else { never }
     }
 }
 
-/// A topic that one round made, to be found again after every later kill.
+/// A topic created in one round, which must survive all later kills.
 struct ExtraTopic {
     name: String,
-    /// What its first partition is called in the history.
+    /// The history's number for the first partition.
     first: u64,
     partitions: i32,
 }
@@ -177,7 +176,7 @@ fn run_group(plan: &KillPlan, index: u64, group: &Group, rounds: u64, verdict: &
         next_client: 1,
     };
     let mut left = rounds;
-    // The history is judged from its beginning each time: the last report has all, and findings are of one stretch each.
+    // Each report covers the whole history, but findings cover only one stretch.
     let mut last = Tally::default();
     let mut kept = Findings::default();
     while left > 0 {
@@ -205,7 +204,7 @@ struct GroupRun {
     begin: Instant,
     rng: Rng,
     broker: BrokerPlan,
-    /// Of all stretches, without the final readings.
+    /// The history of all stretches, without their final reads.
     history: History,
     extra: Vec<ExtraTopic>,
     next_client: u32,
@@ -247,7 +246,7 @@ impl GroupRun {
         Ok((checker::check(&judged), findings))
     }
 
-    /// Returns the broker of after the last kill, with all senders settled by it.
+    /// Runs the rounds. Returns the restarted broker after all sends have completed.
     fn rounds(&mut self, rounds: u64, shared: &Shared, client: u32, verdict: &mut Verdict) -> Result<Broker, String> {
         let mut extra_number = value::first_of_client(client);
         for _ in 0..rounds {
@@ -257,13 +256,14 @@ impl GroupRun {
             match self.make_topic(&broker, shared, client, &mut extra_number) {
                 Ok(()) => {}
                 Err(WireError::Io(error)) => return Err(format!("a connection broke before the kill: {error}")),
-                // A broker with its memory full says so: the round has no topic of its own. (After any other error it may have one, whose name is taken.)
+                // A throttled creation has no effect, so the round has no topic. After any other error, the topic may
+                // exist.
                 Err(WireError::Refused { code: Code::THROTTLING_QUOTA_EXCEEDED, .. }) => {}
                 Err(error) => shared.refuse(format!("the round's own topic: {error}")),
             }
             std::thread::sleep(until.saturating_duration_since(Instant::now()));
             if broker.has_ended() {
-                return Err(format!("the broker ended by itself:\n{}", process::tail_of(&self.broker.log)));
+                return Err(format!("the broker exited unexpectedly:\n{}", process::tail_of(&self.broker.log)));
             }
             verdict.served += serves.elapsed();
             shared.gone();
@@ -287,25 +287,25 @@ impl GroupRun {
             verdict.kills_while_starting += 1;
         }
         let restart = self.broker.data_dir.exists();
-        let broker = Broker::start(&self.broker, PATIENCE).map_err(|error| error.to_string())?;
+        let broker = Broker::start(&self.broker, TIMEOUT).map_err(|error| error.to_string())?;
         let answer =
-            load::first_answer(&broker, PATIENCE).map_err(|error| format!("no answer after the start: {error}"))?;
+            load::first_answer(&broker, TIMEOUT).map_err(|error| format!("no response after the start: {error}"))?;
         if restart {
             verdict.restart_ms.push(answer.as_secs_f64() * 1e3);
         }
         if verdict.announced.is_empty() {
-            let spoken = Connection::open(broker.address, PATIENCE).map_err(WireError::Io);
+            let spoken = Connection::open(broker.address, TIMEOUT).map_err(WireError::Io);
             let spoken = spoken.and_then(|mut connection| connection.api_versions());
-            let spoken = spoken.map_err(|error| format!("what is spoken: {error}"))?;
+            let spoken = spoken.map_err(|error| format!("ApiVersions: {error}"))?;
             verdict.announced.extend(spoken.into_iter().map(|(key, _, _)| key));
         }
         shared.serve_at(&broker);
         Ok(broker)
     }
 
-    /// Makes a topic and puts a few records into it, so that the catalog is under the kills too.
+    /// Creates a topic with a few records, so kills also test the catalog.
     fn make_topic(&mut self, broker: &Broker, shared: &Shared, client: u32, number: &mut u64) -> Result<(), WireError> {
-        let mut connection = Connection::open(broker.address, PATIENCE)?;
+        let mut connection = Connection::open(broker.address, TIMEOUT)?;
         let round = self.extra.len() as u64 + 1;
         let partitions = self.rng.within(1..4) as i32;
         let topic = ExtraTopic { name: format!("made-in-round-{round}"), first: round * 1_000, partitions };
@@ -334,7 +334,7 @@ impl GroupRun {
                 Some(answer) if answer.error.retriable() => shared.record(|push| push(Event::SendInfo { op })),
                 answer => {
                     shared.record(|push| push(Event::SendInfo { op }));
-                    shared.refuse(format!("a batch for {} was answered {answer:?}", topic.name));
+                    shared.refuse(format!("unexpected response to a batch for {}: {answer:?}", topic.name));
                 }
             }
         }
@@ -343,7 +343,7 @@ impl GroupRun {
     }
 
     fn drain(&self, broker: &Broker, shared: &Shared) -> Result<(), WireError> {
-        let mut connection = Connection::open(broker.address, PATIENCE)?;
+        let mut connection = Connection::open(broker.address, TIMEOUT)?;
         for topic in &self.extra {
             reader::drain(&mut connection, shared, &topic.name, topic.first, topic.partitions)?;
         }

@@ -1,10 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog-bench`: loads the real broker, kills it, and measures it beside its peers and beside the machine itself.
+//! `polylog-bench`: fault tests and benchmarks for the real broker.
 //!
-//! Owns: the command line. Each command is a module: `kill` (nothing acknowledged is lost), `power` (nor when the power goes), `rot` (damage at rest is found), `disk` (disks that are full or fail), `flood` (clients that mean no good, in little memory), `soak` (everything for an hour), `kafka` (beside Apache Kafka), `amqp` (beside RabbitMQ), `scale`
-//! (the engine's bounds at size), `floors` with `relay` (what the machine can do). Shared by them: `apart` (namespaces of its own), `fuse` (a disk of ours), `wire` (a raw client), `broker` (the program under test), `process` (`/proc`),
-//! `results` (one JSON line a run).
-//! Must not know: the broker's insides. It sees sockets, files and `/proc`.
+//! Owns: the command line.
+//! Must not know: the broker's internals. It sees only sockets, files and `/proc`.
+//!
+//! Each command is a module:
+//! - Fault tests: `kill`, `power`, `rot` (corruption at rest), `disk` (full and failing disks), `flood` (hostile
+//!   clients), `soak`.
+//! - Comparisons: `kafka` (with Apache Kafka), `amqp` (with RabbitMQ).
+//! - Measurements: `scale` (engine limits), `floors` and `relay` (hardware limits).
+//!
+//! Shared modules: `apart` (private namespaces), `fuse` (a faulty disk), `wire` (a raw client), `broker` (the program
+//! under test), `process` (`/proc`) and `results` (one JSON line per run).
 
 mod amqp;
 mod apart;
@@ -37,7 +44,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 #[derive(Parser)]
-#[command(name = "polylog-bench", about = "Load, kills and measurements for Polylog")]
+#[command(name = "polylog-bench", about = "Fault tests and benchmarks for Polylog")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -48,129 +55,129 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// kill -9 under load, start again, and look for what is lost
+    /// Kill the broker with SIGKILL under load, restart it and check for data loss
     Kill {
-        /// How many kills
+        /// Number of kills
         #[arg(long, default_value_t = 10)]
         rounds: u64,
-        /// Decides moments and sizes; threads and disks keep a will of their own [default: the clock]
+        /// Seed for timings and sizes; threads and disks stay nondeterministic [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
-        /// Switches on a mistake in a broker built with the feature `planted`, or each in turn (`all`): the loop must see it
+        /// Enable a planted bug, or `all` in turn, and require its detection (needs the `planted` feature)
         #[arg(long, value_name = "BUG")]
         planted: Option<String>,
     },
-    /// The broker in a machine of its own that loses its power under load; then a look for what is lost
+    /// Cut the power of a virtual machine under load and check for data loss
     Power {
-        /// How many cuts
+        /// Number of power cuts
         #[arg(long, default_value_t = 10)]
         cuts: u64,
-        /// Decides moments, sizes and what an unflushed disk keeps [default: the clock]
+        /// Seed for timings, sizes and which unflushed writes survive [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
-        /// Switches on a mistake in a broker built with the feature `planted`; its loss must be seen in nine of ten cuts
+        /// Enable a planted bug and require its detection in 9 of 10 cuts (needs the `planted` feature)
         #[arg(long, value_name = "BUG")]
         planted: Option<String>,
     },
-    /// Damage in a stopped data directory, piece after piece: each must be found, or harm nothing
+    /// Corrupt a stopped data directory and check that the damage is detected or harmless
     Rot {
-        /// How many pieces of damage
+        /// Number of corruptions
         #[arg(long, default_value_t = 1000)]
         count: u64,
-        /// Decides what is written and where it is damaged [default: the clock]
+        /// Seed for the data and the damage [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// Disks that are full, fail, tear, stall, forget and lose their power (needs root: it mounts)
+    /// Test full disks, I/O errors, torn writes, stalls and lost writes (needs root to mount)
     Disk {
-        /// Rounds with faults; 14 have one of each kind
+        /// Number of rounds; 14 rounds cover every kind of fault
         #[arg(long, default_value_t = 28)]
         rounds: u64,
-        /// Decides faults and moments; threads keep a will of their own [default: the clock]
+        /// Seed for faults and timings; threads stay nondeterministic [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
-        /// Only one part: full, faults, control
+        /// Run only one part: full, faults or control
         #[arg(long, value_name = "PART")]
         only: Option<String>,
     },
-    /// Floods of clients that mean no good against a broker in 512 MiB (needs root: it makes a memory group)
+    /// Flood a broker limited to 512 MiB with hostile clients (needs root for the cgroup)
     Flood {
-        /// How long each wave lasts
+        /// Duration of each wave
         #[arg(long, default_value_t = 15)]
         seconds: u64,
-        /// Decides places and sizes; threads keep a will of their own [default: the clock]
+        /// Seed for positions and sizes; threads stay nondeterministic [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
-        /// Only waves whose names contain this, and the idle ones; `control` is a broker without bounds that must die
+        /// Run only the idle waves and those matching this text; `control` runs a broker without limits, which must die
         #[arg(long, value_name = "WAVE")]
         only: Option<String>,
     },
-    /// Mixed load with kills, pauses and cut connections for an hour, and a look at what grows
+    /// Run a mixed load with kills, pauses and dropped connections, and check for leaks
     Soak {
-        /// How long
+        /// Duration of the run
         #[arg(long, default_value_t = 60)]
         minutes: u64,
-        /// Decides faults and moments; threads keep a will of their own [default: the clock]
+        /// Seed for faults and timings; threads stay nondeterministic [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// Beside Apache Kafka: throughput, CPU, latency
+    /// Compare throughput, CPU use and latency with Apache Kafka
     Kafka {
-        /// Within ten minutes
+        /// Finish within ten minutes
         #[arg(long)]
         quick: bool,
-        /// Only workloads whose names contain this (and what shares their topic); the table keeps its other rows
+        /// Run only workloads matching this text and those sharing their topic; other rows of the table are kept
         #[arg(long, value_name = "PART")]
         only: Vec<String>,
-        /// How much the bulk row writes [default: 10; 1 with --quick]; both brokers need that and half as much again on the disk, in turns
+        /// Data written by the bulk workload; needs 1.5 times as much disk space [default: 10, or 1 with --quick]
         #[arg(long, value_name = "GB")]
         bulk_gb: Option<f64>,
-        /// For a look: nothing is recorded
+        /// Do not record the results
         #[arg(long)]
         unrecorded: bool,
-        /// Polylog alone; nothing is recorded
+        /// Run only Polylog, without recording
         #[arg(long)]
         alone: bool,
-        /// Apache Kafka alone, to prove the clients; nothing is recorded
+        /// Run only Apache Kafka to validate the clients, without recording
         #[arg(long, conflicts_with = "alone")]
         peer_only: bool,
     },
-    /// Beside RabbitMQ over AMQP 0-9-1: throughput, CPU, latency, queues by the thousand (needs root: for the peer's namespaces)
+    /// Compare throughput, CPU use, latency and queue scaling with RabbitMQ (needs root for namespaces)
     Amqp {
-        /// Within ten minutes
+        /// Finish within ten minutes
         #[arg(long)]
         quick: bool,
-        /// Only workloads whose names contain this; the table keeps its other rows
+        /// Run only workloads matching this text; other rows of the table are kept
         #[arg(long, value_name = "PART")]
         only: Vec<String>,
-        /// For a look: nothing is recorded
+        /// Do not record the results
         #[arg(long)]
         unrecorded: bool,
-        /// Polylog alone; nothing is recorded
+        /// Run only Polylog, without recording
         #[arg(long)]
         alone: bool,
-        /// RabbitMQ alone, to prove the client; nothing is recorded
+        /// Run only RabbitMQ to validate the client, without recording
         #[arg(long, conflicts_with = "alone")]
         peer_only: bool,
     },
-    /// The engine's bounds: 100,000 partitions, 10 GB over 10,000 of them, starts of all kinds
+    /// Measure the engine at scale: 100,000 partitions, 10 GB over 10,000 partitions, and startup times
     Scale {
-        /// 1 GB instead of 10, and a tenth of the messages
+        /// Use 1 GB instead of 10, and a tenth of the messages
         #[arg(long)]
         quick: bool,
-        /// Only a queue of 100,000,000 messages: six minutes and 20 GB; the table keeps the rest
+        /// Run only the queue of 100,000,000 messages (six minutes, 20 GB); other rows of the table are kept
         #[arg(long, conflicts_with_all = ["quick", "only"])]
         large: bool,
-        /// Only groups whose names contain this; nothing is recorded
+        /// Run only groups matching this text, without recording
         #[arg(long, value_name = "PART")]
         only: Vec<String>,
-        /// Leaves the last data directory behind, for a look
+        /// Keep the last data directory for inspection
         #[arg(long)]
         keep: bool,
     },
-    /// What the machine can do at best: loopback, disk, memory
+    /// Measure the machine's limits: loopback, disk and memory
     Floors,
-    /// Writes the tables of docs/benchmarks.md from the recorded results
+    /// Regenerate the tables in docs/benchmarks.md from the recorded results
     Table,
 }
 
@@ -261,13 +268,13 @@ fn run(arguments: Arguments) -> Result<bool, String> {
     }
 }
 
-/// A seed for who gave none.
+/// The default seed.
 fn clock_seed() -> u64 {
     let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::from(clock.subsec_nanos())
 }
 
-/// The workspace around the current directory.
+/// The workspace that contains the current directory.
 fn workspace_root() -> Result<PathBuf, String> {
     let here = std::env::current_dir().map_err(|error| error.to_string())?;
     here.ancestors()

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a run cost: CPU time of broker, client, everything else and the host, bytes to the disk, taken before and after.
+//! Measures the cost of a run: bytes written, and the CPU time of the broker, the client, other processes and the host.
 //!
-//! Owns: the rule by which a run counts as disturbed. Must not know: what is run.
+//! Owns: the rule for when a run counts as disturbed.
+//! Must not know: the workload.
 
 use crate::outcome::ClientOutcome;
 use crate::process::{self, MachineCpu};
@@ -10,10 +11,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// A run is disturbed when others and the host took more than this part of the machine's time. Fixed before any run.
+/// A run is disturbed if other processes and steal time exceed this share of the CPU. Chosen before any run.
 pub const DISTURBED_PART_MAX: f64 = 0.15;
 
-/// Counts from here on.
+/// The counters at the start of a run.
 pub struct Meter {
     pid: u32,
     folder: PathBuf,
@@ -25,23 +26,23 @@ pub struct Meter {
     begin: Instant,
 }
 
-/// See the module.
-pub struct Spent {
+/// The resources that a run used.
+pub struct ResourceUse {
     pub broker_cpu_s: f64,
-    /// This program's.
+    /// CPU time of this program.
     pub own_cpu_s: f64,
-    /// Of everything that is neither broker nor client; the kernel's own write-back counts here.
+    /// CPU time of all other processes, including kernel writeback.
     pub other_cpu_s: f64,
     pub steal_s: f64,
     pub disturbed: bool,
-    /// Until all was clean again, by whomever.
+    /// Bytes that any process wrote to the device, up to the end of writeback.
     pub device_bytes: u64,
     /// See [`process::written_bytes`].
     pub process_bytes: Option<u64>,
 }
 
 impl Meter {
-    /// `pid` is the broker's; `folder` lies on the disk that it writes to.
+    /// `pid` is the broker's process, and `folder` is on the disk that it writes to.
     pub fn begin(pid: u32, folder: &Path) -> io::Result<Meter> {
         Ok(Meter {
             pid,
@@ -55,8 +56,8 @@ impl Meter {
         })
     }
 
-    /// `known_cpu_s`: what a client in a process of its own has used, which is no disturbance.
-    pub fn end(self, known_cpu_s: f64) -> io::Result<Spent> {
+    /// `known_cpu_s` is the CPU time of a separate client process, which does not count as disturbance.
+    pub fn end(self, known_cpu_s: f64) -> io::Result<ResourceUse> {
         let own_cpu_s = process::cpu_seconds(std::process::id())? - self.own_s;
         let (wall_s, machine) = (self.begin.elapsed().as_secs_f64(), MachineCpu::now()?);
         let broker_cpu_s = process::cpu_seconds(self.pid)? - self.broker_s;
@@ -67,7 +68,7 @@ impl Meter {
         rustix::fs::sync();
         let device_bytes = process::device_written_bytes(&self.folder).unwrap_or(0).saturating_sub(self.device_bytes);
         let process_bytes = process::written_bytes(self.pid).ok().zip(self.process_bytes);
-        Ok(Spent {
+        Ok(ResourceUse {
             broker_cpu_s,
             own_cpu_s,
             other_cpu_s,
@@ -79,12 +80,12 @@ impl Meter {
     }
 }
 
-impl Spent {
-    /// All of a run's figures but who ran what.
+impl ResourceUse {
+    /// The figures of a run, without its labels.
     pub fn figures(&self, outcome: &ClientOutcome, record_bytes: u64) -> RunFigures {
         let millions = outcome.records as f64 / 1e6;
         let bytes = (outcome.records * record_bytes) as f64;
-        // What has no bytes has no such figure.
+        // The figure is undefined for empty records.
         let a_byte = |count: u64| if record_bytes == 0 { 0.0 } else { count as f64 / bytes };
         RunFigures {
             records: outcome.records,

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a client saw of a run: counts, times, stalls. The same for a client of ours and for a program with a library in it.
+//! A client's view of a run: counts, latencies and stalls. Built-in and library clients share this format.
 //!
-//! Owns: how times become percentiles, what counts as a stall. Must not know: any protocol.
+//! Owns: percentiles and the definition of a stall.
+//! Must not know: any protocol.
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A time above it is listed. The librdkafka client has the same figure.
+/// Longer latencies are listed as stalls. The librdkafka client uses the same threshold.
 const STALL: Duration = Duration::from_millis(20);
-/// As many as that client lists.
+/// The librdkafka client uses the same limit.
 const STALLS_MAX: usize = 100;
 
 /// Percentiles.
@@ -24,7 +25,7 @@ pub struct Times {
     pub max_ms: f64,
 }
 
-/// Everything that a client can tell; the librdkafka client prints it as one line.
+/// A client's results. The librdkafka client prints them as one line.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct ClientOutcome {
@@ -36,28 +37,28 @@ pub struct ClientOutcome {
     pub end_to_end: Option<Times>,
     pub ack: Option<Times>,
     pub stalls: Vec<Slow>,
-    /// The longest time of each slice.
+    /// The worst latency of each slice.
     pub slice_worst_ms: Vec<f64>,
 }
 
-/// Slow ones in a row.
+/// A series of consecutive slow operations.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 pub struct Slow {
-    /// Since the beginning.
+    /// Time since the start of the run.
     pub at_ms: f64,
     pub ms: f64,
     pub count: u64,
 }
 
-/// What a load at full speed carried out.
+/// The result of an unthrottled load.
 pub struct LoadOutcome {
     pub records: u64,
     pub seconds: f64,
-    /// From a request sent to its answer, in microseconds.
+    /// Request latency in microseconds.
     pub answer_us: Histogram<u64>,
 }
 
-/// Microseconds up to a minute, three digits.
+/// A histogram of microseconds up to one minute, with three significant digits.
 pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 60_000_000, 3).expect("constant bounds")
 }
@@ -70,7 +71,7 @@ impl From<&LoadOutcome> for ClientOutcome {
 }
 
 impl From<&Histogram<u64>> for Times {
-    /// Of microseconds.
+    /// Converts a histogram of microseconds.
     fn from(us: &Histogram<u64>) -> Times {
         let ms = |part: f64| us.value_at_quantile(part) as f64 / 1e3;
         Times {
@@ -84,24 +85,24 @@ impl From<&Histogram<u64>> for Times {
     }
 }
 
-/// Times of a load that keeps a rate, in slices: each counts from the moment at which it was due, so a stall is charged to all that waited for it.
+/// Latencies of a fixed-rate load, in slices. Each counts from its scheduled time, which avoids coordinated omission.
 #[derive(Default)]
-pub struct Waits {
+pub struct LatencyRecorder {
     times: Vec<Duration>,
     stalls: Vec<Slow>,
     slice_worst_ms: Vec<f64>,
     last_slow: Duration,
 }
 
-/// The same, ended.
-pub struct Waited {
+/// The summary of those latencies.
+pub struct LatencySummary {
     pub times: Times,
     pub stalls: Vec<Slow>,
     pub slice_worst_ms: Vec<f64>,
 }
 
-impl Waits {
-    /// One that was due `since_begin`, in that slice.
+impl LatencyRecorder {
+    /// Records an operation that was scheduled at `since_begin`.
     pub fn add(&mut self, slice: usize, since_begin: Duration, took: Duration) {
         self.times.push(took);
         if self.slice_worst_ms.len() <= slice {
@@ -128,7 +129,7 @@ impl Waits {
         self.last_slow = since_begin;
     }
 
-    pub fn end(mut self) -> Waited {
+    pub fn end(mut self) -> LatencySummary {
         self.times.sort_unstable();
         let at = |part: f64| {
             let index = (self.times.len().saturating_sub(1) as f64 * part) as usize;
@@ -142,6 +143,6 @@ impl Waits {
             p99_9_ms: at(0.999),
             max_ms: at(1.0),
         };
-        Waited { times, stalls: self.stalls, slice_worst_ms: self.slice_worst_ms }
+        LatencySummary { times, stalls: self.stalls, slice_worst_ms: self.slice_worst_ms }
     }
 }

@@ -1,26 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The page of figures, `docs/benchmarks.md`: prose by hand, and between two marks what a command makes of its raw results.
+//! Updates `docs/benchmarks.md`, which has handwritten prose and generated tables between markers.
 //!
-//! Owns: where the page is, what the marks look like, that only what stands between them changes. Must not know: what a table says.
+//! Owns: the page's path and its markers. Only text between markers changes.
+//! Must not know: the content of the tables.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Puts `tables` between the marks of `command` and writes the page.
+/// Replaces the text between the markers of `command` with `tables`.
 ///
 /// # Errors
-/// A sentence: the page cannot be read or written, or has lost its marks.
+/// The page cannot be read or written, or its markers are missing.
 pub fn write(root: &Path, command: &str, tables: &str) -> Result<(), String> {
     let page = place(root);
     let text = read(&page)?;
     let renewed =
-        replace(&text, command, tables).ok_or_else(|| format!("{} has lost its marks of {command}", page.display()))?;
+        replace(&text, command, tables).ok_or_else(|| format!("{} lacks the markers of {command}", page.display()))?;
     fs::write(&page, renewed).map_err(|error| format!("{}: {error}", page.display()))?;
     println!("table: {}", page.display());
     Ok(())
 }
 
-/// Whether the page was made from the results that are there: a test of each table.
+/// Asserts that the page matches the recorded results.
 #[cfg(test)]
 pub fn assert_shown(root: &Path, command: &str, tables: &str) {
     let text = read(&place(root)).unwrap();
@@ -48,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_stands_between_the_marks_of_a_command_changes() {
+    fn only_the_text_between_markers_changes() {
         let marked = |tables: &str| {
             format!("before\n<!-- made by `x`: begin -->\n{tables}\n<!-- made by `x`: end -->\nafter `y`\n")
         };

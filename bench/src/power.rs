@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Power cuts: the real broker in a machine that loses its power under load, and a look for anything that was acknowledged or seen
-//! and is not there.
+//! Power-cut test: runs the real broker in a virtual machine, cuts the power under load, and checks for lost data.
 //!
-//! Owns: the cuts, their moments, the verdict. Load and rules are the kill loop's (`kill::load`, `checker`).
-//! Must not know: how the broker keeps its promises.
+//! Owns: the timing of the cuts and the verdict. The load and the rules come from `kill::load` and `checker`.
+//! Must not know: how the broker achieves durability.
 //!
-//! One cut: the machine boots, its file system replays its journal, the broker starts and answers; clients that live through all
-//! cuts load it over a forwarded port of loopback; one time in three the broker is first killed and serves again, so that what it
-//! found in the page cache and never synced itself is at stake; then QEMU is killed, which loses the guest's page cache, and the
-//! drive loses, or tears, what was not flushed (`drive.rs`). Most cuts fall into a flush with much behind it, and in half of the boots
-//! flushes are slow, so that there is much. After the last cut everything is read and judged.
+//! One cycle:
+//! 1. The machine boots, the file system replays its journal, and the broker starts.
+//! 2. Clients that outlive all cuts load it through a forwarded port.
+//! 3. One time in three the broker is killed and restarted. This tests data that it recovered from the page cache.
+//! 4. QEMU is killed, which drops the guest's page cache. The drive loses or tears unflushed writes (`drive.rs`).
 //!
-//! With a planted bug every cut has a disk and a verdict of its own, and the rig must see the loss in nine of ten.
+//! Most cuts hit a flush with much pending data. In half of the boots flushes are slow, so that data accumulates. After
+//! the last cut everything is read and checked.
+//!
+//! With a planted bug, every cut has its own disk and verdict. The rig must detect the loss in nine of ten.
 
 mod drive;
 mod guest;
@@ -32,44 +34,43 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// A guest without KVM on a machine with other work is slow. Nobody waits so long for one that does well.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// The cut comes when so many batches were acknowledged since the first answer, so that a slow machine is loaded as much as a fast
-/// one, and then after a moment in this range.
+/// Generous, because a guest without KVM is slow on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// Acknowledged batches before the cut. Counting batches gives slow and fast machines the same load.
 const LOAD_BATCHES: std::ops::Range<u64> = 10..300;
-/// And so many changes of topics, settings and groups.
+/// Acknowledged changes of topics, settings and groups before the cut.
 const LOAD_CHANGES: std::ops::Range<u64> = 1..40;
 const MOMENT_US: std::ops::Range<u64> = 0..200_000;
-/// Or after so long, whatever happened until then.
+/// Cut after this time regardless of progress.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(20);
-/// So many of a hundred cuts fall into a flush, the others come when they come.
+/// Percentage of cuts that are aimed at a flush.
 const CUTS_IN_FLUSH_PERCENT: u64 = 75;
-/// How much must be unflushed when that flush comes. A log that is synced often has little behind most of its flushes; a spill has much.
+/// Minimum unflushed sectors for the target flush. WAL flushes are mostly small, and spills are large.
 const SECTORS_MIN: [u64; 4] = [1, 16, 128, 1_024];
-/// If none comes in that time, the power goes anyhow.
+/// Cut anyway if no such flush arrives within this time.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(3);
-/// From the flush until the power is gone: what was under way arrives in the drive's cache.
+/// Delay between the flush and the cut, during which in-flight writes reach the drive's cache.
 const LAST_GASP_US: std::ops::Range<u64> = 0..20_000;
-/// What a slow flush takes.
+/// Duration of a slow flush.
 const FLUSH_US: std::ops::Range<u64> = 1_000..40_000;
-/// A guest whose kernel says nothing is started so often: on a busy host some do not boot.
+/// Boot attempts for a guest whose kernel prints nothing. Some fail to boot on a busy host.
 const BOOTS_MAX: u32 = 3;
-/// One time in so many the broker is killed and serves again before the cut.
+/// The broker is killed and restarted before one cut in this many.
 const KILL_ONE_IN: u64 = 3;
 const DISK_BYTES: u64 = 4 << 30;
 
-/// What to do.
+/// Options of the power-cut test.
 pub struct PowerPlan {
     pub cuts: u64,
     pub seed: u64,
     pub program: PathBuf,
-    /// A mistake to be switched on in a broker that was built with them: it must be seen.
+    /// A planted bug to enable. The rig must detect it.
     pub planted: Option<String>,
-    /// Where disks and the evidence of a failure lie.
+    /// Directory for disk images and failure evidence.
     pub folder: PathBuf,
 }
 
-/// What a broker's environment says.
+/// The broker's environment variables.
 type Settings = [(&'static str, &'static str)];
 
 struct Machine {
@@ -85,7 +86,7 @@ const MACHINES: [Machine; 4] = [
     Machine { name: "two shards, small tail", settings: SMALL_SETTINGS, shards: "2" },
 ];
 
-/// What came out.
+/// Totals over all cuts.
 #[derive(Default)]
 struct Verdict {
     cuts: u64,
@@ -98,10 +99,10 @@ struct Verdict {
     boot_answer_ms: Vec<f64>,
 }
 
-/// Runs all cuts and prints the verdict as the last line. True when nothing was wrong, or, with a planted bug, when the rig saw it.
+/// Runs all cuts and prints the verdict. Returns true if the run was clean, or if the planted bug was detected.
 ///
 /// # Errors
-/// A sentence: the rig could not be carried out, or the broker did not serve again, which is a failure too.
+/// The rig could not run, or the broker did not restart.
 pub fn run(plan: &PowerPlan) -> Result<bool, String> {
     let kernel = match image::provide(&plan.folder.join("power-kernel")) {
         Ok(kernel) => kernel,
@@ -126,7 +127,7 @@ pub fn run(plan: &PowerPlan) -> Result<bool, String> {
             initial: initial.clone(),
             disk: folder.join("disk.img"),
             log: folder.join("guest.log"),
-            // Short: the path of a socket has about a hundred bytes.
+            // A socket path is limited to about a hundred bytes.
             socket: std::env::temp_dir().join(format!("polylog-power-{}", std::process::id())),
             settings,
         }
@@ -141,7 +142,7 @@ pub fn run(plan: &PowerPlan) -> Result<bool, String> {
     Ok(good)
 }
 
-/// The broker as it is: a machine of each kind, with its share of the cuts.
+/// Tests the unmodified broker, dividing the cuts among the machine configurations.
 fn honest(plan: &PowerPlan, folder: &Path, machine: impl Fn(&Settings, &str) -> GuestPlan) -> Result<bool, String> {
     let mut verdict = Verdict::default();
     let count = MACHINES.len() as u64;
@@ -160,7 +161,7 @@ fn honest(plan: &PowerPlan, folder: &Path, machine: impl Fn(&Settings, &str) -> 
             break;
         }
     }
-    println!("{} flushes, {} cuts in one; in all cuts: {}", verdict.flushes, verdict.in_flush, verdict.cut);
+    println!("{} flushes, {} cuts during a flush; totals: {}", verdict.flushes, verdict.in_flush, verdict.cut);
     println!(
         "boot to first answer p50/p99 {:.0}/{:.0} ms, restart in the guest to first answer p50/p99 {:.0}/{:.0} ms",
         percentile(&verdict.boot_answer_ms, 0.5),
@@ -172,7 +173,7 @@ fn honest(plan: &PowerPlan, folder: &Path, machine: impl Fn(&Settings, &str) -> 
     Ok(verdict.tally.clean())
 }
 
-/// A broker that is meant to lose: a disk and a verdict for each cut.
+/// Tests a broker with a planted bug, using a new disk for each cut.
 fn control(
     plan: &PowerPlan,
     bug: &str,
@@ -185,8 +186,8 @@ fn control(
         image::write_disk(&guest.disk, DISK_BYTES)?;
         let mut verdict = Verdict::default();
         let mut rng = Rng::of(plan.seed, cut);
-        // At any moment: a flush that is waited for would make durable what the bug forgets.
-        // A start that is refused is not counted as a loss that was seen.
+        // Do not aim at a flush, which would persist the data that the bug fails to sync. A refused start does not
+        // count as a detected loss.
         let what = match life_of(&guest, 1, false, &mut rng, &folder.join("history.txt"), &mut verdict) {
             Ok((report, _)) => {
                 seen += u64::from(report.lost() > 0);
@@ -196,11 +197,11 @@ fn control(
         };
         println!("{bug}, cut {}: {what}", cut + 1);
     }
-    println!("{bug} planted: records were lost, and seen to be, in {seen} of {} cuts", plan.cuts);
+    println!("{bug} planted: data loss detected in {seen} of {} cuts", plan.cuts);
     Ok(seen * 10 >= plan.cuts * 9)
 }
 
-/// One machine from its first boot to the verdict after its last cut. A verdict that is not clean leaves `evidence` behind.
+/// Runs one machine from first boot to verdict. Writes `evidence` if there are violations.
 fn life_of(
     plan: &GuestPlan,
     cuts: u64,
@@ -216,7 +217,7 @@ fn life_of(
         load::start_with_keepers(scope, &shared, seed, 1);
         let outcome = cuts_of(plan, cuts, aimed, rng, &shared, verdict);
         if outcome.is_err() {
-            // The threads must not wait for a broker that does not come.
+            // Release the threads that are waiting for a broker.
             shared.abandon();
         }
         outcome
@@ -232,7 +233,7 @@ fn life_of(
     };
     let drained = Shared::new(history, begin);
     drained.record(|push| push(Event::Drain));
-    let read = Connection::open(guest.doors.kafka, PATIENCE).map_err(WireError::Io);
+    let read = Connection::open(guest.endpoints.kafka, TIMEOUT).map_err(WireError::Io);
     read.and_then(|mut connection| load::read_everything(&mut connection, &drained, load::CLIENTS_AND_KEEPERS + 1))
         .map_err(|error| format!("the last full reading failed: {error}"))?;
     drop(guest);
@@ -244,7 +245,8 @@ fn life_of(
     Ok((report, findings))
 }
 
-/// Returns the machine as it serves after the last cut, with all senders settled by it. `aimed`: cuts may wait for a flush.
+/// Returns the running machine after the last cut, once all senders have finished. With `aimed`, cuts may wait for a
+/// flush.
 fn cuts_of(
     plan: &GuestPlan,
     cuts: u64,
@@ -259,12 +261,12 @@ fn cuts_of(
         load_for(&mut guest, shared, rng)?;
         if rng.once_in(KILL_ONE_IN) {
             shared.gone();
-            guest.kill_broker(PATIENCE)?;
+            guest.kill_broker(TIMEOUT)?;
             shared.record(|push| push(Event::Restart { power_lost: false }));
-            guest.serve_again(PATIENCE)?;
+            guest.serve_again(TIMEOUT)?;
             verdict.answer_ms.push(first_answer(&guest)?);
             verdict.kills += 1;
-            shared.serve_at(guest.doors);
+            shared.serve_at(guest.endpoints);
             load_for(&mut guest, shared, rng)?;
         }
         let in_flush = aimed && rng.percent(CUTS_IN_FLUSH_PERCENT) && {
@@ -298,10 +300,10 @@ fn serve(
     let mut boots = 1;
     let mut pace = pace;
     let guest = loop {
-        match Guest::boot(plan, pace.take(), PATIENCE) {
-            // Not even its kernel has said a word: that is the host's doing, and nobody has touched the disk.
+        match Guest::boot(plan, pace.take(), TIMEOUT) {
+            // The kernel printed nothing, so the host is at fault and the disk is untouched.
             Err(why) if boots < BOOTS_MAX && fs::metadata(&plan.log).is_ok_and(|log| log.len() == 0) => {
-                println!("  a guest that did not boot is started again: {}", why.lines().next().unwrap_or_default());
+                println!("  restarting a guest that did not boot: {}", why.lines().next().unwrap_or_default());
                 boots += 1;
             }
             outcome => break outcome?,
@@ -311,7 +313,7 @@ fn serve(
     if again {
         verdict.boot_answer_ms.push(answer_ms);
     }
-    shared.serve_at(guest.doors);
+    shared.serve_at(guest.endpoints);
     Ok(guest)
 }
 
@@ -323,17 +325,17 @@ fn load_for(guest: &mut Guest, shared: &Shared, rng: &mut Rng) -> Result<(), Str
         std::thread::sleep(Duration::from_millis(10));
     }
     std::thread::sleep(Duration::from_micros(rng.within(MOMENT_US)));
-    if guest.lives() { Ok(()) } else { Err("the guest, or the broker in it, ended by itself".to_owned()) }
+    if guest.lives() { Ok(()) } else { Err("the guest or its broker exited unexpectedly".to_owned()) }
 }
 
-/// Milliseconds from the start to the first answer about data, the topic made when it is not there yet.
+/// Milliseconds from the start to the first data response. Creates the topic if needed.
 fn first_answer(guest: &Guest) -> Result<f64, String> {
-    ask(guest.doors.kafka).map_err(|error| format!("no answer after the start: {error}"))?;
+    ask(guest.endpoints.kafka).map_err(|error| format!("no response after the start: {error}"))?;
     Ok(guest.started.elapsed().as_secs_f64() * 1e3)
 }
 
 fn ask(address: SocketAddr) -> Result<(), WireError> {
-    let mut connection = Connection::open(address, PATIENCE)?;
+    let mut connection = Connection::open(address, TIMEOUT)?;
     match connection.list_offset(TOPIC, 0, LATEST) {
         Err(WireError::Refused { code: Code::UNKNOWN_TOPIC_OR_PARTITION, .. }) => {
             connection.create_topic(TOPIC, PARTITIONS as i32, &[])

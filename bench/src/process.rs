@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the kernel says about a process and about the machine: CPU seconds, memory, bytes written, time stolen.
+//! Process and machine statistics: CPU time, memory, bytes written and steal time.
 //!
-//! Owns: reading `/proc`, ending a child and seeing that it ended.
-//! Must not know: which program the process runs.
+//! Owns: reading `/proc`, and stopping child processes.
+//! Must not know: which program a process runs.
 
 use std::fs;
 use std::io;
@@ -11,13 +11,13 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 fn malformed(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{what} is not as expected"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("{what} is malformed"))
 }
 
-/// User and system time of a whole process, all its threads, ended ones too.
+/// User and system time of a process, including threads that have exited.
 pub fn cpu_seconds(pid: u32) -> io::Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The program's name stands in brackets and may itself hold blanks and brackets.
+    // The program name is in parentheses and may contain spaces and parentheses.
     let (_, rest) = stat.rsplit_once(')').ok_or_else(|| malformed("/proc/PID/stat"))?;
     let ticks: Vec<u64> = rest.split_whitespace().skip(11).take(2).filter_map(|field| field.parse().ok()).collect();
     match ticks[..] {
@@ -26,8 +26,8 @@ pub fn cpu_seconds(pid: u32) -> io::Result<f64> {
     }
 }
 
-/// What the threads of a process have run so far, to the microsecond. (`cpu_seconds` counts whole ticks: who wakes at every tick for a moment looks
-/// busy there.) Threads that have ended are not in it.
+/// Precise run time of a process's live threads. `cpu_seconds` counts whole ticks, which overstates a thread that wakes
+/// briefly on every tick.
 pub fn ran_seconds(pid: u32) -> io::Result<f64> {
     let mut nanos = 0;
     for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
@@ -38,27 +38,27 @@ pub fn ran_seconds(pid: u32) -> io::Result<f64> {
     Ok(nanos as f64 / 1e9)
 }
 
-/// Memory of a process that is in RAM now.
+/// The resident set size of a process.
 pub fn resident_bytes(pid: u32) -> io::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     kibibytes(&status, "VmRSS:").ok_or_else(|| malformed("/proc/PID/status"))
 }
 
-/// Entries of a folder of `/proc/PID`: `task` has the threads, `fd` the open files.
+/// Counts the entries in a subdirectory of `/proc/PID`, such as `task` or `fd`.
 pub fn entries(pid: u32, folder: &str) -> io::Result<u64> {
     Ok(fs::read_dir(format!("/proc/{pid}/{folder}"))?.count() as u64)
 }
 
-/// Open files whose path has not `part` in it; connections count too.
-pub fn open_files_but_of(pid: u32, part: &str) -> io::Result<u64> {
+/// Counts open files, including sockets, whose path does not contain `part`.
+pub fn open_files_excluding(pid: u32, part: &str) -> io::Result<u64> {
     let files = fs::read_dir(format!("/proc/{pid}/fd"))?.filter_map(Result::ok);
-    // One that is closed meanwhile has no target any more.
+    // A descriptor that was closed meanwhile has no target.
     let targets = files.filter_map(|file| fs::read_link(file.path()).ok());
     Ok(targets.filter(|target| !target.to_string_lossy().contains(part)).count() as u64)
 }
 
-/// Bytes written so far to the device under `folder`, by whomever. (A process's own count in `/proc/PID/io` is no use here: it counts
-/// every page of a large folio as written when one of them is.)
+/// Total bytes written to the device that holds `folder`. `/proc/PID/io` is unsuitable, because it counts a whole large
+/// folio when one page is written.
 pub fn device_written_bytes(folder: &Path) -> io::Result<u64> {
     let device = rustix::fs::stat(folder)?.st_dev;
     let (major, minor) = (rustix::fs::major(device).to_string(), rustix::fs::minor(device).to_string());
@@ -71,20 +71,20 @@ pub fn device_written_bytes(folder: &Path) -> io::Result<u64> {
     sectors.map(|sectors| sectors * 512).ok_or_else(|| malformed("/proc/diskstats"))
 }
 
-/// Bytes that a process has caused to be written, as the kernel counts them when pages become dirty or are written past the cache. For a
-/// process that writes through the page cache it counts every page of a large folio when one of them is touched: an upper bound.
+/// Bytes that a process dirtied or wrote directly. For buffered writes this is an upper bound, because the kernel
+/// counts whole large folios.
 pub fn written_bytes(pid: u32) -> io::Result<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/io"))?;
     let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes:"));
     bytes.and_then(|bytes| bytes.trim().parse().ok()).ok_or_else(|| malformed("/proc/PID/io"))
 }
 
-/// Takes a file, or all files under a folder, out of the page cache. Files that vanish meanwhile are none.
-pub fn forget_pages(path: &Path) -> io::Result<()> {
+/// Evicts a file or directory tree from the page cache. Ignores files that vanish meanwhile.
+pub fn evict_pages(path: &Path) -> io::Result<()> {
     let gone = |error: io::Error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) };
     if path.is_dir() {
         for entry in fs::read_dir(path)? {
-            forget_pages(&entry?.path())?;
+            evict_pages(&entry?.path())?;
         }
         return Ok(());
     }
@@ -97,7 +97,7 @@ pub fn forget_pages(path: &Path) -> io::Result<()> {
     }
 }
 
-/// What the files of a folder take on its disk. Files that vanish meanwhile are none.
+/// Disk usage of a directory. Ignores files that vanish meanwhile.
 pub fn folder_bytes(folder: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let entries = fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
@@ -124,9 +124,9 @@ fn ticks_per_second() -> f64 {
 /// CPU time of the whole machine since it started.
 #[derive(Clone, Copy, Debug)]
 pub struct MachineCpu {
-    /// All but idle and waiting for a disk.
+    /// Everything except idle and iowait.
     pub busy_s: f64,
-    /// Taken away by the host.
+    /// Steal time.
     pub steal_s: f64,
 }
 
@@ -145,7 +145,7 @@ impl MachineCpu {
     }
 }
 
-/// The machine in one line, for the head of a result.
+/// A one-line description of the machine.
 pub fn machine() -> String {
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let name =
@@ -156,14 +156,14 @@ pub fn machine() -> String {
     format!("{cores} cores ({name}), {memory_gib:.0} GiB, Linux {}", kernel.trim())
 }
 
-/// The first of `names` found in the search path.
+/// Finds a program in `PATH`.
 pub fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
 }
 
-/// Asks a child to end and waits; after `patience` it is killed. True when it ended by itself with success.
-pub fn stop(child: &mut Child, patience: Duration) -> io::Result<bool> {
+/// Asks a child to stop, and kills it after the timeout. Returns true if it exited successfully by itself.
+pub fn stop(child: &mut Child, time_limit: Duration) -> io::Result<bool> {
     if let Some(status) = child.try_wait()? {
         return Ok(status.success());
     }
@@ -171,7 +171,7 @@ pub fn stop(child: &mut Child, patience: Duration) -> io::Result<bool> {
         rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
     }
     let begin = Instant::now();
-    while begin.elapsed() < patience {
+    while begin.elapsed() < time_limit {
         if let Some(status) = child.try_wait()? {
             return Ok(status.success());
         }

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The least that calls over a broker cost on this machine: a thread that passes each message on and does nothing else. Callers with one call each
-//! under way, and one server that answers, are on another thread.
+//! Measures the minimum cost of RPC through a broker, using a thread that only forwards messages. A second thread runs
+//! the server and the callers, each with one call in flight.
 //!
-//! Owns: the relay, its callers, its processor time. Must not know: any broker or protocol.
-//! What comes to one socket in a round leaves it in one write, on both sides: no broker gets by with fewer system calls.
+//! Owns: the relay, its callers and its CPU time.
+//! Must not know: any broker or protocol.
+//!
+//! Both sides write once per socket per round, so no broker can use fewer system calls.
 
 use crate::floors::Spread;
 use rustix::event::{Timespec, epoll};
@@ -14,23 +16,23 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What a call with a body of 64 bytes has on AMQP's wire, about.
+/// Approximate AMQP wire size of a call with a 64-byte body.
 const MESSAGE_BYTES: usize = 192;
-/// Without a message for so long, something is wrong.
-const PATIENCE: Timespec = Timespec { tv_sec: 10, tv_nsec: 0 };
-/// The server's place among the sockets; callers follow.
+/// The run fails if no message arrives for this long.
+const TIMEOUT: Timespec = Timespec { tv_sec: 10, tv_nsec: 0 };
+/// The server's socket index. The callers follow it.
 const SERVER: usize = 0;
 
-/// Calls that went through the relay.
+/// The result of a relay run.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Relayed {
     pub callers: usize,
     pub calls: Spread,
-    /// Of the relay alone.
+    /// CPU time of the relay thread only.
     pub cpu_s_per_million: f64,
 }
 
-/// Calls for `time`.
+/// Makes calls for the duration `time`.
 pub fn run(callers: usize, time: Duration) -> io::Result<Relayed> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let (mut near, mut far) = (Vec::new(), Vec::new());
@@ -75,8 +77,8 @@ pub fn run(callers: usize, time: Duration) -> io::Result<Relayed> {
     Ok(Relayed { callers, calls: Spread::of(times, whole), cpu_s_per_million: cpu_s / calls as f64 * 1e6 })
 }
 
-/// Gives each message that comes to `route`, which tells to which socket it goes on, if to any. Ends when none of the `live` messages is left, or when
-/// the other side has gone.
+/// Forwards each message to the socket that `route` returns, if any. Ends when no `live` message is left or the peer
+/// closes.
 fn carry(
     streams: &[TcpStream],
     mut live: usize,
@@ -91,14 +93,14 @@ fn carry(
     let mut outputs = vec![Vec::new(); streams.len()];
     while live > 0 {
         events.clear();
-        epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), Some(&PATIENCE))?;
+        epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), Some(&TIMEOUT))?;
         if events.is_empty() {
             return Err(io::ErrorKind::TimedOut.into());
         }
         let mut waiting = Vec::new();
         for event in &events {
             let from = event.data.u64() as usize;
-            // Nobody has more than one message under way, so a read brings whole ones, or few bytes of one that comes at once.
+            // Each caller has one message in flight, so the rest of a partial message arrives immediately.
             let mut count = (&streams[from]).read(&mut input)?;
             if count == 0 {
                 return Ok(());

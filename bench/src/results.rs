@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Raw results: one JSON line a thing measured, so that every figure in `docs/benchmarks.md` can be traced to its run.
+//! Raw results, one JSON line per measurement. Every figure in `docs/benchmarks.md` can be traced to its run.
 //!
-//! Owns: the lines and their file. Must not know: how anything was measured.
+//! Owns: the line format and the file.
+//! Must not know: how anything was measured.
 
 use crate::floors::Floors;
 use crate::outcome::Times;
@@ -34,10 +35,10 @@ pub struct Machine {
     pub bench: String,
     pub unix_s: u64,
     pub date: String,
-    /// Of the broker under test.
+    /// The commit of the broker under test.
     pub commit: String,
     pub machine: String,
-    /// Load average before the first run: what else was going on.
+    /// Load average before the first run.
     pub load: String,
 }
 
@@ -55,7 +56,7 @@ pub struct RunFigures {
     pub workload: String,
     pub client: String,
     pub broker: String,
-    /// What was certain when the client got its answer.
+    /// The durability guarantee at the time of the acknowledgement.
     pub durable_at_ack: String,
     pub pair: u32,
     pub records: u64,
@@ -65,50 +66,50 @@ pub struct RunFigures {
     pub mb_per_s: f64,
     pub broker_cpu_s_per_million: f64,
     pub client_cpu_s_per_million: f64,
-    /// CPU seconds of everything that is neither broker nor client; the kernel's own write-back counts here.
+    /// CPU seconds of all other processes, including kernel writeback.
     pub other_cpu_s: f64,
     pub steal_s: f64,
     pub rss_mb: f64,
-    /// Bytes written to the device until all was clean again, by whomever, for each byte of records.
+    /// Device bytes written per payload byte, up to the end of writeback.
     pub device_written_per_byte: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_to_end: Option<Times>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ack: Option<Times>,
-    /// What the broker's process wrote for each byte of records, by `/proc/PID/io`: see [`crate::process::written_bytes`].
+    /// Bytes that the broker wrote per payload byte. See [`crate::process::written_bytes`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process_written_per_byte: Option<f64>,
-    /// What the broker's memory grew by for each record, where that is what is asked.
+    /// Broker memory growth per record, for workloads that measure it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grown_bytes_per_record: Option<f64>,
-    /// What a reader of old data beside the producers got.
+    /// Throughput of a concurrent reader of old data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cold_mb_per_s: Option<f64>,
-    /// A bare 4 KiB write and `fdatasync` at the same pace, in the pauses of this run.
+    /// Baseline: a 4 KiB write and `fdatasync` at the same rate, measured in the run's pauses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bare_sync: Option<Times>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalls: Vec<Stall>,
-    /// True when others and steal took more than the rule allows: left out of medians.
+    /// Other processes and steal time exceeded the limit, so medians exclude this run.
     pub disturbed: bool,
 }
 
-/// A time over 20 ms in a run that keeps a rate.
+/// A latency over 20 ms in a fixed-rate run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Stall {
-    /// The broker's, or the bare loop's.
+    /// True if the stall was in the baseline loop and not in the broker.
     pub bare: bool,
-    /// Since the beginning of the run, pauses counted.
+    /// Time since the start of the run, including pauses.
     pub at_ms: f64,
     /// The longest wait.
     pub ms: f64,
     /// Records, or writes, that waited over 20 ms.
     pub count: u64,
-    /// The longest time of the other in its slices before and after.
+    /// The other side's worst latency in the adjacent slices.
     pub other_ms: f64,
 }
 
-/// A figure of the engine at size, and the bound that it is to keep.
+/// A scale measurement and its limit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BoundFigure {
     pub group: String,
@@ -120,12 +121,12 @@ pub struct BoundFigure {
 }
 
 impl BoundFigure {
-    /// `None`: it has no bound.
+    /// Whether the value is within its limit. `None` if it has no limit.
     pub fn kept(&self) -> Option<bool> {
         self.max.map(|max| self.value <= max)
     }
 
-    /// With its unit.
+    /// Formats the value with its unit.
     pub fn shown(&self) -> String {
         let digits = match self.value {
             value if value.fract() == 0.0 && self.unit.is_empty() || value >= 100.0 => 0,
@@ -136,14 +137,14 @@ impl BoundFigure {
     }
 }
 
-/// A file of lines, written as they come.
+/// A results file, written line by line.
 pub struct Results {
     pub path: PathBuf,
     file: File,
 }
 
 impl Results {
-    /// Begins the file anew: older results live on in the repository's history.
+    /// Truncates the file. Older results remain in the Git history.
     pub fn create(path: &Path) -> io::Result<Results> {
         if let Some(folder) = path.parent() {
             fs::create_dir_all(folder)?;
@@ -158,13 +159,13 @@ impl Results {
     }
 }
 
-/// Reads a file of lines.
+/// Reads a results file.
 pub fn read(path: &Path) -> io::Result<Vec<Line>> {
     let text = fs::read_to_string(path)?;
     text.lines().map(|line| serde_json::from_str(line).map_err(io::Error::from)).collect()
 }
 
-/// Where, when and what.
+/// Describes the machine, the time and the commit.
 pub fn machine(bench: &str, root: &Path) -> Machine {
     let unix_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let commit = Command::new("git").arg("-C").arg(root).args(["rev-parse", "--short", "HEAD"]).output();

@@ -1,14 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Rot: a stopped data directory is damaged in one place, and what the real program makes of it is judged, again and again.
+//! Bit-rot test: repeatedly corrupts one place in a stopped data directory and checks how the real program reacts.
 //!
-//! Owns: the directory that is damaged, the kinds of damage, the verdict. Must not know: any layout; a place is chosen by file and
-//! byte only. (What a file is for follows from its folder.)
+//! Owns: the test directory, the kinds of damage and the verdict.
+//! Must not know: file layouts. Damage is placed by file and byte offset, and a file's role follows from its directory.
 //!
-//! For each piece of damage: `polylog fsck` looks, now and then `polylog salvage` copies, then the broker is started and everything
-//! is read. Damage is *found by* fsck, by the start (which is refused), or by a read (the protocol's corruption error); or it is
-//! harmless: nothing found it and every record is served as it was written. Wrong is: a record that is served and was never
-//! written there; a record that is not there and nothing says so; a topic that does not exist any more; a report that does not
-//! name the file; more lost in a read than the blocks that were hit; a salvage that loses more than it tells.
+//! After each corruption the rig runs `polylog fsck`, sometimes `polylog salvage`, and then starts the broker and reads
+//! everything. Damage must be detected by fsck, a refused start or a read error, or else be harmless.
+//!
+//! These are failures:
+//! - A record is served that was never written at that offset.
+//! - A record or topic is silently missing.
+//! - A report does not name the damaged file.
+//! - A read loses more than the damaged blocks.
+//! - Salvage loses more than it reports.
 
 mod damage;
 mod directory;
@@ -24,23 +28,23 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Salvage is tried once in so many.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Salvage runs for one corruption in this many.
 const SALVAGE_ONE_IN: u64 = 5;
 const WRONG_SHOWN_MAX: usize = 12;
-/// A read may lose the block that was hit, which is one batch where that is larger than a block; damage may reach into the next.
+/// A read may lose the damaged block and the next one. A block can be as large as a batch.
 const LOST_BYTES_MAX: u64 = 2 * directory::BATCH_BYTES_MAX;
 
-/// What to do.
+/// Options of the bit-rot test.
 pub struct RotPlan {
-    /// Pieces of damage.
+    /// Number of corruptions.
     pub count: u64,
     pub seed: u64,
     pub program: PathBuf,
     pub folder: PathBuf,
 }
 
-/// How often damage of one kind of file was found by what.
+/// Detection counts for one kind of file.
 #[derive(Default)]
 struct Row {
     pieces: u64,
@@ -51,19 +55,19 @@ struct Row {
     wrong: u64,
 }
 
-/// Runs all of it and prints the table. True when nothing was wrong.
+/// Runs the test and prints the table. Returns true if there were no failures.
 ///
 /// # Errors
-/// A sentence: the rig could not be carried out.
+/// The rig could not run.
 pub fn run(plan: &RotPlan) -> Result<bool, String> {
-    println!("rot: {} pieces of damage, seed {}", plan.count, plan.seed);
+    println!("rot: {} corruptions, seed {}", plan.count, plan.seed);
     let mut rows: BTreeMap<&'static str, Row> = BTreeMap::new();
     let mut wrong: Vec<String> = Vec::new();
     let folder = plan.folder.join(format!("rot-{}", plan.seed));
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let mut salvaged = 0;
-    // Directories of one shard and of two, a new one for each hundred pieces.
+    // Create a new directory, with one or two shards, every hundred corruptions.
     let mut made: Option<(PathBuf, Written)> = None;
     for number in 0..plan.count {
         if number % 100 == 0 {
@@ -100,12 +104,12 @@ pub fn run(plan: &RotPlan) -> Result<bool, String> {
     print_table(&rows);
     println!("salvage was tried on {salvaged} of them");
     for sentence in wrong.iter().take(WRONG_SHOWN_MAX) {
-        println!("  WRONG {sentence}");
+        println!("  FAILED {sentence}");
     }
     let pieces: u64 = rows.values().map(|row| row.pieces).sum();
     let harmless: u64 = rows.values().map(|row| row.harmless).sum();
     println!(
-        "{pieces} pieces of damage: {} found, {harmless} harmless, {} wrong",
+        "{pieces} corruptions: {} found, {harmless} harmless, {} wrong",
         pieces - harmless,
         rows.values().map(|row| row.wrong).sum::<u64>()
     );
@@ -161,9 +165,9 @@ fn judge(
         salvage(plan, path, written, damage, &mut verdict)?;
     }
     let broker = directory::broker(&plan.program, path, &[]);
-    // What earlier starts said is not about this one.
+    // Discard the log of earlier starts.
     let _ = fs::remove_file(&broker.log);
-    match Broker::start(&broker, PATIENCE) {
+    match Broker::start(&broker, TIMEOUT) {
         Err(error) => {
             verdict.start = true;
             let told = error.to_string();
@@ -189,7 +193,7 @@ fn judge(
     Ok(verdict)
 }
 
-/// Copies what is good into a new directory, and holds what is there against what it said.
+/// Salvages into a new directory and compares the result with salvage's report.
 fn salvage(
     plan: &RotPlan,
     path: &Path,
@@ -202,35 +206,35 @@ fn salvage(
     let arguments: [&std::ffi::OsStr; 4] = ["salvage".as_ref(), path.as_ref(), "--out".as_ref(), out.as_ref()];
     let (code, told) = tool(&plan.program, &arguments)?;
     if !matches!(code, Some(0 | 1)) {
-        // Without an identity, for one, there is nothing to go by; then it must say so.
+        // Salvage may give up, for example without an identity file, but it must name the cause.
         if !damage.is_named_in(&told) {
             verdict.wrong.push(format!("salvage ended with {code:?}: {}", told.trim()));
         }
         return Ok(());
     }
-    let broker = match Broker::start(&BrokerPlan::new(&plan.program, &out), PATIENCE) {
+    let broker = match Broker::start(&BrokerPlan::new(&plan.program, &out), TIMEOUT) {
         Ok(broker) => broker,
         Err(error) => {
-            verdict.wrong.push(format!("what was salvaged does not start: {error}"));
+            verdict.wrong.push(format!("the broker does not start on the salvaged directory: {error}"));
             return Ok(());
         }
     };
     let read = reading::salvaged(broker.address, written);
     broker.kill().map_err(|error| error.to_string())?;
     match read {
-        Err(why) => verdict.wrong.push(format!("reading what was salvaged: {why}")),
+        Err(why) => verdict.wrong.push(format!("reading the salvaged directory: {why}")),
         Ok(read) => {
             verdict.wrong.extend(read.wrong.into_iter().map(|sentence| format!("salvaged: {sentence}")));
             if (read.missing_records > 0 || !read.absent.is_empty()) && code == Some(0) {
                 let missing = read.missing_records;
-                verdict.wrong.push(format!("salvage lost {missing} records and says nothing is lost: {}", told.trim()));
+                verdict.wrong.push(format!("salvage lost {missing} records without reporting it: {}", told.trim()));
             }
         }
     }
     Ok(())
 }
 
-/// Runs an offline tool: exit code (none: a signal) and all it said.
+/// Runs an offline tool. Returns its exit code (`None` for a signal) and its output.
 fn tool(program: &Path, arguments: &[&std::ffi::OsStr]) -> Result<(Option<i32>, String), String> {
     let output =
         Command::new(program).args(arguments).output().map_err(|error| format!("{}: {error}", program.display()))?;

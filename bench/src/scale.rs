@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The engine's bounds at size: 100,000 partitions in two shapes, 10 GB stored over 10,000 partitions, queues and messages by the million,
-//! starts of all kinds.
+//! Measures the engine at scale: 100,000 partitions in two shapes, 10 GB over 10,000 partitions, many queues, millions
+//! of messages, and startup times.
 //!
-//! Owns: the order of things, the bounds. Must not know: how many topics are made at once or how load is spread (`load`), how a start is taken apart
-//! (`starts`), what the broker says of itself (`scrape`), what is done over AMQP (`queues`), how it is shown (`table`).
+//! Owns: the order of the measurements and their limits.
+//! Must not know: the details of load (`load`), startup timing (`starts`), metrics (`scrape`), AMQP (`queues`) or
+//! output (`table`).
 //!
-//! A bound is one line in `bench/results/scale.jsonl`: the figure, and where there is a bound, whether it was kept. Times are of
-//! the whole way a client sees: from the start of the process, over its sockets.
+//! Each measurement is one line in `bench/results/scale.jsonl`, with its limit if it has one. Times are measured at the
+//! client and include process startup and the network.
 
 mod load;
 mod queues;
@@ -23,24 +24,24 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(300);
-/// For a clean stop, which the broker itself bounds at 4.5 s.
-const STOP_PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// Timeout for a clean stop. The broker's own deadline is 4.5 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What to do.
+/// Options of the scale benchmark.
 pub struct ScalePlan {
     pub quick: bool,
-    /// Only what takes long and 20 GB; it has results of its own.
+    /// Run only the long 20 GB case, which has its own results file.
     pub large: bool,
     pub root: PathBuf,
     pub program: PathBuf,
-    /// Only groups whose names contain one of these; all when empty. Else nothing is recorded.
+    /// If not empty, run only the matching groups and record nothing.
     pub only: Vec<String>,
-    /// Leaves the last data directory behind.
+    /// Keep the last data directory.
     pub keep: bool,
 }
 
-/// Topics and partitions of each.
+/// A number of topics and of partitions per topic.
 #[derive(Clone, Copy)]
 struct Shape {
     name: &'static str,
@@ -52,7 +53,7 @@ const SHAPES: [Shape; 2] = [
     Shape { name: "1,000 topics of 100 partitions", topics: 1_000, partitions: 100 },
     Shape { name: "10 topics of 10,000 partitions", topics: 10, partitions: 10_000 },
 ];
-/// What the stored bytes are spread over.
+/// The shape of the stored-data case.
 const STORED: Shape = Shape { name: "stored", topics: 10, partitions: 1_000 };
 
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
@@ -62,7 +63,7 @@ const IDLE: Duration = Duration::from_secs(10);
 
 const CREATED_S_MAX: f64 = 60.0;
 const PARTITION_BYTES_MAX: f64 = 1024.0;
-/// No partition has a file of its own; a checkpoint may just be open when they are counted.
+/// Partitions need no files of their own, but a checkpoint may be open during the count.
 const FILES_MORE_MAX: f64 = 8.0;
 const RESTART_S_MAX: f64 = 2.0;
 const START_S_MAX: f64 = 0.3;
@@ -78,19 +79,19 @@ impl Shape {
     }
 }
 
-/// What a process holds.
-struct Holds {
+/// Resource usage of a process.
+struct ProcessUsage {
     rss_bytes: u64,
     threads: u64,
     files: u64,
 }
 
-impl Holds {
-    /// Two looks that agree: a connection that was closed is a file of the broker's until it has noticed. Slots of the log do not count: after
-    /// a first start they are still being made, one after another.
-    fn of(broker: &Broker) -> io::Result<Holds> {
+impl ProcessUsage {
+    /// Samples until two readings agree, because the broker takes a moment to notice closed connections. Excludes WAL
+    /// slots, which are still being created after a first start.
+    fn of(broker: &Broker) -> io::Result<ProcessUsage> {
         let pid = broker.pid();
-        let look = || io::Result::Ok((process::entries(pid, "task")?, process::open_files_but_of(pid, "/wal/")?));
+        let look = || io::Result::Ok((process::entries(pid, "task")?, process::open_files_excluding(pid, "/wal/")?));
         let mut last = look()?;
         for _ in 0..LOOKS_MAX {
             std::thread::sleep(BETWEEN_LOOKS);
@@ -100,19 +101,19 @@ impl Holds {
             }
             last = next;
         }
-        Ok(Holds { rss_bytes: process::resident_bytes(pid)?, threads: last.0, files: last.1 })
+        Ok(ProcessUsage { rss_bytes: process::resident_bytes(pid)?, threads: last.0, files: last.1 })
     }
 }
 
-/// What others and the shard itself feel of something.
-struct Meanwhile {
-    others: load::Others,
+/// Measures how an operation delays other clients and the shard.
+struct ImpactProbe {
+    others: load::LatencyProbe,
     before: scrape::Scrape,
 }
 
-impl Meanwhile {
-    fn begin(broker: &Broker, topic: &str) -> Result<Meanwhile, String> {
-        Ok(Meanwhile { others: load::Others::start(broker.address, topic), before: scrape::look(broker)? })
+impl ImpactProbe {
+    fn begin(broker: &Broker, topic: &str) -> Result<ImpactProbe, String> {
+        Ok(ImpactProbe { others: load::LatencyProbe::start(broker.address, topic), before: scrape::look(broker)? })
     }
 }
 
@@ -123,10 +124,10 @@ struct Bench {
     group: String,
 }
 
-/// Runs everything, writes results and table, and says what missed its bound. True when nothing did.
+/// Runs all measurements and writes the results and the table. Returns true if all limits were met.
 ///
 /// # Errors
-/// A sentence: the broker failed, or lost something.
+/// The broker failed or lost data.
 pub fn run(plan: ScalePlan) -> Result<bool, String> {
     let said = |error: io::Error| error.to_string();
     let folder = plan.root.join("target").join("bench").join("scale");
@@ -143,13 +144,13 @@ pub fn run(plan: ScalePlan) -> Result<bool, String> {
     let mut bench = Bench { plan, results, figures: Vec::new(), group: String::new() };
     bench.push(Line::Machine(results::machine(name, &bench.plan.root)))?;
     let outcome = bench.all(&folder);
-    // Whatever happened, the next one needs the space.
+    // Free the disk space even after a failure.
     match bench.plan.keep {
         true => println!("kept: {}", folder.display()),
         false => drop(fs::remove_dir_all(&folder)),
     }
     outcome?;
-    println!("{:.0} s in all", begin.elapsed().as_secs_f64());
+    println!("{:.0} s in total", begin.elapsed().as_secs_f64());
     if let Some(results) = &bench.results {
         println!("results: {}", results.path.display());
         table::write(&bench.plan.root)?;
@@ -159,7 +160,7 @@ pub fn run(plan: ScalePlan) -> Result<bool, String> {
         .iter()
         .filter_map(BoundFigure::kept)
         .fold((0, 0), |(kept, bounds), is_kept| (kept + u32::from(is_kept), bounds + 1));
-    println!("{kept} of {bounds} bounds kept");
+    println!("{kept} of {bounds} limits met");
     Ok(kept == bounds)
 }
 
@@ -171,7 +172,7 @@ impl Bench {
         }
     }
 
-    /// Begins a group of figures; false when it is not wanted.
+    /// Starts a group of measurements. Returns false if the group is filtered out.
     fn begin(&mut self, group: &str) -> bool {
         let wanted = self.plan.only.is_empty() || self.plan.only.iter().any(|part| group.contains(part.as_str()));
         if wanted {
@@ -243,7 +244,7 @@ impl Bench {
         let mut rss_bytes = 0;
         for _ in 0..STARTS {
             let plan = self.fresh(folder, "empty");
-            let broker = Broker::start(&plan, PATIENCE).map_err(|error| error.to_string())?;
+            let broker = Broker::start(&plan, TIMEOUT).map_err(|error| error.to_string())?;
             let mut connection = connect(&broker)?;
             connection.api_versions().map_err(|error| error.to_string())?;
             seconds.push(broker.started.elapsed().as_secs_f64());
@@ -259,41 +260,41 @@ impl Bench {
     fn partitions(&mut self, folder: &Path, shape: Shape) -> Result<(), String> {
         let said = |error: io::Error| error.to_string();
         let plan = self.fresh(folder, "partitions");
-        let broker = Broker::start(&plan, PATIENCE).map_err(|error| error.to_string())?;
+        let broker = Broker::start(&plan, TIMEOUT).map_err(|error| error.to_string())?;
         let mut connection = connect(&broker)?;
-        // One of everything first, so that what the first use of a path takes is not counted.
+        // Warm up every path, so that first-use costs are excluded.
         let warm = Shape { name: "warm", topics: 1, partitions: 1 };
         load::create(&mut connection, |_| "warm".to_owned(), warm)?;
         load::spread(&broker, &["warm".to_owned()], 1, 1)?;
         scrape::look(&broker)?;
-        let before = Holds::of(&broker).map_err(said)?;
+        let before = ProcessUsage::of(&broker).map_err(said)?;
 
-        let meanwhile = Meanwhile::begin(&broker, "warm")?;
+        let meanwhile = ImpactProbe::begin(&broker, "warm")?;
         let cpu = process::cpu_seconds(broker.pid()).map_err(said)?;
         let begin = Instant::now();
         load::create(&mut connection, |number| shape.topic(number), shape)?;
         let created = begin.elapsed().as_secs_f64();
         let cpu = process::cpu_seconds(broker.pid()).map_err(said)? - cpu;
         self.bound("created", created, "s", CREATED_S_MAX)?;
-        self.figure("broker CPU for it", cpu, "s")?;
+        self.figure("broker CPU time", cpu, "s")?;
         self.meanwhile(&broker, meanwhile)?;
-        let after = Holds::of(&broker).map_err(said)?;
+        let after = ProcessUsage::of(&broker).map_err(said)?;
         let grown = after.rss_bytes.saturating_sub(before.rss_bytes) as f64;
-        self.bound("memory an idle partition", grown / f64::from(shape.count()), "bytes", PARTITION_BYTES_MAX)?;
+        self.bound("memory per idle partition", grown / f64::from(shape.count()), "bytes", PARTITION_BYTES_MAX)?;
         self.bound("threads more", after.threads.abs_diff(before.threads) as f64, "", 0.0)?;
-        self.bound("open files more", after.files.abs_diff(before.files) as f64, "", FILES_MORE_MAX)?;
+        self.bound("additional open files", after.files.abs_diff(before.files) as f64, "", FILES_MORE_MAX)?;
 
-        let meanwhile = Meanwhile::begin(&broker, "warm")?;
+        let meanwhile = ImpactProbe::begin(&broker, "warm")?;
         let begin = Instant::now();
         let (topics, partitions) = connection.metadata_of_all().map_err(|error| error.to_string())?;
         let seconds = begin.elapsed().as_secs_f64();
         if partitions < shape.count() as usize {
-            return Err(format!("Metadata tells of {partitions} partitions in {topics} topics"));
+            return Err(format!("Metadata reports {partitions} partitions in {topics} topics"));
         }
-        self.figure("Metadata of everything", seconds * 1e3, "ms")?;
+        self.figure("Metadata for all topics", seconds * 1e3, "ms")?;
         self.meanwhile(&broker, meanwhile)?;
 
-        let meanwhile = Meanwhile::begin(&broker, "warm")?;
+        let meanwhile = ImpactProbe::begin(&broker, "warm")?;
         let begin = Instant::now();
         let produced = load::spread(&broker, &self.some_topics(shape), shape.partitions, 100)?;
         self.figure(
@@ -305,19 +306,19 @@ impl Bench {
         drop(connection);
 
         let scrape = scrape::look(&broker)?;
-        self.figure("a look at /metrics", scrape.seconds * 1e3, "ms")?;
+        self.figure("one scrape of /metrics", scrape.seconds * 1e3, "ms")?;
         self.figure("- of", scrape.bytes as f64 / 1e3, "KB")?;
         let ran = process::ran_seconds(broker.pid()).map_err(said)?;
         std::thread::sleep(IDLE);
         let ran = process::ran_seconds(broker.pid()).map_err(said)? - ran;
-        self.figure("broker CPU while idle", ran / IDLE.as_secs_f64() * 1e3, "ms a second")?;
+        self.figure("broker CPU while idle", ran / IDLE.as_secs_f64() * 1e3, "ms per second")?;
 
         let begin = Instant::now();
         stop(broker)?;
         self.figure("clean stop", begin.elapsed().as_secs_f64(), "s")?;
         let broker = self.restart(&plan, "clean", shape)?;
         let rss_bytes = process::resident_bytes(broker.pid()).map_err(said)?;
-        self.figure("memory after it", rss_bytes as f64 / 1e6, "MB")?;
+        self.figure("memory afterwards", rss_bytes as f64 / 1e6, "MB")?;
         broker.kill().map_err(said)?;
         let broker = self.restart(&plan, "after kill -9", shape)?;
         stop(broker)?;
@@ -328,18 +329,18 @@ impl Bench {
         (0..10.min(shape.topics)).map(|number| shape.topic(number * (shape.topics / 10).max(1))).collect()
     }
 
-    /// Starts it again on what is there, to the first answer about data and to the first record in and out.
+    /// Restarts the broker and times the first data response and the first record round trip.
     fn restart(&mut self, plan: &BrokerPlan, how: &str, shape: Shape) -> Result<Broker, String> {
         let restarted = starts::restart(plan, &self.some_topics(shape), shape.partitions)?;
         self.bound(&format!("restart, {how}, to first answer"), restarted.answer_s, "s", RESTART_S_MAX)?;
-        self.figure("to records in and out of 10 partitions", restarted.records_s, "s")?;
+        self.figure("to a record round trip on 10 partitions", restarted.records_s, "s")?;
         for (what, value, unit) in &restarted.parts {
             self.figure(what, *value, unit)?;
         }
         Ok(restarted.broker)
     }
 
-    fn meanwhile(&mut self, broker: &Broker, meanwhile: Meanwhile) -> Result<(), String> {
+    fn meanwhile(&mut self, broker: &Broker, meanwhile: ImpactProbe) -> Result<(), String> {
         let times = meanwhile.others.stop()?;
         let hold_s = scrape::look(broker)?.longest_hold_s(&meanwhile.before);
         self.figure("- another connection meanwhile, p50", times.value_at_quantile(0.5) as f64 / 1e3, "ms")?;
@@ -350,14 +351,14 @@ impl Bench {
     fn stored(&mut self, folder: &Path, bytes: u64) -> Result<(), String> {
         let said = |error: io::Error| error.to_string();
         let plan = self.fresh(folder, "stored");
-        let broker = Broker::start(&plan, PATIENCE).map_err(|error| error.to_string())?;
+        let broker = Broker::start(&plan, TIMEOUT).map_err(|error| error.to_string())?;
         load::create(&mut connect(&broker)?, |number| STORED.topic(number), STORED)?;
         let topics: Vec<String> = (0..STORED.topics).map(|number| STORED.topic(number)).collect();
 
-        let meanwhile = Meanwhile::begin(&broker, &topics[0])?;
+        let meanwhile = ImpactProbe::begin(&broker, &topics[0])?;
         let cpu = process::cpu_seconds(broker.pid()).map_err(said)?;
         let begin = Instant::now();
-        let writing = load::Writing::start(broker.address, &topics, STORED.partitions);
+        let writing = load::Writers::start(broker.address, &topics, STORED.partitions);
         let mut rss_bytes_max = 0;
         while writing.bytes() < bytes {
             if let Some(why) = writing.failure() {
@@ -369,27 +370,27 @@ impl Bench {
         let seconds = begin.elapsed().as_secs_f64();
         let records = writing.bytes() as f64 / load::RECORD_BYTES as f64;
         let cpu = process::cpu_seconds(broker.pid()).map_err(said)? - cpu;
-        let holds = Holds::of(&broker).map_err(said)?;
-        self.figure("written, 1 KB batches, 100 partitions a request", records / seconds, "records/s")?;
-        self.figure("broker CPU", cpu / records * 1e6, "s a million")?;
-        self.figure("most memory while producing", rss_bytes_max as f64 / 1e6, "MB")?;
+        let holds = ProcessUsage::of(&broker).map_err(said)?;
+        self.figure("written, 1 KB batches, 100 partitions per request", records / seconds, "records/s")?;
+        self.figure("broker CPU", cpu / records * 1e6, "s per million")?;
+        self.figure("peak memory while producing", rss_bytes_max as f64 / 1e6, "MB")?;
         self.figure("threads", holds.threads as f64, "")?;
         self.figure("open files", holds.files as f64, "")?;
         self.meanwhile(&broker, meanwhile)?;
 
-        // While the writers go on.
+        // Kill it while the writers are active.
         broker.kill().map_err(said)?;
         let acked = writing.join()?;
         self.figure("on the disk at the kill", starts::stored_bytes(&plan.data_dir).map_err(said)? as f64 / 1e9, "GB")?;
         self.figure("files", starts::stored_files(&plan.data_dir).map_err(said)? as f64, "")?;
         let broker = self.restart(&plan, "after kill -9 while producing", STORED)?;
         let lost = load::lost(&broker, &topics, &acked)?;
-        self.bound("acknowledged records that are gone", lost as f64, "", 0.0)?;
+        self.bound("acknowledged records lost", lost as f64, "", 0.0)?;
         let rss_bytes = process::resident_bytes(broker.pid()).map_err(said)?;
         self.figure("memory then", rss_bytes as f64 / 1e6, "MB")?;
         broker.kill().map_err(said)?;
-        let rate = starts::forget_pages(&plan.data_dir).map_err(said)?;
-        self.figure("the disk reads, page cache emptied", rate / 1e6, "MB/s")?;
+        let rate = starts::evict_pages(&plan.data_dir).map_err(said)?;
+        self.figure("disk read rate, cold page cache", rate / 1e6, "MB/s")?;
         let broker = self.restart(&plan, "after kill -9, page cache emptied", STORED)?;
         stop(broker)?;
         let broker = self.restart(&plan, "clean", STORED)?;
@@ -406,11 +407,11 @@ impl Bench {
 }
 
 fn connect(broker: &Broker) -> Result<Connection, String> {
-    Connection::open(broker.address, PATIENCE).map_err(|error| error.to_string())
+    Connection::open(broker.address, TIMEOUT).map_err(|error| error.to_string())
 }
 
 fn stop(broker: Broker) -> Result<(), String> {
-    match broker.stop(STOP_PATIENCE) {
+    match broker.stop(STOP_TIMEOUT) {
         Ok(true) => Ok(()),
         Ok(false) => Err("the broker did not stop cleanly".to_owned()),
         Err(error) => Err(error.to_string()),

@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Everything together, for an hour: mixed load on one data directory, kills, pauses and cut connections, and a look at what grows.
+//! Soak test: an hour of mixed load on one data directory, with kills, pauses and dropped connections.
 //!
-//! Owns: the stretches, when which fault comes, the verdict and its page. Must not know: how the broker keeps its promises.
+//! Owns: the phases, the fault schedule and the verdict.
+//! Must not know: how the broker achieves durability.
 //!
-//! - The clients of the kill loop (senders, readers, groups that commit) over connections that are cut now and then (`cuts.rs`), on a
-//!   topic that is made anew for each stretch; after a stretch everything of it is read and judged by the simulator's checker.
-//! - Its keepers over AMQP, with queues and exchanges that are made anew for each stretch.
-//! - `mixed.rs`, all the time: large batches into a topic that retention keeps small, a reader of its oldest records, a compacted
-//!   topic whose last values are known, topics made and deleted, members that come and go.
-//! - The first third of the time has many lives: each ends by `kill -9`. The rest is one life, paused now and then, in which
-//!   `trend.rs` looks at what grows.
+//! - The kill test's senders, readers and committers connect through a proxy that drops connections (`cuts.rs`). Each
+//!   phase has a new topic, which the checker verifies at the end of the phase.
+//! - The AMQP keepers use new queues and exchanges in each phase.
+//! - `mixed.rs` runs throughout: bulk writes under retention, a reader of old data, a compacted topic, and topic and
+//!   member churn.
+//! - During the first third the broker is killed repeatedly. It then runs with only occasional pauses, while `trend.rs`
+//!   looks for leaks.
 //!
-//! What must hold beside the checker: retention has removed, compaction has lost no last value, and in the long life memory has not
-//! grown by more than `trend::GROWN_BYTES_MAX`, threads and open files beyond those of the data directory not by more than
-//! [`THREADS_MORE_MAX`] and [`FILES_MORE_MAX`] (of the data's own each segment is one, as many as there is data).
-//! Everything else is printed.
+//! Besides the checker's rules, retention must have removed data and compaction must have kept every last value. Growth
+//! during the long run is limited by `trend::GROWN_BYTES_MAX`, [`THREADS_MORE_MAX`] and [`FILES_MORE_MAX`]. Data files
+//! are not counted, since each segment has one. Other figures are only printed.
 
 mod cuts;
 mod mixed;
 mod trend;
 
-use crate::apart::{self, Apart};
+use crate::apart::{self, Isolation};
 use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
-use crate::kill::shared::{Doors, Shared, TOPIC};
+use crate::kill::shared::{Endpoints, Shared, TOPIC};
 use crate::kill::verdict::{percentile, tell};
 use crate::kill::{keep, load};
 use crate::process;
@@ -38,19 +38,19 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use trend::Trend;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Of one topic and one history: their size bounds what the rig itself holds.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Duration of a phase. It limits the size of the history, and so the rig's memory.
 const STRETCH: Duration = Duration::from_secs(120);
-/// A life that a kill ends.
+/// Uptime between kills.
 const LIFE_MS: std::ops::Range<u64> = 3_000..20_000;
-/// Between two pauses of the long life, and how long one is: a member's session lasts longer.
+/// Interval between pauses, and their duration. A pause is shorter than a member's session timeout.
 const UNPAUSED_MS: std::ops::Range<u64> = 20_000..60_000;
 const PAUSE_MS: std::ops::Range<u64> = 100..3_000;
 const SAMPLE_PAUSE: Duration = Duration::from_millis(500);
 const FILES_MORE_MAX: u64 = 64;
 const THREADS_MORE_MAX: u64 = 8;
 
-/// What to do.
+/// Options of the soak test.
 pub struct SoakPlan {
     pub minutes: u64,
     pub seed: u64,
@@ -62,7 +62,7 @@ fn words(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// What was seen over all stretches.
+/// Totals over all phases.
 #[derive(Default)]
 struct Figures {
     kills: u64,
@@ -75,15 +75,15 @@ struct Figures {
     wrong: Vec<String>,
 }
 
-/// Runs it. True when nothing was wrong.
+/// Runs the test. Returns true if there were no violations.
 ///
 /// # Errors
-/// A sentence: the rig could not be set up, or the broker did not come back.
+/// The rig could not be set up, or the broker did not restart.
 pub fn run(plan: &SoakPlan) -> Result<bool, String> {
     match apart::run()? {
-        Apart::Inside => {}
-        Apart::Ran(good) => return Ok(good),
-        Apart::Impossible(why) => {
+        Isolation::Inside => {}
+        Isolation::Ran(good) => return Ok(good),
+        Isolation::Impossible(why) => {
             println!("skipped: soak, because {why}");
             return Ok(true);
         }
@@ -93,7 +93,7 @@ pub fn run(plan: &SoakPlan) -> Result<bool, String> {
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let mut broker = BrokerPlan::new(&plan.program, &folder.join("data")).with_amqp();
-    // So small that retention and compaction have something to do.
+    // Small limits keep retention and compaction busy.
     broker.environment = SMALL_SETTINGS.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     broker.environment.push(("POLYLOG_RETENTION_CHECK_MS".to_owned(), "1s".to_owned()));
     let all = Duration::from_secs(plan.minutes * 60);
@@ -128,7 +128,7 @@ struct Soak {
     folder: PathBuf,
     cuts: Cuts,
     figures: Figures,
-    /// Of the long life.
+    /// Samples of the long run.
     trend: Trend,
     next_client: u32,
     many_lives_until: Instant,
@@ -147,17 +147,17 @@ impl Soak {
             outcome
         });
         outcome.map_err(|why| format!("{why}\n{}", process::tail_of(&self.plan.log)))?;
-        // Judged after one more kill: what was acknowledged last is at stake too.
+        // Kill once more before checking, so that the last acknowledged writes are tested too.
         broker.kill().map_err(words)?;
         let broker = self.start(None)?;
         mixed.judge(broker.address, &mut self.figures.wrong)?;
         println!("{}", mixed.said());
-        if !broker.stop(PATIENCE).map_err(words)? {
-            self.figures.wrong.push("the broker did not stop well".to_owned());
+        if !broker.stop(TIMEOUT).map_err(words)? {
+            self.figures.wrong.push("the broker did not stop cleanly".to_owned());
         }
         self.figures.wrong.extend(self.trend.wrong(FILES_MORE_MAX, THREADS_MORE_MAX));
         println!("{}", self.trend.said());
-        self.figures.wrong.iter().for_each(|why| println!("  WRONG: {why}"));
+        self.figures.wrong.iter().for_each(|why| println!("  FAILED: {why}"));
         Ok(self.figures.wrong.is_empty())
     }
 
@@ -172,14 +172,14 @@ impl Soak {
         Ok(())
     }
 
-    /// One topic and one history, judged at the end.
+    /// Runs one phase with its own topic and history, and checks it.
     fn stretch(&mut self, broker: &mut Broker, end: Instant) -> Result<(), String> {
         let begin = Instant::now();
         let shared = Shared::new(History::default(), begin);
         let (first_client, seed) = (self.next_client, self.rng.bits());
         self.next_client += load::CLIENTS;
-        load::first_answer(broker, PATIENCE).map_err(words)?;
-        shared.serve_at(self.doors(broker));
+        load::first_answer(broker, TIMEOUT).map_err(words)?;
+        shared.serve_at(self.endpoints(broker));
         let outcome = std::thread::scope(|scope| {
             load::start(scope, &shared, seed, first_client);
             keep::start_amqp(scope, &shared, seed, first_client);
@@ -195,23 +195,23 @@ impl Soak {
         outcome.inspect_err(|_| drop(fs::write(self.folder.join("history.txt"), history.to_text())))?;
         let drained = Shared::new(history, begin);
         drained.record(|push| push(Event::Drain));
-        let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+        let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
         load::read_everything(&mut connection, &drained, self.next_client)
             .map_err(|error| format!("the last full reading failed: {error}"))?;
         let history = drained.into_parts().0;
         let report = checker::check(&history);
-        let what = format!("soak, {:.0} s, {} lives ended", begin.elapsed().as_secs_f64(), self.figures.kills);
+        let what = format!("soak, {:.0} s, {} kills", begin.elapsed().as_secs_f64(), self.figures.kills);
         if !tell(&what, &report, &findings) {
             fs::write(self.folder.join("history.txt"), history.to_text()).map_err(words)?;
-            self.figures.wrong.push("a stretch was not clean, see above".to_owned());
+            self.figures.wrong.push("a phase had violations, see above".to_owned());
         }
         self.figures.acked += report.acked;
         self.figures.commits += report.commits;
         self.figures.drained += report.drained;
-        connection.delete_topic(TOPIC).map_err(|error| format!("deleting the stretch's topic: {error}"))
+        connection.delete_topic(TOPIC).map_err(|error| format!("deleting the phase's topic: {error}"))
     }
 
-    /// Until `end`: one life after another at first, then the long one.
+    /// Injects faults until `end`: kills at first, then only pauses.
     fn lives(&mut self, broker: &mut Broker, shared: &Shared, end: Instant) -> Result<(), String> {
         while Instant::now() < end {
             let many = Instant::now() < self.many_lives_until;
@@ -220,7 +220,7 @@ impl Soak {
             while Instant::now() < until {
                 std::thread::sleep(SAMPLE_PAUSE.min(until.saturating_duration_since(Instant::now())));
                 if broker.has_ended() {
-                    return Err("the broker ended by itself".to_owned());
+                    return Err("the broker exited unexpectedly".to_owned());
                 }
                 self.look(broker.pid(), many)?;
             }
@@ -231,7 +231,7 @@ impl Soak {
                 shared.gone();
                 self.cuts.serve(None);
                 broker.signal_kill().map_err(words)?;
-                broker.wait_end(PATIENCE).map_err(words)?;
+                broker.wait_end(TIMEOUT).map_err(words)?;
                 shared.record(|push| push(Event::Restart { power_lost: false }));
                 self.figures.kills += 1;
                 *broker = self.start(Some(shared))?;
@@ -242,27 +242,28 @@ impl Soak {
         Ok(())
     }
 
-    /// Clients of Kafka come over connections that are cut, those of AMQP directly: what they keep is exact, and a cut decides nothing.
-    fn doors(&self, broker: &Broker) -> Doors {
-        Doors { kafka: self.cuts.address(), amqp: broker.amqp }
+    /// Only Kafka clients use the proxy. AMQP keepers connect directly, because a dropped connection would leave a
+    /// request's outcome open.
+    fn endpoints(&self, broker: &Broker) -> Endpoints {
+        Endpoints { kafka: self.cuts.address(), amqp: broker.amqp }
     }
 
-    /// Starts the broker and waits for its first answer about data.
+    /// Starts the broker and waits for its first data response.
     fn start(&mut self, shared: Option<&Shared>) -> Result<Broker, String> {
         let restart = self.plan.data_dir.exists();
-        let broker = Broker::start(&self.plan, PATIENCE).map_err(words)?;
-        let took = load::first_answer(&broker, PATIENCE).map_err(words)?;
+        let broker = Broker::start(&self.plan, TIMEOUT).map_err(words)?;
+        let took = load::first_answer(&broker, TIMEOUT).map_err(words)?;
         if restart {
             self.figures.restart_ms.push(took.as_secs_f64() * 1e3);
         }
         self.cuts.serve(Some(broker.address));
         if let Some(shared) = shared {
-            shared.serve_at(self.doors(&broker));
+            shared.serve_at(self.endpoints(&broker));
         }
         Ok(broker)
     }
 
-    /// The process stands still for a moment, as on a machine that does.
+    /// Suspends the process briefly, as a stalled machine would.
     fn pause(&mut self, pid: u32) -> Result<(), String> {
         let process = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or("no such process")?;
         rustix::process::kill_process(process, Signal::STOP).map_err(words)?;
@@ -290,7 +291,8 @@ impl Soak {
     fn last_line(&self) -> String {
         let figures = &self.figures;
         format!(
-            "{} kills, {} pauses, {} cuts; {} acked, {} commits, {} read again, {} wrong; restart p50/p99 {:.0}/{:.0} ms; {}",
+            "{} kills, {} pauses, {} cuts; {} acked, {} commits, {} read again, {} wrong; restart p50/p99 {:.0}/{:.0} \
+             ms; {}",
             figures.kills,
             figures.pauses,
             self.cuts.count(),
@@ -308,19 +310,19 @@ impl Soak {
         let mut page = format!("# Soak of {} minutes, seed {}\n\n{}\n\n", plan.minutes, plan.seed, process::machine());
         let _ =
             writeln!(page, "{}\n\nDisk: {} MB at most.\n", self.last_line(), self.figures.disk_bytes_max / 1_000_000);
-        let _ = writeln!(page, "## What was wrong\n");
+        let _ = writeln!(page, "## Violations\n");
         for why in &self.figures.wrong {
             let _ = writeln!(page, "- {why}");
         }
         if self.figures.wrong.is_empty() {
             let _ = writeln!(page, "Nothing.");
         }
-        let _ = writeln!(page, "\n## The long life\n\n{}", self.trend.table());
+        let _ = writeln!(page, "\n## The long run\n\n{}", self.trend.table());
         page
     }
 }
 
-/// The files under a directory, and what they hold. Those that vanish meanwhile hold nothing.
+/// Returns the number and total size of the files under a directory. Ignores files that vanish meanwhile.
 fn held_under(folder: &Path) -> (u64, u64) {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries.fold((0, 0), |(files, bytes), entry| {

@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A small Kafka client that speaks to one broker over one blocking socket and hides nothing: no retry, no metadata cache, no
-//! batching of its own. What is sent, in which order, and how much of it is under way is the caller's decision, so that a
-//! load generator measures the broker and a fault test knows exactly what it asked.
+//! A minimal blocking Kafka client without retries, metadata cache or batching. The caller controls every request, so
+//! benchmarks measure the broker and fault tests know exactly what they sent.
 //!
-//! Owns: one connection, framing, the requests below and in `wire/` at one version each, and how often each was sent.
-//! Must not know: which broker answers (it is proven against Apache Kafka), what the records mean.
+//! Owns: one connection, framing, one version of each request, and request counts.
+//! Must not know: which broker responds, or what the records mean. The client is validated against Apache Kafka.
 //!
-//! Pipelining: `send_*` writes a request and returns its number; `receive` takes the next answer, and answers come in the order
-//! of the requests. A caller that sends more than it receives must bound what is under way, or both sides block in write.
+//! To pipeline, call `send_*` several times and receive the responses in order. The caller must limit its in-flight
+//! requests, or both sides block in write.
 
 pub mod admin;
 pub mod codec;
@@ -24,7 +23,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// No answer of a broker under test is larger: what announces more is taken for garbage.
+/// A larger response length is treated as malformed.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 const CLIENT_ID: &str = "polylog-bench";
 
@@ -35,7 +34,7 @@ pub const LATEST: i64 = -1;
 /// `timestamp` of [`Connection::list_offset`]: the record with the largest timestamp.
 pub const MAX_TIMESTAMP: i64 = -3;
 
-/// The timestamp of a record made now. Records must carry one: a broker may expire what claims to be old.
+/// The current time as a record timestamp. A broker may expire records whose timestamps are old.
 pub fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
@@ -43,14 +42,14 @@ pub fn now_ms() -> i64 {
 
 macro_rules! apis {
     ($($name:ident = $number:literal, $version:literal, $layout:ident;)*) => {
-        /// The requests, with the one version of each that is spoken here.
+        /// The supported requests, each at one version.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Api {
             $($name,)*
         }
 
         impl Api {
-            /// All of them, by number.
+            /// All requests, ordered by API key.
             pub const ALL: &'static [Api] = &[$(Api::$name,)*];
 
             pub fn key_and_version(self) -> (i16, i16) {
@@ -113,7 +112,7 @@ apis! {
     DescribeTopicPartitions = 75, 0, Flexible;
 }
 
-/// How often each request was sent by this program. A count over all connections: it says what a run has exercised.
+/// Request counts across all connections. They show which requests a run exercised.
 static SENT: [AtomicU64; Api::ALL.len()] = [const { AtomicU64::new(0) }; Api::ALL.len()];
 
 /// How often each request was sent so far.
@@ -124,7 +123,7 @@ pub fn sent() -> Vec<(Api, u64)> {
 /// A topic's id.
 pub type TopicUuid = [u8; 16];
 
-/// A broker's error code, readable.
+/// A Kafka error code.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Code(pub i16);
 
@@ -195,12 +194,12 @@ impl Code {
         }
     }
 
-    /// True where the same request may succeed later. It may have been carried out all the same (`REQUEST_TIMED_OUT`).
+    /// True if a retry may succeed. The request may still have been applied (`REQUEST_TIMED_OUT`).
     pub fn retriable(self) -> bool {
         matches!(self.0, 3 | 5 | 6 | 7 | 19 | 56 | 89)
     }
 
-    /// True where a group cannot be served now: the same request may succeed later.
+    /// True if a retry of a group request may succeed.
     pub fn coordinator_busy(self) -> bool {
         self.retriable() || matches!(self.0, 14..=16)
     }
@@ -222,14 +221,14 @@ impl fmt::Debug for Code {
     }
 }
 
-/// What can go wrong with a request.
+/// A failed request.
 #[derive(Debug)]
 pub enum WireError {
-    /// The connection failed, was closed or did not answer in time: whether the request was carried out is not known.
+    /// The connection failed, closed or timed out, so the outcome is unknown.
     Io(io::Error),
-    /// The answer is not what the protocol says.
+    /// The response violates the protocol.
     Malformed { api: Api, why: &'static str },
-    /// The broker said no.
+    /// The broker returned an error code.
     Refused { api: Api, code: Code },
 }
 
@@ -251,42 +250,42 @@ impl From<io::Error> for WireError {
     }
 }
 
-/// One topic of a Metadata answer.
+/// One topic of a Metadata response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicMetadata {
-    /// Empty for an id that names no topic.
+    /// Empty for an unknown topic id.
     pub name: String,
     pub id: TopicUuid,
     pub error: Code,
-    /// Of its first partition; -1 where there is none.
+    /// Leader epoch of the first partition, or -1.
     pub leader_epoch: i32,
     /// Partition numbers that have a leader.
     pub partitions: Vec<i32>,
 }
 
-/// One partition of a Produce answer.
+/// One partition of a Produce response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Produced {
     pub partition: i32,
     pub error: Code,
-    /// -1 where the broker does not say.
+    /// -1 if unknown.
     pub base_offset: i64,
-    /// The time that the broker stamped on the batch; -1 where it stamps none.
+    /// The log append time, or -1.
     pub appended_ms: i64,
 }
 
-/// One partition of a Fetch answer. `records` lies in the connection's buffer until the next answer is taken.
+/// One partition of a Fetch response. `records` borrows the connection's buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct Fetched<'a> {
     pub partition: i32,
     pub error: Code,
     pub high_watermark: i64,
     pub log_start: i64,
-    /// Whole batches back to back, the last perhaps cut.
+    /// Consecutive batches. The last may be truncated.
     pub records: &'a [u8],
 }
 
-/// A session of fetches: the broker remembers what was asked for, and answers only where something is new.
+/// An incremental fetch session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchSession {
     pub id: i32,
@@ -294,13 +293,13 @@ pub struct FetchSession {
 }
 
 impl FetchSession {
-    /// Nothing is remembered.
+    /// No session.
     pub const NONE: FetchSession = FetchSession { id: 0, epoch: -1 };
-    /// A session is to be made.
+    /// Requests a new session.
     pub const NEW: FetchSession = FetchSession { id: 0, epoch: 0 };
 }
 
-/// How much a Fetch asks for.
+/// The size and wait limits of a Fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchBounds {
     pub wait_ms_max: i32,
@@ -325,7 +324,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects. Every later wait for bytes ends after `timeout`.
+    /// Connects. `timeout` also applies to every later read.
     pub fn open(address: SocketAddr, timeout: Duration) -> io::Result<Connection> {
         let stream = TcpStream::connect_timeout(&address, timeout)?;
         stream.set_nodelay(true)?;
@@ -336,11 +335,11 @@ impl Connection {
     }
 
     /// Requests sent and not yet answered.
-    pub fn under_way(&self) -> i32 {
+    pub fn in_flight(&self) -> i32 {
         self.next_number.wrapping_sub(self.oldest_number)
     }
 
-    /// True when bytes of the next answer have been read from the socket already: a poll would not tell.
+    /// True if part of the next response is already buffered, which polling the socket would miss.
     pub fn has_read_ahead(&self) -> bool {
         !self.stream.buffer().is_empty()
     }
@@ -361,18 +360,18 @@ impl Connection {
         self.stream.get_mut().write_all(&self.request.bytes)
     }
 
-    /// Takes the next answer's bytes. The answer's number must be the oldest that is under way.
+    /// Reads the next response. Its correlation id must match the oldest in-flight request.
     fn receive(&mut self, api: Api) -> Result<Decoder<'_>, WireError> {
         let malformed = |why| WireError::Malformed { api, why };
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
         let length = usize::try_from(i32::from_be_bytes(length)).map_err(|_| malformed("negative length"))?;
         if length > ANSWER_BYTES_MAX {
-            return Err(malformed("the answer is too large"));
+            return Err(malformed("the response is too large"));
         }
         self.answer.clear();
         if self.answer.capacity() >= length {
-            // The buffer has been this large before: read without growing step by step.
+            // The buffer already has the capacity, so read in one step.
             self.answer.resize(length, 0);
             self.stream.read_exact(&mut self.answer)?;
         } else {
@@ -386,7 +385,7 @@ impl Connection {
         let mut decoder = Decoder::of(&self.answer);
         match decoder.i32() {
             Ok(number) if number == expected => {}
-            _ => return Err(malformed("an answer out of order")),
+            _ => return Err(malformed("a response is out of order")),
         }
         if api.layout() == Layout::Flexible {
             decoder.tags().map_err(|Malformed(why)| malformed(why))?;
@@ -408,7 +407,7 @@ impl Connection {
         }
     }
 
-    /// What the broker speaks: (key, lowest, highest version).
+    /// The broker's supported APIs as (key, minimum version, maximum version).
     pub fn api_versions(&mut self) -> Result<Vec<(i16, i16, i16)>, WireError> {
         self.begin(Api::Versions);
         self.ask(Api::Versions, |answer| {
@@ -421,7 +420,7 @@ impl Connection {
         })
     }
 
-    /// Names one request that this client sends and the broker does not speak.
+    /// Returns a request that this client needs and the broker does not support.
     pub fn first_unsupported(&mut self) -> Result<Option<Api>, WireError> {
         let versions = self.api_versions()?;
         let all = [
@@ -439,7 +438,7 @@ impl Connection {
         }))
     }
 
-    /// Describes topics; a topic that is missing is made when `create` says so and the broker does that.
+    /// Describes topics. `create` allows auto-creation.
     pub fn metadata(&mut self, topics: &[&str], create: bool) -> Result<Vec<TopicMetadata>, WireError> {
         let request = self.begin(Api::Metadata).compact_count(topics.len());
         for topic in topics {
@@ -449,14 +448,14 @@ impl Connection {
         self.ask(Api::Metadata, read_metadata)
     }
 
-    /// Describes the topic of an id.
+    /// Describes a topic by id.
     pub fn metadata_of_id(&mut self, id: &TopicUuid) -> Result<Vec<TopicMetadata>, WireError> {
         let request = self.begin(Api::Metadata).compact_count(1).uuid(id).compact_null().tags();
         request.bool(false).bool(false).tags();
         self.ask(Api::Metadata, read_metadata)
     }
 
-    /// Describes everything there is: how many topics, and how many partitions they have together.
+    /// Requests all metadata. Returns the numbers of topics and partitions.
     pub fn metadata_of_all(&mut self) -> Result<(usize, usize), WireError> {
         self.begin(Api::Metadata).compact_null().bool(false).bool(false).tags();
         self.ask(Api::Metadata, read_metadata).map(|topics| {
@@ -465,7 +464,7 @@ impl Connection {
         })
     }
 
-    /// Makes topics with one request: names and numbers of partitions.
+    /// Creates topics, given as (name, partition count), in one request.
     pub fn create_topics(&mut self, topics: &[(&str, i32)]) -> Result<(), WireError> {
         let request = self.begin(Api::CreateTopics);
         request.count(topics.len());
@@ -479,7 +478,7 @@ impl Connection {
         })
     }
 
-    /// Makes a topic. Settings are the topic's own, for instance `("flush.messages", "1")`.
+    /// Creates a topic with settings such as `("flush.messages", "1")`.
     pub fn create_topic(&mut self, name: &str, partitions: i32, settings: &[(&str, &str)]) -> Result<(), WireError> {
         let request = self.begin(Api::CreateTopics);
         request.count(1).string(name).i32(partitions).i16(1).count(0).count(settings.len());
@@ -529,7 +528,7 @@ impl Connection {
         self.ask(Api::ListOffsets, |answer| {
             answer.i32()?;
             if answer.compact_count()? != 1 || answer.compact_string()?.is_none() || answer.compact_count()? != 1 {
-                return Err(Malformed("one partition was asked for"));
+                return Err(Malformed("expected exactly one partition"));
             }
             answer.i32()?;
             let code = Code(answer.i16()?);
@@ -538,7 +537,7 @@ impl Connection {
         })
     }
 
-    /// Sends one Produce request with one batch a partition. With `acks` 0 no answer comes.
+    /// Sends a Produce request with one batch per partition. With `acks` 0 there is no response.
     pub fn send_produce(&mut self, topic: &str, acks: i16, batches: &[(i32, &[u8])]) -> io::Result<()> {
         let request = self.begin(Api::Produce);
         request.nullable_string(None).i16(acks).i32(30_000).count(1).string(topic).count(batches.len());
@@ -551,7 +550,7 @@ impl Connection {
         self.send()
     }
 
-    /// Takes the oldest Produce answer: every partition of that request.
+    /// Receives the next Produce response.
     pub fn receive_produce(&mut self, produced: &mut Vec<Produced>) -> Result<(), WireError> {
         produced.clear();
         let mut answer = self.receive(Api::Produce)?;
@@ -575,7 +574,7 @@ impl Connection {
         self.send_fetch_in(FetchSession::NONE, topic, positions, bounds)
     }
 
-    /// Sends one Fetch request in a session: only positions that have changed since the last one need to be told.
+    /// Sends a Fetch request in a session. Only changed positions need to be listed.
     pub fn send_fetch_in(
         &mut self,
         session: FetchSession,
@@ -593,12 +592,12 @@ impl Connection {
         self.send()
     }
 
-    /// Takes the oldest Fetch answer.
+    /// Receives the next Fetch response.
     pub fn receive_fetch(&mut self) -> Result<Vec<Fetched<'_>>, WireError> {
         self.receive_fetch_in().map(|(_, fetched)| fetched)
     }
 
-    /// Takes the oldest Fetch answer, with the id of the session that it belongs to; 0: none.
+    /// Receives the next Fetch response and its session id, which is 0 without a session.
     pub fn receive_fetch_in(&mut self) -> Result<(i32, Vec<Fetched<'_>>), WireError> {
         let mut answer = self.receive(Api::Fetch)?;
         let mut fetched = Vec::new();
@@ -675,7 +674,7 @@ fn read_metadata(answer: &mut Decoder<'_>) -> Result<Result<Vec<TopicMetadata>, 
     Ok(Ok(topics))
 }
 
-/// Reads an array of (name, code, rest) and answers the first code that is not `NONE`.
+/// Reads an array of (name, code, rest) and returns the first error.
 fn first_error(
     answer: &mut Decoder<'_>,
     rest: impl Fn(&mut Decoder<'_>) -> Result<(), Malformed>,
@@ -692,7 +691,7 @@ fn first_error(
     Ok(result)
 }
 
-/// Walks the whole batches of a Fetch answer; a batch cut at the end is left out, as the protocol asks of a reader.
+/// Iterates over the batches of a Fetch response, skipping a truncated last one.
 pub fn batches(records: &[u8]) -> impl Iterator<Item = (Header, &[u8])> {
     let mut rest = records;
     std::iter::from_fn(move || {
@@ -703,19 +702,19 @@ pub fn batches(records: &[u8]) -> impl Iterator<Item = (Header, &[u8])> {
     })
 }
 
-/// Calls `each` with (offset, value) of every record from `from` on in the whole batches of a Fetch answer, checksums verified,
-/// and returns the position to fetch next.
+/// Calls `each` with the offset and value of every record from `from` on, verifying checksums. Returns the next offset
+/// to fetch.
 ///
 /// # Errors
-/// As [`whole_records`].
+/// See [`whole_records`].
 pub fn records(records: &[u8], from: i64, mut each: impl FnMut(i64, Option<&[u8]>)) -> Result<i64, &'static str> {
     whole_records(records, from, |offset, record, _| each(offset, record.value))
 }
 
-/// The same with all that a record has, and the header of its batch.
+/// Like [`records`], but passes the whole record and its batch header.
 ///
 /// # Errors
-/// Bytes that no reader could take: a wrong checksum, a record that is not well formed, a batch that cannot be inflated.
+/// A checksum is wrong, a record is malformed, or decompression fails.
 pub fn whole_records(
     records: &[u8],
     from: i64,
@@ -724,7 +723,7 @@ pub fn whole_records(
     let mut next = from;
     for (header, bytes) in batches(records) {
         if header.magic != 2 {
-            return Err("a batch of another format");
+            return Err("an unsupported batch format");
         }
         if model::crc::crc32c(&bytes[batch::CRC_START..]) != header.crc {
             return Err("a batch with a wrong checksum");
@@ -734,13 +733,13 @@ pub fn whole_records(
             Some(Compression::None) => &bytes[batch::HEADER_BYTES..],
             _ => {
                 let inner = batch::inflate(&Bytes::copy_from_slice(bytes), &header);
-                inflated = inner.map_err(|_| "a batch that cannot be inflated")?;
+                inflated = inner.map_err(|_| "a batch that cannot be decompressed")?;
                 &inflated[..]
             }
         };
         let base = i64::try_from(header.base_offset.0).map_err(|_| "a negative offset")?;
         for record in Records::of(inner, &header) {
-            let record = record.map_err(|_| "a record that is not well formed")?;
+            let record = record.map_err(|_| "a malformed record")?;
             let offset = base + i64::from(record.offset_delta);
             if offset >= from && !header.control() {
                 each(offset, &record, &header);

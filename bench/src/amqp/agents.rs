@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A cloud's agents, as OpenStack's services load their broker: each has a connection, a queue for answers and one that hears what is said to all.
-//! They call, they tell without an answer, a service says something to all of them, and some start anew all the time.
+//! Models OpenStack agents. Each agent has a connection, a reply queue and a fanout queue. Agents make calls and casts,
+//! a service broadcasts, and some agents keep restarting.
 //!
-//! Owns: when who does what. Must not know: which broker it loads, where results go.
+//! Owns: the schedule.
+//! Must not know: the broker under test, result storage.
 //!
-//! Calls come at a steady rate with a peak in every cycle. A call's time counts from when it was due, until its answer is there. What an agent has asked
-//! before it starts anew is never answered, and not waited for. One thread carries all connections; another makes the new ones, so that
-//! nobody waits for a handshake.
+//! Calls arrive at a steady rate with one peak per cycle. Latency runs from a call's scheduled time to its reply. A
+//! restarted agent abandons its open calls. One thread drives all connections; a second thread connects, so handshakes
+//! delay no call.
 
 use super::calls::consume;
 use super::connection::{Connection, LinkError, Sockets};
@@ -18,31 +19,31 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::time::{Duration, Instant};
 
-/// What everybody hears.
+/// The broadcast exchange.
 const TO_ALL: &str = "agents";
-/// Connections that answer, from one queue.
+/// Server connections, which share one queue.
 const SERVERS: usize = 8;
 
-/// Of a cycle of five seconds, four are steady, and the last has four times as many calls.
+/// Each five-second cycle has four steady seconds, then one second at four times the rate.
 const STEADY_S: u64 = 4;
 const PEAK_TIMES: u64 = 4;
-/// Of so many calls one is a message without an answer.
+/// One in this many calls is a cast, which has no reply.
 const CAST_ONE_IN: u64 = 4;
 const BETWEEN_WORDS_TO_ALL: Duration = Duration::from_secs(1);
 const BETWEEN_RESTARTS: Duration = Duration::from_millis(50);
-/// So that there are peaks.
+/// Long enough to include peaks.
 const TIME_MIN: Duration = Duration::from_secs(10);
 
-/// What to carry.
+/// Parameters of the load.
 #[derive(Clone, Copy, Debug)]
 pub struct AgentLoad {
     pub agents: u32,
-    /// Calls of all agents together, outside of peaks.
+    /// Total calls per second outside peaks.
     pub rate: u64,
     pub body_bytes: usize,
 }
 
-/// An agent as it has just started: its connection, and what it asks, with the place of the body in that.
+/// A new agent: its connection and its pre-encoded messages.
 struct Agent {
     connection: Connection,
     request: Vec<u8>,
@@ -70,14 +71,14 @@ impl Agent {
     }
 }
 
-/// Servers that listen and agents that have not asked.
+/// Connected servers and agents, ready to run.
 pub struct Agents {
     load: AgentLoad,
     address: SocketAddr,
     service: String,
-    /// The servers first.
+    /// Servers first, then agents.
     connections: Vec<Connection>,
-    /// Of each agent: what it asks, what it tells, where the body is in the first.
+    /// Each agent's request, its cast, and the body offset in the request.
     words: Vec<(Vec<u8>, Vec<u8>, usize)>,
 }
 
@@ -100,7 +101,7 @@ impl Agents {
         Ok(agents)
     }
 
-    /// When a call is due.
+    /// The scheduled time of a call.
     fn due(&self, number: u64) -> Duration {
         let rate = self.load.rate;
         let (steady, peak) = (STEADY_S * rate, PEAK_TIMES * rate);
@@ -112,7 +113,7 @@ impl Agents {
         Duration::from_secs(cycle * (STEADY_S + 1)) + Duration::from_secs_f64(in_cycle)
     }
 
-    /// Calls for `time` and waits for the last answers. `records` counts calls.
+    /// Makes calls for `time` and waits for the last replies. `records` counts calls.
     pub fn run(&mut self, time: Duration) -> Result<LoadOutcome, LinkError> {
         let (ended, time) = (AtomicBool::new(false), time.max(TIME_MIN));
         let (address, load, service) = (self.address, self.load, self.service.clone());
@@ -132,11 +133,11 @@ impl Agents {
         let mut to_all = Vec::new();
         frames::put_message(&mut to_all, TO_ALL.as_bytes(), b"", Properties::default(), &super::body(8));
         let agents = self.words.len();
-        // Of each agent, how many of its calls are not answered.
+        // Open calls per agent.
         let (mut open, mut open_count) = (vec![0u64; agents], 0);
         let (mut answer_us, begin) = (histogram(), Instant::now());
         let (mut sent, mut said_to_all, mut next_to_start) = (0u64, 0u32, 0);
-        // Of each server, whom it answers next.
+        // The next reply address of each server.
         let mut asks: Vec<Option<Vec<u8>>> = vec![None; SERVERS];
         while begin.elapsed() < time || open_count > 0 {
             let goes_on = begin.elapsed() < time;
@@ -149,7 +150,7 @@ impl Agents {
                 };
                 sockets.turn(index, |frame, _| {
                     let Frame::Body(body) = frame else { return Ok(()) };
-                    // What is said to all is shorter.
+                    // Broadcasts have a shorter body.
                     if body.len() == self.load.body_bytes
                         && let Some(number) = body.first_chunk()
                     {
@@ -196,13 +197,13 @@ impl Agents {
         Ok(LoadOutcome { records: answer_us.len(), seconds, answer_us })
     }
 
-    /// Deletes what was declared.
+    /// Deletes the service queue.
     pub fn close(mut self) -> Result<(), LinkError> {
         Queue::delete(&mut self.connections[0], &self.service).map(drop)
     }
 }
 
-/// Starts one agent after another, in place of those that end.
+/// Keeps connecting replacement agents.
 fn start_anew(
     address: SocketAddr,
     service: &str,

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Requests and replies, as remote procedure calls over a broker make them: callers with one call under way each, and one server that answers.
-//! All of them are connections of one thread, so that the time of a call is the broker's two ways and little else.
+//! Request-reply load: one server, and callers with one call in flight each. One thread drives all connections, so
+//! latency is mostly the two trips through the broker.
 //!
-//! Owns: who waits for what. Must not know: which broker it loads, where results go.
+//! Owns: the pending calls.
+//! Must not know: the broker under test, result storage.
 
 use super::connection::{Connection, LinkError, Sockets};
 use super::frames::{self, Arguments, Frame, Properties};
@@ -11,23 +12,23 @@ use crate::outcome::{LoadOutcome, histogram};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Consuming from it makes answers come over the caller's channel, without a queue.
+/// The direct reply-to pseudo-queue.
 const DIRECT: &str = "amq.rabbitmq.reply-to";
 
-/// What to carry.
+/// Parameters of the load.
 #[derive(Clone, Copy, Debug)]
 pub struct CallLoad {
     pub callers: u32,
-    /// Without a queue for the answers; otherwise each caller has one of its own.
+    /// Use direct reply-to instead of one reply queue per caller.
     pub direct: bool,
     pub body_bytes: usize,
 }
 
-/// A server that listens and callers that have not asked.
+/// A connected server and callers, ready to run.
 pub struct Calls {
-    /// The server is the first.
+    /// The server first, then the callers.
     connections: Vec<Connection>,
-    /// What each caller asks.
+    /// Each caller's pre-encoded request.
     requests: Vec<Vec<u8>>,
 }
 
@@ -56,7 +57,7 @@ impl Calls {
         Ok(calls)
     }
 
-    /// Calls for `time` and waits for the last answers. `records` counts calls.
+    /// Makes calls for `time` and waits for the last replies. `records` counts calls.
     pub fn run(&mut self, time: Duration) -> Result<LoadOutcome, LinkError> {
         let mut sockets = Sockets::new(std::mem::take(&mut self.connections))?;
         let mut asked_at: Vec<Option<Instant>> = vec![None; self.requests.len()];
@@ -109,7 +110,8 @@ pub fn consume(connection: &mut Connection, queue: &str) -> Result<(), LinkError
 fn serve(frame: Frame<'_>, out: &mut Vec<u8>, asks: &mut Option<(Vec<u8>, Vec<u8>)>) -> Result<(), LinkError> {
     match frame {
         Frame::Header { properties, .. } => {
-            let (id, to) = frames::who_asks(properties).ok_or(LinkError::Unexpected("a call from nobody"))?;
+            let (id, to) =
+                frames::who_asks(properties).ok_or(LinkError::Unexpected("a call without a known caller"))?;
             *asks = Some((id.to_vec(), to.to_vec()));
         }
         Frame::Body(body) => {

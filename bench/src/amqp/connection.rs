@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One AMQP connection with one channel, and many of them carried by one thread.
+//! A single-channel AMQP connection, and an event loop for many connections.
 //!
-//! Owns: the handshake as guest, what waits to be written, whose turn it is. Must not know: what is published or measured.
+//! Owns: the handshake as guest, pending output, readiness.
+//! Must not know: messages, measurements.
 //!
-//! A connection is made and set up by calls that wait; then [`Sockets`] takes it, and nothing waits but for all of them together. What is
-//! read goes through one buffer for all, so that three thousand connections need no more memory than three.
+//! Setup uses blocking calls. [`Sockets`] then drives the connections without blocking. All connections share one read
+//! buffer, so thousands of connections need little memory.
 
 use super::frames::{self, Arguments, Frame, Frames, Method};
 use rustix::event::epoll;
@@ -16,15 +17,15 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-/// Without a byte from any connection for so long, a load has failed.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// One read takes as much at most. A frame is smaller than half of it.
+/// A load fails if no connection receives a byte for this long.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Read size, at least twice the largest frame.
 const READ_BYTES: usize = 256 << 10;
 const FRAME_BYTES_MAX: u32 = 128 << 10;
-/// Connections looked at after one wait.
+/// Most events per wait.
 const READY_MAX: usize = 256;
 
-/// Lets this program have as many connections as it may.
+/// Raises the open-file limit to its maximum.
 pub fn allow_many() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).map_err(io::Error::from)
@@ -33,13 +34,13 @@ pub fn allow_many() -> io::Result<()> {
 /// Why a load ended early.
 #[derive(Debug)]
 pub enum LinkError {
-    /// The connection failed, was closed or stood still.
+    /// The connection failed, closed or timed out.
     Io(io::Error),
-    /// The broker closed it or the channel, and said why.
+    /// The broker closed the connection or channel.
     Closed { code: u16, text: String },
-    /// What came is not what the protocol says, or not what was asked for.
+    /// The broker sent an invalid or unexpected frame.
     Unexpected(&'static str),
-    /// Nothing comes any more.
+    /// The load stopped making progress.
     Stuck(String),
 }
 
@@ -62,13 +63,13 @@ impl From<io::Error> for LinkError {
     }
 }
 
-impl From<frames::NoFrame> for LinkError {
-    fn from(_: frames::NoFrame) -> LinkError {
-        LinkError::Unexpected("bytes that are no frame")
+impl From<frames::MalformedFrame> for LinkError {
+    fn from(_: frames::MalformedFrame) -> LinkError {
+        LinkError::Unexpected("a malformed frame")
     }
 }
 
-/// What a closing method says.
+/// Parses a close method.
 fn closed(arguments: &[u8]) -> LinkError {
     let code = arguments.first_chunk::<2>().map_or(0, |code| u16::from_be_bytes(*code));
     let text = arguments.get(2..).and_then(frames::short).map_or(&[][..], |(text, _)| text);
@@ -78,25 +79,25 @@ fn closed(arguments: &[u8]) -> LinkError {
 /// One connection.
 pub struct Connection {
     stream: TcpStream,
-    /// Frames to be written: whoever adds to it calls [`Connection::flush`] in the end.
+    /// Pending output. Call [`Connection::flush`] after appending.
     pub out: Vec<u8>,
     written: usize,
-    /// The beginning of a frame whose end has not come.
+    /// An incomplete frame.
     rest: Vec<u8>,
 }
 
 impl Connection {
-    /// Connects as guest to the host `/` and opens the channel.
+    /// Connects as guest to the vhost `/` and opens the channel.
     pub fn open(address: SocketAddr) -> Result<Connection, LinkError> {
-        let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+        let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
         stream.set_nodelay(true)?;
         Connection::open_on(stream)
     }
 
-    /// The same over a stream that is connected already.
+    /// Like `open`, on a connected stream.
     pub fn open_on(stream: TcpStream) -> Result<Connection, LinkError> {
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         let mut connection = Connection { stream, out: b"AMQP\0\0\x09\x01".to_vec(), written: 0, rest: Vec::new() };
         connection.answer(frames::CONNECTION_START)?;
         let start = Arguments::default().table(&[("product", "polylog-bench")]).short("PLAIN");
@@ -105,7 +106,7 @@ impl Connection {
             &start.long(b"\0guest\0guest").short("en_US"),
             frames::CONNECTION_TUNE,
         )?;
-        // Without heartbeats: a run is short, and a load that stands still fails by itself.
+        // Disable heartbeats: runs are short, and a stalled load times out anyway.
         let tune = Arguments::default().u16(1).u32(FRAME_BYTES_MAX).u16(0);
         frames::put_method(&mut connection.out, frames::CONNECTION_TUNE_OK, &tune);
         let host = Arguments::default().short("/").short("").u8(0);
@@ -114,13 +115,13 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends a method and waits for its answer, whose arguments are given back.
+    /// Sends a method and returns the arguments of its reply.
     pub fn call(&mut self, method: Method, arguments: &Arguments, answer: Method) -> Result<Vec<u8>, LinkError> {
         frames::put_method(&mut self.out, method, arguments);
         self.answer(answer)
     }
 
-    /// What came before the answer is dropped, what came after it kept.
+    /// Waits for a reply. Drops earlier frames and keeps later frames.
     fn answer(&mut self, wanted: Method) -> Result<Vec<u8>, LinkError> {
         self.until(|frame| match frame {
             Frame::Method { method, arguments } if method == wanted => Ok(Some(arguments.to_vec())),
@@ -128,7 +129,7 @@ impl Connection {
         })
     }
 
-    /// Writes what waits, then waits for frames and gives them to `take`, one after another, until it has what it wants.
+    /// Flushes, then passes frames to `take` until it returns a value.
     pub fn until<T>(
         &mut self,
         mut take: impl FnMut(Frame<'_>) -> Result<Option<T>, LinkError>,
@@ -159,13 +160,13 @@ impl Connection {
         }
     }
 
-    /// Opens the channel again that the broker has closed.
+    /// Reopens the channel after the broker closed it.
     pub fn open_channel_again(&mut self) -> Result<(), LinkError> {
         frames::put_method(&mut self.out, frames::CHANNEL_CLOSE_OK, &Arguments::default());
         self.call(frames::CHANNEL_OPEN, &Arguments::default().short(""), frames::CHANNEL_OPEN_OK).map(drop)
     }
 
-    /// Writes as much as the socket takes; the rest goes when it takes more.
+    /// Writes until the socket would block, and keeps the rest.
     pub fn flush(&mut self) -> Result<(), LinkError> {
         while self.written < self.out.len() {
             match self.stream.write(&self.out[self.written..]) {
@@ -185,12 +186,12 @@ impl Connection {
         self.stream.set_nonblocking(true)
     }
 
-    /// Bytes that the socket has not taken.
+    /// Bytes of pending output.
     pub fn waiting_bytes(&self) -> usize {
         self.out.len() - self.written
     }
 
-    /// Reads all there is and gives each frame to `take`, with what is to be written beside it; then writes that.
+    /// Passes every available frame and the output buffer to `take`, then flushes.
     fn turn(
         &mut self,
         buffer: &mut [u8],
@@ -215,7 +216,7 @@ impl Connection {
                 take(frame, &mut self.out)?;
             }
             self.rest.extend_from_slice(frames.rest());
-            // Only a full buffer leaves something behind in the socket.
+            // A short read means that the socket is drained.
             if end < buffer.len() {
                 break;
             }
@@ -224,7 +225,7 @@ impl Connection {
     }
 }
 
-/// Says good-bye without waiting for the answer: a broker logs who goes without a word.
+/// Sends `connection.close` without waiting, because brokers log abrupt disconnects.
 impl Drop for Connection {
     fn drop(&mut self) {
         let mut farewell = Vec::new();
@@ -241,18 +242,18 @@ fn refuse_close(method: Method, arguments: &[u8]) -> Result<(), LinkError> {
     }
 }
 
-/// Connections that one thread carries.
+/// An epoll loop over many connections.
 pub struct Sockets {
     epoll: OwnedFd,
     connections: Vec<Connection>,
     buffer: Vec<u8>,
     events: Vec<epoll::Event>,
-    /// Those whose turn it is.
+    /// Indexes of the ready connections.
     ready: Vec<usize>,
 }
 
 impl Sockets {
-    /// All of them have a first turn: an answer may have brought more than itself.
+    /// All connections start as ready, because setup may have buffered frames.
     pub fn new(connections: Vec<Connection>) -> io::Result<Sockets> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         for (index, connection) in connections.iter().enumerate() {
@@ -263,7 +264,7 @@ impl Sockets {
         Ok(Sockets { epoll, connections, buffer: vec![0; READ_BYTES], events, ready })
     }
 
-    /// Puts another connection in the place of one, which ends.
+    /// Closes a connection and replaces it.
     pub fn replace(&mut self, index: usize, connection: Connection) -> io::Result<()> {
         Sockets::watch(&self.epoll, index, &connection)?;
         self.connections[index] = connection;
@@ -273,13 +274,13 @@ impl Sockets {
 
     fn watch(epoll: &OwnedFd, index: usize, connection: &Connection) -> io::Result<()> {
         connection.stream.set_nonblocking(true)?;
-        // Told of a change only: a socket that takes more after it was full is one, and needs no list of its own.
+        // Edge triggering also reports a full socket that drains, so writers need no separate list.
         let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::ET;
         epoll::add(epoll, &connection.stream, epoll::EventData::new_u64(index as u64), flags)?;
         Ok(())
     }
 
-    /// Back to calls that wait.
+    /// Switches the connections back to blocking mode.
     pub fn into_connections(self) -> io::Result<Vec<Connection>> {
         for connection in &self.connections {
             connection.stream.set_nonblocking(false)?;
@@ -291,13 +292,13 @@ impl Sockets {
         &mut self.connections[index]
     }
 
-    /// Waits until a connection has something, or until `until`, and fills the list of [`Sockets::next_ready`]. To wait without end for a broker
-    /// that says nothing is an error.
+    /// Waits for readiness or `until`, and fills the list for [`Sockets::next_ready`]. Without a deadline, a silent
+    /// broker causes an error.
     pub fn wait(&mut self, until: Option<Instant>) -> Result<(), LinkError> {
         if !self.ready.is_empty() {
             return Ok(());
         }
-        // epoll counts milliseconds, which is too much at a fixed rate; poll upon it counts nanoseconds.
+        // epoll's millisecond timeout is too coarse for pacing, so poll the epoll descriptor with nanoseconds.
         if let Some(until) = until {
             let left = until.saturating_duration_since(Instant::now());
             let left = Timespec { tv_sec: left.as_secs() as i64, tv_nsec: left.subsec_nanos().into() };
@@ -305,9 +306,9 @@ impl Sockets {
                 return Ok(());
             }
         }
-        let patience = Timespec { tv_sec: PATIENCE.as_secs() as i64, tv_nsec: 0 };
+        let time_limit = Timespec { tv_sec: TIMEOUT.as_secs() as i64, tv_nsec: 0 };
         self.events.clear();
-        epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut self.events), Some(&patience))
+        epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut self.events), Some(&time_limit))
             .map_err(io::Error::from)?;
         if self.events.is_empty() {
             return Err(LinkError::Io(ErrorKind::TimedOut.into()));

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One consumer of a queue in which much or little waits: what is measured is the consuming alone.
+//! Measures one consumer that drains a small or large backlog.
 //!
-//! Owns: filling the queue, counting what comes. Must not know: which broker it loads, where results go.
+//! Owns: filling the queue, counting deliveries.
+//! Must not know: the broker under test, result storage.
 
 use super::connection::{Connection, LinkError, Sockets};
 use super::frames::{self, Arguments, Frame, Properties};
@@ -11,11 +12,11 @@ use crate::outcome::{LoadOutcome, histogram};
 use std::net::SocketAddr;
 use std::time::Instant;
 
-/// Published and confirmed together while the queue is filled.
+/// Messages per confirm round while filling.
 const FILL_MESSAGES: u64 = 1000;
 const PREFETCH: u16 = 200;
 
-/// What waits, and what is taken.
+/// The backlog size and the number of messages to consume.
 #[derive(Clone, Copy, Debug)]
 pub struct DrainLoad {
     pub waiting: u64,
@@ -57,7 +58,7 @@ impl Drain {
         Ok(Drain { load, name: name.to_owned(), address })
     }
 
-    /// Takes messages and acknowledges each. The rest stays.
+    /// Consumes and acknowledges the planned number of messages.
     pub fn run(&mut self) -> Result<LoadOutcome, LinkError> {
         let begin = Instant::now();
         let mut consumer = Connection::open(self.address)?;
@@ -81,7 +82,7 @@ impl Drain {
         Ok(LoadOutcome { records: taken, seconds: begin.elapsed().as_secs_f64(), answer_us: histogram() })
     }
 
-    /// Removes the queue with what is left in it.
+    /// Deletes the queue and its remaining messages.
     pub fn close(self) -> Result<(), LinkError> {
         Queue::delete(&mut Connection::open(self.address)?, &self.name).map(drop)
     }

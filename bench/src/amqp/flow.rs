@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Producers and consumers at full speed: each producer has a window, each consumer acknowledges as it is told. One thread carries them all, with
-//! messages made before the run, so that what is left to measure is the broker.
+//! Producers and consumers at full speed, with a window per producer. One thread sends pre-encoded messages, so the
+//! client's cost is negligible.
 //!
-//! Owns: what is under way; the time from a message sent to its confirm. Must not know: which broker it loads, where results go.
+//! Owns: messages in flight, confirm latency.
+//! Must not know: the broker under test, result storage.
 //!
-//! Every message that was published is confirmed (where confirms are on) and delivered once to each of its queues, or the run has failed.
+//! The run fails unless every message is confirmed (if confirms are on) and delivered once to each of its queues.
 
 use super::connection::{Connection, LinkError, Sockets};
 use super::frames::{self, Arguments, Frame, Properties};
@@ -14,42 +15,42 @@ use crate::outcome::{LoadOutcome, histogram};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Messages in the piece that is appended again and again.
+/// Messages in the pre-encoded block.
 const BLOCK_MESSAGES: usize = 64;
-/// A socket that does not take more is given no more.
+/// Publishing pauses at this much pending output.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
 /// How a consumer acknowledges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// The broker forgets a message when it has sent it.
+    /// Automatic acknowledgement.
     None,
-    /// One `basic.ack` a message.
+    /// One `basic.ack` per message.
     Each,
-    /// One for all that came together.
+    /// One cumulative ack per read.
     Together,
 }
 
-/// What to carry.
+/// Parameters of the load.
 #[derive(Clone, Copy, Debug)]
 pub struct FlowLoad {
     pub queue: Queue,
-    /// Producers with a consumer each, every one a connection.
+    /// Producer-consumer pairs, with two connections each.
     pub pairs: u32,
-    /// Queues that a message goes to, through a fanout exchange where they are several.
+    /// Queues per message. More than one uses a fanout exchange.
     pub copies: u32,
     pub body_bytes: usize,
-    /// Messages of a producer that are not confirmed; without confirms where it is `None`.
+    /// Confirm window per producer. `None` disables confirms.
     pub unconfirmed_max: Option<u64>,
-    /// Messages of a producer that have not reached all their queues' consumers.
+    /// Most undelivered messages per producer.
     pub ahead_max: u64,
     pub acks: Acks,
-    /// Unacknowledged deliveries of a queue.
+    /// Prefetch per queue.
     pub prefetch: u16,
 }
 
 struct Producer {
-    /// Some messages, one like the other.
+    /// Identical pre-encoded messages.
     block: Vec<u8>,
     message_bytes: usize,
     published: u64,
@@ -57,7 +58,7 @@ struct Producer {
     delivered: u64,
 }
 
-/// Everything declared and consuming, nothing published.
+/// Declared queues with consumers, ready to run.
 pub struct Flow {
     load: FlowLoad,
     name: String,
@@ -82,7 +83,7 @@ impl Flow {
             }
             for copy in 0..load.copies {
                 let queue = flow.queue(pair, copy);
-                // A queue that goes with its connection is its consumer's.
+                // The consumer must own an exclusive queue.
                 load.queue.declare(&mut consumer, &queue)?;
                 if load.copies > 1 {
                     let bind = Arguments::default().u16(0).short(&queue).short(&flow.exchange(pair)).short("");
@@ -162,13 +163,13 @@ impl Flow {
         Ok(LoadOutcome { records: producers.iter().map(|producer| producer.delivered).sum(), seconds, answer_us })
     }
 
-    /// Deletes what was declared; nothing may be left in it.
+    /// Deletes the queues, which must be empty.
     pub fn close(mut self) -> Result<(), LinkError> {
         for pair in 0..self.load.pairs {
             for copy in 0..self.load.copies {
                 let queue = self.queue(pair, copy);
                 if Queue::delete(&mut self.connections[(self.load.pairs + pair) as usize], &queue)? > 0 {
-                    return Err(LinkError::Unexpected("messages in a queue that was read empty"));
+                    return Err(LinkError::Unexpected("messages left in a drained queue"));
                 }
             }
             if self.load.copies > 1 {
@@ -180,7 +181,7 @@ impl Flow {
     }
 }
 
-/// How far it came tells whose fault it is.
+/// Adds progress counts to an error, to show which side stalled.
 fn stuck(error: LinkError, producers: &[Producer]) -> LinkError {
     let all = |count: fn(&Producer) -> u64| producers.iter().map(count).sum::<u64>();
     let (published, unconfirmed) = (all(|producer| producer.published), all(|producer| producer.unconfirmed.count()));

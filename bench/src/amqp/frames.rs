@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The frames of AMQP 0-9-1 that a load needs: written once before a run where they can be, read with as little looking as will do.
+//! A minimal AMQP 0-9-1 codec for load generation. Frames are pre-encoded where possible and parsed only as far as
+//! needed.
 //!
-//! Owns: their layout, on channel 1 alone. Must not know: sockets, what a frame is for.
+//! Owns: the frame layout, for channel 1 only.
+//! Must not know: sockets, the purpose of frames.
 //!
 //! ```text
 //! frame:   type u8 | channel u16 | length u32 | payload | 0xCE
-//! method:  class u16 | method u16 | arguments              header: class u16 | 0 u16 | body length u64 | flags u16 | properties
+//! method:  class u16 | method u16 | arguments
+//! header:  class u16 | 0 u16 | body length u64 | flags u16 | properties
 //! ```
 
-/// The only channel but for the connection's own.
+/// The only channel besides channel 0.
 const CHANNEL: u16 = 1;
 const END: u8 = 0xCE;
 const FRAME_HEAD: usize = 7;
@@ -18,7 +21,7 @@ const HEADER: u8 = 2;
 const BODY: u8 = 3;
 const HEARTBEAT: u8 = 8;
 
-/// Flags of properties, in the order in which they stand.
+/// Property flags, in wire order.
 const HAS_HEADERS: u16 = 1 << 13;
 const HAS_DELIVERY_MODE: u16 = 1 << 12;
 const HAS_CORRELATION_ID: u16 = 1 << 10;
@@ -87,7 +90,7 @@ pub const TX_COMMIT_OK: Method = method(90, 21);
 pub const TX_ROLLBACK: Method = method(90, 30);
 pub const TX_ROLLBACK_OK: Method = method(90, 31);
 
-/// Of `basic.publish`: the message comes back where no queue takes it.
+/// The `basic.publish` flag that returns unroutable messages.
 pub const MANDATORY: u8 = 1;
 
 /// Arguments of a method, in order.
@@ -113,9 +116,9 @@ impl Arguments {
     }
 
     /// # Panics
-    /// A text of more than 255 bytes.
+    /// The text exceeds 255 bytes.
     pub fn short(mut self, text: &str) -> Arguments {
-        self.bytes.push(u8::try_from(text.len()).expect("names of a load are short"));
+        self.bytes.push(u8::try_from(text.len()).expect("workload names fit in a short string"));
         self.bytes.extend(text.as_bytes());
         self
     }
@@ -126,12 +129,12 @@ impl Arguments {
         arguments
     }
 
-    /// A table of texts.
+    /// Appends a table of strings.
     pub fn table(self, entries: &[(&str, &str)]) -> Arguments {
         self.table_with(entries, &[])
     }
 
-    /// One that has numbers, too.
+    /// Appends a table of strings and integers.
     pub fn table_with(self, texts: &[(&str, &str)], numbers: &[(&str, u32)]) -> Arguments {
         let inside = texts
             .iter()
@@ -141,7 +144,7 @@ impl Arguments {
     }
 }
 
-/// Appends a method. Those of class 10 go to channel 0.
+/// Appends a method. Connection methods (class 10) use channel 0.
 pub fn put_method(out: &mut Vec<u8>, method: Method, arguments: &Arguments) {
     let channel = if method.0 >> 16 == 10 { 0 } else { CHANNEL };
     put_frame(out, METHOD, channel, &[&method.0.to_be_bytes(), &arguments.bytes]);
@@ -156,16 +159,16 @@ fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, pieces: &[&[u8]]) {
     out.push(END);
 }
 
-/// Appends `basic.ack` or a piece of a row of them.
+/// Appends `basic.ack`.
 pub fn put_ack(out: &mut Vec<u8>, tag: u64, multiple: bool) {
-    // One append of a constant frame with the tag written in: there is one for each message.
+    // This runs once per message, so patch a constant frame.
     let mut frame = [METHOD, 0, 1, 0, 0, 0, 13, 0, 60, 0, 80, 0, 0, 0, 0, 0, 0, 0, 0, 0, END];
     frame[11..19].copy_from_slice(&tag.to_be_bytes());
     frame[19] = u8::from(multiple);
     out.extend_from_slice(&frame);
 }
 
-/// What stands in a message's header.
+/// Message properties.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Properties<'a> {
     pub persistent: bool,
@@ -180,7 +183,7 @@ pub fn put_message(out: &mut Vec<u8>, exchange: &[u8], key: &[u8], properties: P
     put_message_with(out, 0, exchange, key, properties, body);
 }
 
-/// The same with flags of `basic.publish`.
+/// Like `put_message`, with `basic.publish` flags.
 pub fn put_message_with(
     out: &mut Vec<u8>,
     flags: u8,
@@ -193,7 +196,7 @@ pub fn put_message_with(
     put_body(out, body);
 }
 
-/// Appends `basic.publish` and a header that announces so many bytes.
+/// Appends `basic.publish` and a header that announces `body_bytes`.
 pub fn put_beginning(
     out: &mut Vec<u8>,
     flags: u8,
@@ -255,13 +258,13 @@ pub fn put_body(out: &mut Vec<u8>, body: &[u8]) {
     put_frame(out, BODY, CHANNEL, &[body]);
 }
 
-/// What a broker sends.
+/// A frame from the broker.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Frame<'a> {
     Deliver {
         tag: u64,
     },
-    /// The properties with their flags before them.
+    /// `properties` starts with the flags.
     Header {
         body_bytes: u64,
         properties: &'a [u8],
@@ -282,11 +285,11 @@ pub enum Frame<'a> {
     Heartbeat,
 }
 
-/// Not a frame.
+/// The bytes are not a valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NoFrame;
+pub struct MalformedFrame;
 
-/// The whole frames in some bytes.
+/// Iterates over the complete frames in a buffer.
 pub struct Frames<'a> {
     bytes: &'a [u8],
 }
@@ -296,13 +299,13 @@ impl<'a> Frames<'a> {
         Frames { bytes }
     }
 
-    /// What is left: a part of a frame, once there is no other.
+    /// The unparsed bytes.
     pub fn rest(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The next whole one. No byte is looked at that the caller does not need, but for the end of each frame.
-    pub fn next(&mut self) -> Result<Option<Frame<'a>>, NoFrame> {
+    /// Parses the next complete frame. Validates only the frame-end byte.
+    pub fn next(&mut self) -> Result<Option<Frame<'a>>, MalformedFrame> {
         let bytes = self.bytes;
         if bytes.len() < FRAME_HEAD {
             return Ok(None);
@@ -310,20 +313,21 @@ impl<'a> Frames<'a> {
         let length = u32::from_be_bytes([bytes[3], bytes[4], bytes[5], bytes[6]]) as usize;
         let Some(end) = bytes.get(FRAME_HEAD + length) else { return Ok(None) };
         if *end != END {
-            return Err(NoFrame);
+            return Err(MalformedFrame);
         }
         let payload = &bytes[FRAME_HEAD..FRAME_HEAD + length];
         self.bytes = &bytes[FRAME_HEAD + length + 1..];
         let frame = match bytes[0] {
             METHOD => Frame::of_method(payload),
-            HEADER if length >= 14 => {
-                Some(Frame::Header { body_bytes: u64_at(payload, 4).ok_or(NoFrame)?, properties: &payload[12..] })
-            }
+            HEADER if length >= 14 => Some(Frame::Header {
+                body_bytes: u64_at(payload, 4).ok_or(MalformedFrame)?,
+                properties: &payload[12..],
+            }),
             BODY => Some(Frame::Body(payload)),
             HEARTBEAT => Some(Frame::Heartbeat),
             _ => None,
         };
-        frame.map(Some).ok_or(NoFrame)
+        frame.map(Some).ok_or(MalformedFrame)
     }
 }
 
@@ -348,13 +352,13 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..at + 8).map(|bytes| u64::from_be_bytes(bytes.try_into().expect("eight bytes")))
 }
 
-/// A short text at the beginning, and what follows it.
+/// Splits off a leading short string.
 pub fn short(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first()?;
     rest.split_at_checked(usize::from(*length))
 }
 
-/// Correlation id and reply-to out of a request's properties, which hold nothing before them but the delivery mode.
+/// Extracts correlation id and reply-to. Only the delivery mode may precede them.
 pub fn who_asks(properties: &[u8]) -> Option<(&[u8], &[u8])> {
     let (flags, rest) = properties.split_first_chunk::<2>()?;
     let flags = u16::from_be_bytes(*flags);
@@ -385,11 +389,11 @@ mod tests {
         assert!(matches!(cut.next(), Ok(Some(_))));
         assert_eq!((cut.next(), cut.rest().len()), (Ok(None), 30 - 21));
         bytes[20] = 0;
-        assert_eq!(Frames::new(&bytes).next(), Err(NoFrame));
+        assert_eq!(Frames::new(&bytes).next(), Err(MalformedFrame));
     }
 
     #[test]
-    fn a_message_says_who_asks() {
+    fn a_message_identifies_its_caller() {
         let mut bytes = Vec::new();
         let properties = Properties { correlation_id: Some(b"12"), reply_to: Some(b"me"), ..Properties::default() };
         put_message(&mut bytes, b"", b"calls", properties, b"question");

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One measured run: a load against a broker, and what it cost. Declaring and connecting come before the measurement, deleting after it.
+//! Measures one load against one broker. Setup and cleanup lie outside the measured time.
 //!
-//! Owns: what is within the measured time; what a confirm means where. Must not know: how brokers are started.
+//! Owns: the measurement window, and the durability of each broker's confirms.
+//! Must not know: how brokers start.
 
 use super::agents::Agents;
 use super::calls::Calls;
@@ -22,7 +23,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Until both begin that take turns.
+/// Start delay that synchronizes the load and the bare disk loop.
 const SOON: Duration = Duration::from_millis(100);
 
 /// A broker as a client sees it.
@@ -31,11 +32,11 @@ pub struct Peer {
     pub name: &'static str,
     pub address: SocketAddr,
     pub pid: u32,
-    /// Instead of the workload's own kind.
+    /// Overrides the workload's queue type.
     pub queue: Option<Queue>,
 }
 
-/// What a load gave.
+/// The result of a load.
 #[derive(Default)]
 struct Outcome {
     client: ClientOutcome,
@@ -49,10 +50,10 @@ impl From<LoadOutcome> for Outcome {
     }
 }
 
-/// Runs `workload` once for about `seconds`. `folder` lies on the disk that the broker writes to.
+/// Runs `workload` once for about `seconds`. `folder` must be on the broker's disk.
 ///
 /// # Errors
-/// A sentence: the load could not be carried, or something was missing.
+/// The load failed, or messages were missing.
 pub fn run(
     workload: &Workload,
     peer: &Peer,
@@ -137,7 +138,7 @@ fn durable_at_ack(workload: &Workload, peer: &Peer) -> &'static str {
     }
 }
 
-/// Beside the bare disk where the load has slices.
+/// Runs a paced load, alternating with the bare disk loop if it has slices.
 fn keep_pace(paced: &mut Paced, seconds: u64, folder: &Path) -> Result<Outcome, String> {
     let (load, count, begin) = (paced.load, paced.load.rate * seconds, Instant::now() + SOON);
     let run = |paced: &mut Paced| paced.run(begin, count).map_err(|error| error.to_string());

@@ -1,43 +1,44 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Messages at a fixed rate, from publishers to consumers of the same program: how long each takes from the moment at which it was due to be
-//! sent to its arrival. A broker that stalls is charged for every message that had to wait.
+//! Measures end-to-end latency at a fixed rate. Latency starts at the scheduled send time, so a stall counts against
+//! every delayed message.
 //!
-//! Owns: when which member sends. Must not know: which broker it loads, where results go.
+//! Owns: the send schedule.
+//! Must not know: the broker under test, result storage.
 //!
-//! Beside the bare disk it sends for a slice and pauses for a slice, in turns (`bare`). One thread carries all connections.
+//! The load can alternate time slices with the bare disk loop (`bare`). One thread drives all connections.
 
 use super::connection::{Connection, LinkError, Sockets};
 use super::frames::{self, Arguments, Frame, Properties};
 use super::queue::Queue;
 use super::unconfirmed::Unconfirmed;
-use crate::outcome::{Waited, Waits};
+use crate::outcome::{LatencyRecorder, LatencySummary};
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 const PREFETCH: u16 = 200;
 
-/// What to carry.
+/// Parameters of the load.
 #[derive(Clone, Copy, Debug)]
 pub struct PacedLoad {
     pub queue: Queue,
-    /// Queues, which take turns. Publisher and consumer of one are two connections, or one where there are many.
+    /// Number of queues, used round robin. Each has two connections, unless `one_connection` is set.
     pub members: u32,
     pub one_connection: bool,
     pub body_bytes: usize,
-    /// Of all members together.
+    /// Total messages per second.
     pub rate: u64,
-    /// The first so many seconds are not counted.
+    /// Warm-up time, which is not measured.
     pub warm_seconds: u64,
-    /// Pauses as long as it sends.
+    /// Length of alternating send and pause slices.
     pub slice: Option<Duration>,
 }
 
-/// Everything declared and consuming, nothing published.
+/// Declared queues with consumers, ready to run.
 pub struct Paced {
     pub load: PacedLoad,
     name: String,
-    /// Consumers, then publishers in the same order where they are others.
+    /// Consumers, then any separate publishers in the same order.
     connections: Vec<Connection>,
 }
 
@@ -65,7 +66,7 @@ impl Paced {
         Ok(Paced { load, name: name.to_owned(), connections })
     }
 
-    /// When a message is due, and in which slice.
+    /// A message's slice and scheduled time.
     fn due(&self, number: u64) -> (usize, Duration) {
         let gap = Duration::from_nanos(1_000_000_000 / self.load.rate);
         let Some(slice) = self.load.slice else { return (0, gap * number as u32) };
@@ -75,13 +76,13 @@ impl Paced {
     }
 
     /// Sends `count` messages from `begin` on and waits until all have arrived and are confirmed.
-    pub fn run(&mut self, begin: Instant, count: u64) -> Result<Waited, LinkError> {
+    pub fn run(&mut self, begin: Instant, count: u64) -> Result<LatencySummary, LinkError> {
         // The default slack of 50 us would be a quarter of the gap at 5,000/s.
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1_000)).map_err(std::io::Error::from)?;
         let members = self.load.members as usize;
         let messages: Vec<(Vec<u8>, usize)> = (0..self.load.members).map(|member| self.message(member)).collect();
         let mut sockets = Sockets::new(std::mem::take(&mut self.connections))?;
-        let (warm_count, mut waits) = (self.load.rate * self.load.warm_seconds, Waits::default());
+        let (warm_count, mut waits) = (self.load.rate * self.load.warm_seconds, LatencyRecorder::default());
         let (mut sent, mut arrived) = (0, 0);
         let mut unconfirmed: Vec<Unconfirmed> = (0..members).map(|_| Unconfirmed::default()).collect();
         while arrived < count || unconfirmed.iter().any(|publisher| publisher.count() > 0) {
@@ -92,7 +93,7 @@ impl Paced {
                     match frame {
                         Frame::Deliver { tag } => frames::put_ack(out, tag, false),
                         Frame::Body(body) => {
-                            let number = body.first_chunk::<8>().ok_or(LinkError::Unexpected("a body cut short"))?;
+                            let number = body.first_chunk::<8>().ok_or(LinkError::Unexpected("a truncated body"))?;
                             let number = u64::from_be_bytes(*number);
                             let (slice, due) = self.due(number);
                             arrived += 1;
@@ -131,12 +132,12 @@ impl Paced {
         (message, body_at)
     }
 
-    /// Deletes what was declared; nothing may be left in it.
+    /// Deletes the queues, which must be empty.
     pub fn close(mut self) -> Result<(), LinkError> {
         for member in 0..self.load.members {
             let queue = super::queue::name(&self.name, member.into());
             if Queue::delete(&mut self.connections[member as usize], &queue)? > 0 {
-                return Err(LinkError::Unexpected("messages in a queue that was read empty"));
+                return Err(LinkError::Unexpected("messages left in a drained queue"));
             }
         }
         Ok(())

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Kinds of queues, and queues by the thousand.
+//! Queue types and bulk declarations.
 //!
-//! Owns: how each is declared. Must not know: what goes through it.
+//! Owns: the declaration of each type.
+//! Must not know: messages.
 
 use super::connection::{Connection, LinkError};
 use super::frames::{self, Arguments};
@@ -13,14 +14,14 @@ const DURABLE: u8 = 2;
 const EXCLUSIVE: u8 = 4;
 const NO_WAIT: u8 = 16;
 
-/// One kind.
+/// A queue type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Queue {
     /// Durable, on one node.
     Classic,
-    /// Durable, synced before the confirm wherever it runs.
+    /// Durable, and synced before the confirm on both brokers.
     Quorum,
-    /// In memory, gone with the connection that declared it.
+    /// In memory and exclusive.
     Transient,
 }
 
@@ -38,20 +39,20 @@ impl Queue {
         Arguments::default().u16(0).short(name).u8(kind | flags).table(table)
     }
 
-    /// Declares it; an empty name has the broker choose one. Its name is given back.
+    /// Declares a queue and returns its name. An empty name lets the broker choose.
     pub fn declare(self, connection: &mut Connection, name: &str) -> Result<String, LinkError> {
         let answer = connection.call(frames::QUEUE_DECLARE, &self.arguments(name, 0), frames::QUEUE_DECLARE_OK)?;
         let (name, _) = frames::short(&answer).ok_or(LinkError::Unexpected("a queue without a name"))?;
         Ok(String::from_utf8_lossy(name).into_owned())
     }
 
-    /// An error where there is no such queue.
+    /// Declares passively, which fails for a missing queue.
     pub fn look(connection: &mut Connection, name: &str) -> Result<(), LinkError> {
         let arguments = Queue::Classic.arguments(name, PASSIVE);
         connection.call(frames::QUEUE_DECLARE, &arguments, frames::QUEUE_DECLARE_OK).map(drop)
     }
 
-    /// Deletes a queue and tells how many messages were in it.
+    /// Deletes a queue and returns its message count.
     pub fn delete(connection: &mut Connection, name: &str) -> Result<u32, LinkError> {
         let arguments = Arguments::default().u16(0).short(name).u8(0);
         let answer = connection.call(frames::QUEUE_DELETE, &arguments, frames::QUEUE_DELETE_OK)?;
@@ -60,7 +61,7 @@ impl Queue {
     }
 }
 
-/// Deletes what [`declare_at_once`] declared, without waiting for any but the last.
+/// Deletes the queues of [`declare_at_once`], waiting only for the last reply.
 pub fn delete_at_once(connection: &mut Connection, names: &str, count: u64) -> Result<(), LinkError> {
     const NO_WAIT_OF_DELETE: u8 = 4;
     for number in 0..count.saturating_sub(1) {
@@ -75,7 +76,7 @@ pub fn name(of: &str, number: u64) -> String {
     format!("{of}-{number}")
 }
 
-/// Declares durable queues, each after the answer for the one before, for `time`.
+/// Declares durable queues sequentially for `time`.
 pub fn declare_one_by_one(connection: &mut Connection, names: &str, time: Duration) -> Result<LoadOutcome, LinkError> {
     let (begin, mut answer_us, mut count) = (Instant::now(), histogram(), 0);
     while begin.elapsed() < time {
@@ -87,7 +88,7 @@ pub fn declare_one_by_one(connection: &mut Connection, names: &str, time: Durati
     Ok(LoadOutcome { records: count, seconds: begin.elapsed().as_secs_f64(), answer_us })
 }
 
-/// Declares durable queues without waiting for any but the last: its answer says that all are there.
+/// Pipelines durable declarations. The last reply proves that all queues exist.
 pub fn declare_at_once(connection: &mut Connection, names: &str, count: u64) -> Result<LoadOutcome, LinkError> {
     let (begin, mut answer_us) = (Instant::now(), histogram());
     for number in 0..count.saturating_sub(1) {

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The peer: one node of RabbitMQ, by `bench/peers/rabbitmq.sh`, which installs it once.
+//! Runs one RabbitMQ node through `bench/peers/rabbitmq.sh`, which installs it on first use.
 //!
-//! Owns: start, stop. Must not know: the workloads.
+//! Owns: start, stop.
+//! Must not know: the workloads.
 
 use crate::process;
 use serde::Deserialize;
@@ -12,9 +13,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The line that the script prints when it serves.
+/// The script's ready line.
 #[derive(Deserialize)]
 struct ReadyLine {
     amqp: SocketAddr,
@@ -25,16 +26,16 @@ struct ReadyLine {
 pub struct RabbitMq {
     child: Child,
     pub address: SocketAddr,
-    /// Of the virtual machine that does the work.
+    /// Process id of the Erlang VM.
     pub pid: u32,
     pub started: Instant,
 }
 
 impl RabbitMq {
-    /// Starts it on a port of its own with what is stored in `data`, and waits until it serves.
+    /// Starts the node on a free port with the directory `data`, and waits until it is ready.
     ///
     /// # Errors
-    /// A sentence that says what is missing, to stand behind "skipped: …, because".
+    /// The reason, worded to follow "skipped: …, because".
     pub fn start(root: &Path, data: &Path) -> Result<RabbitMq, String> {
         let said = |error: io::Error| error.to_string();
         let log = root.join("target").join("bench").join("rabbitmq.log");
@@ -62,6 +63,6 @@ impl RabbitMq {
 
 impl Drop for RabbitMq {
     fn drop(&mut self) {
-        let _ = process::stop(&mut self.child, STOP_PATIENCE);
+        let _ = process::stop(&mut self.child, STOP_TIMEOUT);
     }
 }

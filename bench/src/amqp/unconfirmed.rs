@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a publisher has sent and no confirm has covered. A broker confirms one by one, several at once, and not always in order.
+//! Tracks unconfirmed messages. Confirms can be single, cumulative and out of order.
 //!
-//! Owns: that every message is confirmed once. Must not know: sockets, what a message is.
+//! Owns: the check that each message is confirmed exactly once.
+//! Must not know: sockets, message contents.
 
 use super::connection::LinkError;
 use super::frames::Frame;
 use std::collections::VecDeque;
 use std::time::Instant;
 
-/// Of one channel, whose tags count from 1.
+/// The unconfirmed messages of one channel. Tags start at 1.
 pub struct Unconfirmed {
-    /// When each left; `None` once confirmed. The first has the tag `first_tag`.
+    /// Send times from `first_tag` on. `None` marks a confirmed message.
     sent_at: VecDeque<Option<Instant>>,
     first_tag: u64,
     count: u64,
@@ -23,7 +24,7 @@ impl Default for Unconfirmed {
 }
 
 impl Unconfirmed {
-    /// So many messages.
+    /// Number of unconfirmed messages.
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -33,7 +34,7 @@ impl Unconfirmed {
         self.count += count;
     }
 
-    /// Takes a confirm, if the frame is one, and tells when each message that it covers was sent.
+    /// Handles a confirm frame and reports the send time of each covered message.
     pub fn take(&mut self, frame: Frame<'_>, mut confirmed: impl FnMut(Instant)) -> Result<(), LinkError> {
         let (tag, multiple) = match frame {
             Frame::Ack { tag, multiple } => (tag, multiple),
@@ -41,7 +42,7 @@ impl Unconfirmed {
             _ => return Ok(()),
         };
         let end = tag.checked_sub(self.first_tag).map(|end| end as usize).filter(|end| *end < self.sent_at.len());
-        let end = end.ok_or(LinkError::Unexpected("a confirm of nothing"))?;
+        let end = end.ok_or(LinkError::Unexpected("a confirm for an unknown tag"))?;
         for sent_at in self.sent_at.range_mut(if multiple { 0 } else { end }..=end) {
             if let Some(at) = sent_at.take() {
                 confirmed(at);

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is measured beside RabbitMQ: names, loads, goals.
+//! The AMQP workloads with their goals.
 //!
-//! Owns: the list. A workload is data, so that another is another entry. Must not know: how a load is carried, how a figure is taken.
+//! Owns: the list. A new workload is a new entry.
+//! Must not know: load generation, measurement.
 
 use super::agents::AgentLoad;
 use super::calls::CallLoad;
@@ -19,27 +20,27 @@ pub struct Workload {
     pub title: &'static str,
     pub load: Load,
     pub bounds: &'static [Bound],
-    /// Not within a quick run's time.
+    /// Too slow for a quick run.
     pub full_only: bool,
 }
 
-/// What is done.
+/// The kind of load.
 #[derive(Clone, Copy, Debug)]
 pub enum Load {
     Flow(FlowLoad),
-    /// Beside the bare disk where it has slices.
+    /// Alternates with the bare disk loop if the load has slices.
     Paced(PacedLoad),
     Calls(CallLoad),
     Drain(DrainLoad),
     Agents(AgentLoad),
-    /// Durable queues, each after the answer for the one before.
+    /// Sequential declarations of durable queues.
     DeclareOneByOne,
-    /// So many durable queues without waiting: Polylog, the peer.
+    /// Pipelined declarations: the queue count for Polylog, then for the peer.
     DeclareAtOnce(u64, u64),
 }
 
 impl Workload {
-    /// The peer has a kind of queue that syncs before it confirms.
+    /// Whether the peer has an equivalent queue type that syncs before confirming.
     pub fn has_synced_peer(&self) -> bool {
         matches!(
             self.load,
@@ -48,7 +49,7 @@ impl Workload {
         )
     }
 
-    /// Leaves queues behind that nobody wants to delete one by one: each run has a fresh broker.
+    /// Whether each run needs a fresh broker, because deleting its queues would take too long.
     pub fn needs_fresh(&self) -> bool {
         matches!(self.load, Load::DeclareOneByOne | Load::DeclareAtOnce(..))
     }
@@ -105,7 +106,7 @@ const fn calls(callers: u32, direct: bool) -> Load {
     Load::Calls(CallLoad { callers, direct, body_bytes: 64 })
 }
 
-/// In the order in which they run.
+/// All workloads, in run order.
 pub const WORKLOADS: &[Workload] = &[
     row(
         "confirmed-1k",
@@ -159,15 +160,15 @@ pub const WORKLOADS: &[Workload] = &[
             &[Bound::RateTimes(10.0), Bound::WrittenMax(0.1)],
         )
     },
-    row("calls-direct-1", "calls over direct reply-to, 1 caller", calls(1, true), CALL_BOUNDS),
+    row("calls-direct-1", "RPC over direct reply-to, 1 caller", calls(1, true), CALL_BOUNDS),
     row("calls-direct-8", "8 callers", calls(8, true), CALL_BOUNDS),
     row("calls-direct-100", "100 callers", calls(100, true), CALL_BOUNDS),
-    row("calls-queue-1", "calls over a reply queue of the caller's own, 1 caller", calls(1, false), CALL_BOUNDS),
+    row("calls-queue-1", "RPC over a private reply queue, 1 caller", calls(1, false), CALL_BOUNDS),
     row("calls-queue-8", "8 callers, each with a reply queue", calls(8, false), CALL_BOUNDS),
     row("calls-queue-100", "100 callers, each with a reply queue", calls(100, false), CALL_BOUNDS),
     row(
         "drain-little",
-        "consume from a queue in which 100,000 messages of 100 B wait",
+        "consume a backlog of 100,000 messages of 100 B",
         Load::Drain(DrainLoad { waiting: 100_000, taken: 100_000, body_bytes: 100 }),
         &[],
     ),
@@ -193,7 +194,7 @@ pub const WORKLOADS: &[Workload] = &[
     ),
     row(
         "agents-3000",
-        "3,000 agents that call 1,500 times a second, 6,000 in peaks, hear news every second, and start anew, 20 a second",
+        "3,000 agents: 1,500 calls/s with peaks of 6,000, one broadcast/s, 20 restarts/s",
         Load::Agents(AgentLoad { agents: 3_000, rate: 1_500, body_bytes: 256 }),
         &[Bound::P99Part(0.33), Bound::MemoryPart(0.2)],
     ),

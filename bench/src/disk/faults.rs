@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The broker on our own file system: each round one fault, then the process is killed, or the power lost, and all must be there.
+//! Runs the broker on the FUSE file system. Each round injects one fault, then kills the process or cuts the power. No
+//! acknowledged data may be lost.
 //!
-//! Owns: the kinds of fault, when each counts as met, what the broker must do then. Must not know: how faults are made (`fuse.rs`).
+//! Owns: the kinds of fault, their detection, the required broker behaviour.
+//! Must not know: fault injection (`fuse.rs`).
 //!
-//! Nothing waits for a time: a fault has been met when the file system says so, a broker has given up when its process has ended,
-//! and an answer that came too early is found by losing the power before the sync is let go on.
+//! The rig waits for events: the file system reports each hit, and a failed broker exits. Cutting the power during a
+//! stalled fsync exposes early acknowledgements.
 
 use super::DiskPlan;
 use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
-use crate::fuse::files::{Call, Errno, Place};
+use crate::fuse::files::{Call, Errno, FileRole};
 use crate::fuse::{Disk, Fault, Mounted, Rule};
 use crate::kill::load;
 use crate::kill::reader;
@@ -24,58 +26,58 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Exit code of a broker that could not write its log.
 const LOG_FAILED: i32 = 70;
 /// The load before a fault.
 const LOAD_MS: std::ops::Range<u64> = 200..1_200;
-/// Faults planted until one has hit a flush of the log, and not the filling of a slot, which is tried again.
+/// Attempts to hit a WAL flush. A fault may instead hit slot preparation, which the broker retries.
 const TRIES_MAX: u32 = 20;
 const CONTROLS: u64 = 10;
-/// So many of them must have lost something.
+/// Control runs that must lose data.
 const CONTROLS_LOST_MIN: u64 = 9;
-/// The load of one of them.
+/// Load duration of one control run.
 const CONTROL_LOAD: Duration = Duration::from_millis(600);
 
-/// What happens in a round.
+/// The fault of one round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scene {
-    /// `kill -9`; the disk is well.
+pub enum FaultCase {
+    /// `kill -9` on a healthy disk.
     Kill,
-    /// The power goes.
+    /// A power loss.
     Cut,
     /// A sync of the log fails once.
     LogSyncFails,
     /// A write to the log fails once: nothing, or a part, was written.
     LogWriteFails(Fault),
-    /// Writes take less than they were given.
+    /// Writes return short counts.
     ShortWrites,
     /// Segments or checkpoints cannot be written for a while.
-    BlobsFail(Place, Call, Errno),
+    BlobsFail(FileRole, Call, Errno),
     /// Segments cannot be read for a while.
     ReadsFail,
-    /// A sync of the log stalls, and the power goes meanwhile.
+    /// The power fails during a stalled WAL fsync.
     StallThenCut,
-    /// A sync of the log stalls and goes on after seconds.
+    /// A WAL fsync stalls for some seconds, then completes.
     StallThenGo,
 }
 
-/// One of each.
-pub const SCENES: [Scene; 14] = [
-    Scene::Cut,
-    Scene::LogSyncFails,
-    Scene::StallThenCut,
-    Scene::LogWriteFails(Fault::Fails(Errno::IO)),
-    Scene::Kill,
-    Scene::BlobsFail(Place::Segments, Call::Write, Errno::NOSPC),
-    Scene::ShortWrites,
-    Scene::LogWriteFails(Fault::Torn),
-    Scene::BlobsFail(Place::Segments, Call::Sync, Errno::IO),
-    Scene::StallThenGo,
-    Scene::BlobsFail(Place::Checkpoints, Call::Sync, Errno::IO),
-    Scene::ReadsFail,
-    Scene::LogWriteFails(Fault::Fails(Errno::NOSPC)),
-    Scene::BlobsFail(Place::Checkpoints, Call::Write, Errno::IO),
+/// One round of every kind.
+pub const SCENES: [FaultCase; 14] = [
+    FaultCase::Cut,
+    FaultCase::LogSyncFails,
+    FaultCase::StallThenCut,
+    FaultCase::LogWriteFails(Fault::Fails(Errno::IO)),
+    FaultCase::Kill,
+    FaultCase::BlobsFail(FileRole::Segments, Call::Write, Errno::NOSPC),
+    FaultCase::ShortWrites,
+    FaultCase::LogWriteFails(Fault::Torn),
+    FaultCase::BlobsFail(FileRole::Segments, Call::Sync, Errno::IO),
+    FaultCase::StallThenGo,
+    FaultCase::BlobsFail(FileRole::Checkpoints, Call::Sync, Errno::IO),
+    FaultCase::ReadsFail,
+    FaultCase::LogWriteFails(Fault::Fails(Errno::NOSPC)),
+    FaultCase::BlobsFail(FileRole::Checkpoints, Call::Write, Errno::IO),
 ];
 
 /// Rounds with faults, each stretch of them on a fresh disk.
@@ -105,13 +107,14 @@ pub fn run(plan: &DiskPlan, folder: &Path) -> Result<bool, String> {
         all.add(run.figures);
     }
     println!(
-        "disk faults: {} rounds, {} losses of power, {} requests met a fault, {} starts; the broker gave up {} times and said so each time",
+        "disk faults: {} rounds, {} power cuts, {} injected faults, {} starts; the broker exited with a storage error \
+         {} times",
         plan.rounds, all.cuts, all.hits, all.starts, all.gave_up
     );
     Ok(true)
 }
 
-/// What was seen.
+/// Event counts of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
     pub cuts: u64,
@@ -129,7 +132,7 @@ impl Figures {
     }
 }
 
-/// A disk of ours, a broker on it, and the history of all stretches.
+/// A FUSE disk, its broker, and the history of all stretches.
 pub struct FaultRun {
     disk: Disk,
     mount: PathBuf,
@@ -148,14 +151,14 @@ fn words(error: impl std::fmt::Display) -> String {
 
 impl FaultRun {
     /// # Errors
-    /// Why the file system cannot be mounted here.
+    /// The file system cannot be mounted.
     pub fn new(program: &Path, folder: &Path, seed: u64) -> Result<FaultRun, String> {
         let mount = folder.join("disk");
         fs::create_dir_all(&mount).map_err(|error| format!("{}: {error}", mount.display()))?;
         let disk = Disk::new();
         disk.mount(&mount).and_then(Mounted::unmount).map_err(|error| format!("FUSE cannot be mounted: {error}"))?;
         let mut broker = BrokerPlan::new(program, &mount.join("data"));
-        // Not on the disk that fails.
+        // Keep the log file off the faulty disk.
         broker.log = folder.join("broker.log");
         broker.environment = SMALL_SETTINGS.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         Ok(FaultRun {
@@ -175,8 +178,8 @@ impl FaultRun {
         fs::write(self.folder.join("history.txt"), self.history.to_text()).map_err(words)
     }
 
-    /// Some rounds under one load, then everything is read and judged. Nothing is mounted before and after.
-    pub fn stretch(&mut self, scenes: &[Scene]) -> Result<(Report, Findings), String> {
+    /// Runs some rounds under one load, then reads and checks everything. The disk is unmounted before and after.
+    pub fn stretch(&mut self, scenes: &[FaultCase]) -> Result<(Report, Findings), String> {
         let shared = Shared::new(std::mem::take(&mut self.history), self.begin);
         let first_client = self.next_client;
         self.next_client += load::CLIENTS;
@@ -194,7 +197,7 @@ impl FaultRun {
         let (mounted, broker) = outcome.inspect_err(|_| drop(self.keep_evidence()))?;
         let drained = Shared::new(history, self.begin);
         drained.record(|push| push(Event::Drain));
-        let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+        let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
         load::read_everything(&mut connection, &drained, self.next_client)
             .map_err(|error| format!("the last full reading failed: {error}"))?;
         broker.kill().map_err(words)?;
@@ -202,7 +205,7 @@ impl FaultRun {
         Ok((checker::check(&drained.into_parts().0), findings))
     }
 
-    fn rounds(&mut self, scenes: &[Scene], shared: &Shared) -> Result<(Mounted, Broker), String> {
+    fn rounds(&mut self, scenes: &[FaultCase], shared: &Shared) -> Result<(Mounted, Broker), String> {
         for scene in scenes {
             let (mounted, broker) = self.start(shared)?;
             std::thread::sleep(Duration::from_millis(self.rng.within(LOAD_MS)));
@@ -211,8 +214,8 @@ impl FaultRun {
                 .map_err(|why| format!("{scene:?}: {why}\n{}", crate::process::tail_of(&self.broker.log)))?;
             self.figures.hits += mounted.hits() - before;
             let cut = match scene {
-                Scene::Kill => false,
-                Scene::Cut | Scene::StallThenCut => true,
+                FaultCase::Kill => false,
+                FaultCase::Cut | FaultCase::StallThenCut => true,
                 _ => self.rng.once_in(2),
             };
             mounted.unmount().map_err(words)?;
@@ -229,52 +232,54 @@ impl FaultRun {
 
     fn start(&mut self, shared: &Shared) -> Result<(Mounted, Broker), String> {
         let mounted = self.disk.mount(&self.mount).map_err(words)?;
-        // What earlier rounds said is not about this one.
+        // Discard the log lines of earlier rounds.
         let _ = fs::remove_file(&self.broker.log);
-        let broker = Broker::start(&self.broker, PATIENCE).map_err(words)?;
-        load::first_answer(&broker, PATIENCE).map_err(|error| format!("no answer after the start: {error}"))?;
+        let broker = Broker::start(&self.broker, TIMEOUT).map_err(words)?;
+        load::first_answer(&broker, TIMEOUT).map_err(|error| format!("no response after the start: {error}"))?;
         shared.serve_at(&broker);
         self.figures.starts += 1;
         Ok((mounted, broker))
     }
 
-    /// Ends with the broker gone.
-    fn play(&mut self, scene: Scene, mounted: &Mounted, mut broker: Broker, shared: &Shared) -> Result<(), String> {
+    /// Plays one round. The broker is dead afterwards.
+    fn play(&mut self, scene: FaultCase, mounted: &Mounted, mut broker: Broker, shared: &Shared) -> Result<(), String> {
         let before = mounted.hits();
         let after = self.rng.below(20);
         let plant = |call, place, times, fault| mounted.plant(Rule { call, place, after, times, fault });
         match scene {
-            Scene::Kill | Scene::Cut => {}
-            Scene::LogSyncFails => return self.gives_up(mounted, broker, shared, Call::Sync, Fault::Fails(Errno::IO)),
-            Scene::LogWriteFails(fault) => return self.gives_up(mounted, broker, shared, Call::Write, fault),
-            Scene::ShortWrites => {
-                plant(Call::Write, Place::Log, 10, Fault::Short);
-                plant(Call::Write, Place::Segments, 3, Fault::Short);
+            FaultCase::Kill | FaultCase::Cut => {}
+            FaultCase::LogSyncFails => {
+                return self.gives_up(mounted, broker, shared, Call::Sync, Fault::Fails(Errno::IO));
+            }
+            FaultCase::LogWriteFails(fault) => return self.gives_up(mounted, broker, shared, Call::Write, fault),
+            FaultCase::ShortWrites => {
+                plant(Call::Write, FileRole::Log, 10, Fault::Short);
+                plant(Call::Write, FileRole::Segments, 3, Fault::Short);
                 met(mounted, before, 8)?;
                 accepted(&broker)?;
             }
-            Scene::BlobsFail(place, call, error) => {
+            FaultCase::BlobsFail(place, call, error) => {
                 mounted.plant(Rule { call, place, after: 0, times: 3, fault: Fault::Fails(error) });
                 met(mounted, before, 1)?;
                 accepted(&broker)?;
             }
-            Scene::ReadsFail => {
-                let (call, place, fault) = (Call::Read, Place::Segments, Fault::Fails(Errno::IO));
+            FaultCase::ReadsFail => {
+                let (call, place, fault) = (Call::Read, FileRole::Segments, Fault::Fails(Errno::IO));
                 mounted.plant(Rule { call, place, after: 0, times: u64::MAX, fault });
                 let refused = read_while_failing(&broker)?;
                 if refused == 0 && mounted.hits() > before {
-                    return Err("reads of the disk failed and no reader was told".to_owned());
+                    return Err("disk reads failed, but no reader got an error".to_owned());
                 }
                 accepted(&broker)?;
                 mounted.release();
                 read_all(&broker, shared)?;
             }
-            Scene::StallThenCut | Scene::StallThenGo => {
-                plant(Call::Sync, Place::Log, 2, Fault::Stalls);
+            FaultCase::StallThenCut | FaultCase::StallThenGo => {
+                plant(Call::Sync, FileRole::Log, 2, Fault::Stalls);
                 met(mounted, before, 1)?;
-                // Readers of what is durable do not wait for what is not.
+                // Reads of durable data must not wait for the stalled fsync.
                 read_all(&broker, shared)?;
-                if scene == Scene::StallThenGo {
+                if scene == FaultCase::StallThenGo {
                     std::thread::sleep(Duration::from_millis(self.rng.within(1_000..4_000)));
                     mounted.release();
                     accepted(&broker)?;
@@ -282,16 +287,16 @@ impl FaultRun {
             }
         }
         if broker.has_ended() {
-            return Err("the broker ended by itself".to_owned());
+            return Err("the broker exited unexpectedly".to_owned());
         }
         shared.gone();
-        // The signal first: nothing of what the power's end makes of its requests reaches the process.
+        // Kill first, so the process never sees the errors that the power cut causes.
         broker.signal_kill().map_err(words)?;
         mounted.power_off();
         broker.kill().map_err(words)
     }
 
-    /// The log fails: the broker must say so, acknowledge nothing more, and end with its exit code.
+    /// Fails the WAL. The broker must log the error, stop acknowledging and exit with its failure code.
     fn gives_up(
         &mut self,
         mounted: &Mounted,
@@ -302,29 +307,29 @@ impl FaultRun {
     ) -> Result<(), String> {
         for _ in 0..TRIES_MAX {
             let before = mounted.hits();
-            mounted.plant(Rule { call, place: Place::Log, after: self.rng.below(20), times: 1, fault });
+            mounted.plant(Rule { call, place: FileRole::Log, after: self.rng.below(20), times: 1, fault });
             met(mounted, before, 1)?;
             let Some(status) = broker.wait_end(Duration::from_secs(2)).map_err(words)? else { continue };
             shared.gone();
             let told = fs::read_to_string(&self.broker.log).map_err(words)?;
             if status.code() != Some(LOG_FAILED) {
-                return Err(format!("the log failed and the broker ended with {status}"));
+                return Err(format!("the WAL failed and the broker exited with {status}"));
             }
             if !told.lines().any(|line| line.contains("cannot go on") && line.contains("wal/")) {
-                return Err("the log failed and the broker does not say so".to_owned());
+                return Err("the WAL failed and the broker did not report it".to_owned());
             }
             self.figures.gave_up += 1;
             return Ok(());
         }
-        Err(format!("{TRIES_MAX} failures of the log's disk did not make the broker give up"))
+        Err(format!("the broker kept running after {TRIES_MAX} WAL failures"))
     }
 
-    /// The control. How many acknowledged records are lost; `None`: the broker saw it and refused to start.
+    /// Runs the control. Returns the number of lost acknowledged records, or `None` if the broker refused to start.
     fn forgets(mut self) -> Result<Option<u64>, String> {
         let shared = Shared::new(History::default(), self.begin);
         let seed = self.rng.bits();
         let (mounted, mut broker) = self.start(&shared)?;
-        let (call, place) = (Call::Sync, Place::Log);
+        let (call, place) = (Call::Sync, FileRole::Log);
         mounted.plant(Rule { call, place, after: 0, times: u64::MAX, fault: Fault::Forgotten });
         std::thread::scope(|scope| {
             load::start(scope, &shared, seed, 1);
@@ -339,18 +344,18 @@ impl FaultRun {
         broker.kill().map_err(words)?;
         mounted.unmount().map_err(words)?;
         self.disk.lose_power(&mut self.rng);
-        // What the senders have to say of a broker that does not come back is no finding.
+        // Drop the senders' complaints about the missing broker.
         let drained = Shared::new(shared.into_parts().0, self.begin);
         drained.record(|push| {
             push(Event::Restart { power_lost: true });
             push(Event::Drain);
         });
         let mounted = self.disk.mount(&self.mount).map_err(words)?;
-        let Ok(broker) = Broker::start(&self.broker, PATIENCE) else {
+        let Ok(broker) = Broker::start(&self.broker, TIMEOUT) else {
             mounted.unmount().map_err(words)?;
             return Ok(None);
         };
-        let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+        let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
         let read = reader::drain(&mut connection, &drained, TOPIC, 0, PARTITIONS as i32);
         broker.kill().map_err(words)?;
         mounted.unmount().map_err(words)?;
@@ -364,7 +369,7 @@ impl FaultRun {
     }
 }
 
-/// The disk forgets the log's syncs and then loses its power: what was acknowledged must be missing, or the rig sees nothing.
+/// Ignores WAL fsyncs, then cuts the power. Acknowledged records must be missing, or the rig is blind.
 pub fn control(plan: &DiskPlan, folder: &Path) -> Result<bool, String> {
     let mut rng = Rng::of(plan.seed, 2);
     let (mut lost, mut refused, mut records) = (0, 0, 0);
@@ -388,25 +393,25 @@ pub fn control(plan: &DiskPlan, folder: &Path) -> Result<bool, String> {
     }
     let good = lost + refused >= CONTROLS_LOST_MIN;
     println!(
-        "control, a disk that forgets the log's syncs: of {CONTROLS} losses of power {lost} lost acknowledged records ({records} in all), \
-         {refused} were seen by the start{}",
-        if good { "" } else { ": WRONG, the rig cannot see a loss" }
+        "control, a disk that ignores WAL fsyncs: of {CONTROLS} power cuts, {lost} lost acknowledged records \
+         ({records} in total) and {refused} were detected at startup{}",
+        if good { "" } else { ": FAILED, the rig cannot detect data loss" }
     );
     Ok(good)
 }
 
 fn met(mounted: &Mounted, before: u64, count: u64) -> Result<(), String> {
-    match mounted.wait_hits(before, count, PATIENCE) {
+    match mounted.wait_hits(before, count, TIMEOUT) {
         true => Ok(()),
-        false => Err(format!("no request met the fault within {} s", PATIENCE.as_secs())),
+        false => Err(format!("no request hit the fault within {} s", TIMEOUT.as_secs())),
     }
 }
 
-/// A record of ours is taken. It goes into a topic that the history does not know.
+/// Checks that the broker accepts a record, in a topic outside the history.
 pub fn accepted(broker: &Broker) -> Result<(), String> {
     const OWN: &str = "of-the-rig";
     let begin = Instant::now();
-    let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+    let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
     match connection.create_topic(OWN, 1, &[]) {
         Ok(()) | Err(WireError::Refused { code: Code::TOPIC_ALREADY_EXISTS, .. }) => {}
         Err(error) => return Err(error.to_string()),
@@ -420,24 +425,23 @@ pub fn accepted(broker: &Broker) -> Result<(), String> {
         connection.receive_produce(&mut produced).map_err(words)?;
         match produced.first() {
             Some(answer) if answer.error == Code::NONE => return Ok(()),
-            Some(answer) if answer.error.retriable() && begin.elapsed() < PATIENCE => {
+            Some(answer) if answer.error.retriable() && begin.elapsed() < TIMEOUT => {
                 std::thread::sleep(Duration::from_millis(20));
             }
-            answer => return Err(format!("a record was answered {answer:?}")),
+            answer => return Err(format!("unexpected response to a record: {answer:?}")),
         }
     }
 }
 
 fn read_all(broker: &Broker, shared: &Shared) -> Result<(), String> {
-    let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+    let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
     let read = reader::drain(&mut connection, shared, TOPIC, 0, PARTITIONS as i32);
     read.map(drop).map_err(|error| format!("reading: {error}"))
 }
 
-/// Reads the start of every partition while the disk cannot: how many answers were the protocol's storage error. Any other error is
-/// wrong.
+/// Reads every partition while disk reads fail, and counts the storage errors. Any other error is a failure.
 fn read_while_failing(broker: &Broker) -> Result<u64, String> {
-    let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+    let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
     let mut refused = 0;
     for partition in 0..PARTITIONS as i32 {
         let (start, _) = connection.list_offset(TOPIC, partition, EARLIEST).map_err(words)?;
@@ -447,7 +451,7 @@ fn read_while_failing(broker: &Broker) -> Result<u64, String> {
             match part.error {
                 Code::NONE => {}
                 Code::KAFKA_STORAGE_ERROR => refused += 1,
-                other => return Err(format!("a disk that cannot be read was answered {other}")),
+                other => return Err(format!("unexpected response from an unreadable disk: {other}")),
             }
         }
     }

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A disk that is full: ext4 on a loop device of 64 MB, the real broker under load until nothing goes in any more.
+//! Fills a 64 MB ext4 loop device under the real broker.
 //!
-//! Owns: the loop device, what fills it, what frees it. Must not know: how the broker keeps room for itself.
+//! Owns: the loop device, and filling and freeing it.
+//! Must not know: how the broker reserves space.
 //!
-//! While the disk is full: records are refused with the protocol's storage error, reads go on, nothing acknowledged is lost, and a
-//! restart works. When space comes back (somebody removes a file, a topic is deleted, retention lets records go) it takes records
-//! again without a restart.
+//! On a full disk, publishes get the storage error, reads and restarts work, and no acknowledged data is lost.
+//! Publishes must resume without a restart after a file removal, a topic deletion or retention.
 
 use super::DiskPlan;
 use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
@@ -24,11 +24,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 const DISK_BYTES: u64 = 64 * 1024 * 1024;
-/// Each of three files that somebody removes later.
+/// Size of each of three foreign files that are removed later.
 const OTHERS_BYTES: usize = 6 * 1024 * 1024;
 const BATCH_BYTES: usize = 64 * 1024;
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Refusals in a row after which the disk counts as full: a spill that makes room again comes between fewer.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Consecutive rejections that prove a full disk. A spill frees memory sooner than that.
 const REFUSALS: u32 = 100;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(25);
 /// Batches after which a disk of this size must have been full.
@@ -38,7 +38,7 @@ fn words(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// Makes the file system and mounts it; what it is mounted on.
+/// Creates and mounts the file system. Returns the mount point.
 fn mount(folder: &Path) -> Result<PathBuf, String> {
     fs::create_dir_all(folder).map_err(words)?;
     let (image, at) = (folder.join("image"), folder.join("disk"));
@@ -59,7 +59,7 @@ fn tool(command: &mut Command) -> Result<(), String> {
     }
 }
 
-/// Fills, and asks whether anything goes in.
+/// A producer that fills the disk and probes for space.
 struct Filler {
     topic: &'static str,
     connection: Connection,
@@ -69,12 +69,12 @@ struct Filler {
 
 impl Filler {
     fn open(broker: &Broker, topic: &'static str, settings: &[(&str, &str)]) -> Result<Filler, String> {
-        let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+        let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
         match connection.create_topic(topic, 1, settings) {
             Ok(()) | Err(WireError::Refused { code: Code::TOPIC_ALREADY_EXISTS, .. }) => {}
             Err(error) => return Err(format!("topic {topic}: {error}")),
         }
-        // Bytes that nothing makes smaller.
+        // Incompressible bytes.
         let mut rng = checker::rng::Rng::new(7);
         let value: Vec<u8> = (0..BATCH_BYTES / 8).flat_map(|_| rng.bits().to_le_bytes()).collect();
         let record = NewRecord { value: Some(value.into()), timestamp_ms: now_ms(), ..NewRecord::default() };
@@ -82,7 +82,7 @@ impl Filler {
         Ok(Filler { topic, connection, batch, acked_bytes: 0 })
     }
 
-    /// True when it was taken, false when there is no room; anything else is wrong.
+    /// Sends one batch. Returns `false` if the broker has no space, and fails on other errors.
     fn one(&mut self) -> Result<bool, String> {
         let mut produced = Vec::new();
         self.connection.send_produce(self.topic, -1, &[(0, &self.batch)]).map_err(words)?;
@@ -92,13 +92,13 @@ impl Filler {
                 self.acked_bytes += self.batch.len() as u64;
                 Ok(true)
             }
-            // The second: more waits already than a spill would make room for.
+            // NOT_ENOUGH_REPLICAS means that more data waits than a spill could free.
             Some(Code::KAFKA_STORAGE_ERROR | Code::NOT_ENOUGH_REPLICAS) => Ok(false),
-            other => Err(format!("a batch for a full disk was answered {other:?}")),
+            other => Err(format!("unexpected response on a full disk: {other:?}")),
         }
     }
 
-    /// Until nothing goes in any more.
+    /// Produces until the disk is full.
     fn fill(&mut self) -> Result<(), String> {
         let mut refusals = 0;
         for _ in 0..BATCHES_MAX {
@@ -115,12 +115,12 @@ impl Filler {
         Err(format!("{} bytes went into a disk of {DISK_BYTES}", self.acked_bytes))
     }
 
-    /// Until it goes in again: how long that took.
+    /// Waits until a batch is accepted. Returns the elapsed time.
     fn wait_room(&mut self, what: &str) -> Result<Duration, String> {
         let begin = Instant::now();
         while !self.one()? {
-            if begin.elapsed() > PATIENCE {
-                return Err(format!("nothing is taken {} s after {what}", PATIENCE.as_secs()));
+            if begin.elapsed() > TIMEOUT {
+                return Err(format!("writes are still refused {} s after {what}", TIMEOUT.as_secs()));
             }
             std::thread::sleep(REFUSAL_PAUSE);
         }
@@ -128,7 +128,7 @@ impl Filler {
     }
 }
 
-/// See the module.
+/// Runs the full-disk test and returns whether it passed.
 pub fn run(plan: &DiskPlan, folder: &Path) -> Result<bool, String> {
     let folder = folder.join("full");
     let at = match mount(&folder) {
@@ -141,7 +141,7 @@ pub fn run(plan: &DiskPlan, folder: &Path) -> Result<bool, String> {
     let mut broker = BrokerPlan::new(&plan.program, &at.join("data"));
     broker.log = folder.join("broker.log");
     broker.environment = SMALL_SETTINGS.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
-    // What somebody frees must be more than a spill, after a restart that of a full tail.
+    // The freed space must exceed one spill, which after a restart is a full tail.
     broker.environment.push(("POLYLOG_MEMORY_TAIL_BYTES_MAX".to_string(), "4MiB".to_string()));
     let begin = Instant::now();
     let shared = Shared::new(History::default(), begin);
@@ -160,12 +160,12 @@ pub fn run(plan: &DiskPlan, folder: &Path) -> Result<bool, String> {
         |(last, wrong)| {
             let drained = Shared::new(history, begin);
             drained.record(|push| push(Event::Drain));
-            let mut connection = Connection::open(last.address, PATIENCE).map_err(words)?;
+            let mut connection = Connection::open(last.address, TIMEOUT).map_err(words)?;
             load::read_everything(&mut connection, &drained, 1 + load::CLIENTS).map_err(words)?;
             last.kill().map_err(words)?;
             let history = drained.into_parts().0;
             let good = tell("full disk", &checker::check(&history), &findings) && wrong.is_empty();
-            wrong.iter().for_each(|why| println!("  WRONG: {why}"));
+            wrong.iter().for_each(|why| println!("  FAILED: {why}"));
             if !good {
                 fs::write(folder.join("history.txt"), history.to_text()).map_err(words)?;
             }
@@ -177,29 +177,29 @@ pub fn run(plan: &DiskPlan, folder: &Path) -> Result<bool, String> {
 }
 
 fn start(plan: &BrokerPlan, shared: &Shared) -> Result<Broker, String> {
-    let broker = Broker::start(plan, PATIENCE).map_err(words)?;
-    load::first_answer(&broker, PATIENCE).map_err(words)?;
+    let broker = Broker::start(plan, TIMEOUT).map_err(words)?;
+    load::first_answer(&broker, TIMEOUT).map_err(words)?;
     shared.serve_at(&broker);
     Ok(broker)
 }
 
-/// What must go on while nothing goes in.
+/// Checks the operations that must work on a full disk.
 fn goes_on(broker: &Broker, shared: &Shared, when: &str) -> Result<(), String> {
-    let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+    let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
     let records = reader::drain(&mut connection, shared, TOPIC, 0, PARTITIONS as i32)
         .map_err(|error| format!("reading from a full disk: {error}"))?;
     connection.metadata_of_all().map_err(words)?;
     match connection.create_topic("no-room", 1, &[]) {
         Ok(()) => connection.delete_topic("no-room").map_err(words)?,
-        // The second: it may be asked again when a spill has made room.
+        // Throttling means that a retry may succeed after a spill.
         Err(WireError::Refused { code: Code::KAFKA_STORAGE_ERROR | Code::THROTTLING_QUOTA_EXCEEDED, .. }) => {}
-        Err(error) => return Err(format!("making a topic on a full disk: {error}")),
+        Err(error) => return Err(format!("creating a topic on a full disk: {error}")),
     }
     println!("  {when}: {records} records read, topics described");
     Ok(())
 }
 
-/// The last broker, and what was wrong although the story could go on.
+/// Runs all steps. Returns the last broker and the non-fatal failures.
 fn story(plan: &BrokerPlan, at: &Path, shared: &Shared) -> Result<(Broker, Vec<String>), String> {
     let mut wrong = Vec::new();
     let [others, more_of_others, last_of_others] = ["others-1", "others-2", "others-3"].map(|name| at.join(name));
@@ -208,15 +208,15 @@ fn story(plan: &BrokerPlan, at: &Path, shared: &Shared) -> Result<(Broker, Vec<S
     }
     let broker = start(plan, shared)?;
 
-    // The load's records lie beside these in every segment, and the load takes its part of whatever becomes free: what is deleted must be
-    // more than it has in a spill, or the disk is as full as before, of what is needed.
+    // The background load shares every segment and takes part of any freed space. The deletion must therefore free more
+    // than the load's share of a spill.
     let mut deleted = Filler::open(&broker, "deleted", &[])?;
     deleted.fill()?;
-    println!("  full after {} MB acknowledged beside the load", deleted.acked_bytes / 1_000_000);
+    println!("  full after {} MB of acknowledged filler", deleted.acked_bytes / 1_000_000);
     goes_on(&broker, shared, "full")?;
     fs::remove_file(&others).map_err(words)?;
-    let took = deleted.wait_room("somebody freed space")?;
-    println!("  takes records again {:.1} s after somebody freed space", took.as_secs_f64());
+    let took = deleted.wait_room("space was freed")?;
+    println!("  accepts records again {:.1} s after space was freed", took.as_secs_f64());
 
     let mut kept = Filler::open(&broker, "kept", &[])?;
     kept.fill()?;
@@ -227,32 +227,32 @@ fn story(plan: &BrokerPlan, at: &Path, shared: &Shared) -> Result<(Broker, Vec<S
     shared.record(|push| push(Event::Restart { power_lost: false }));
     let broker = start(plan, shared)?;
     let took = broker.started.elapsed();
-    goes_on(&broker, shared, &format!("full, started again after kill -9 in {:.2} s", took.as_secs_f64()))?;
+    goes_on(&broker, shared, &format!("full, restarted after kill -9 in {:.2} s", took.as_secs_f64()))?;
     shared.gone();
-    broker.stop(PATIENCE).map_err(words)?;
+    broker.stop(TIMEOUT).map_err(words)?;
     shared.record(|push| push(Event::Restart { power_lost: false }));
     let broker = start(plan, shared)?;
     let took = broker.started.elapsed();
-    goes_on(&broker, shared, &format!("full, started again after a stop in {:.2} s", took.as_secs_f64()))?;
+    goes_on(&broker, shared, &format!("full, restarted after a stop in {:.2} s", took.as_secs_f64()))?;
 
     let mut kept = Filler::open(&broker, "kept", &[])?;
-    let mut connection = Connection::open(broker.address, PATIENCE).map_err(words)?;
+    let mut connection = Connection::open(broker.address, TIMEOUT).map_err(words)?;
     connection.delete_topic("deleted").map_err(|error| format!("deleting a topic on a full disk: {error}"))?;
     match kept.wait_room("a topic was deleted") {
-        Ok(took) => println!("  takes records again {:.1} s after a topic was deleted", took.as_secs_f64()),
+        Ok(took) => println!("  accepts records again {:.1} s after a topic was deleted", took.as_secs_f64()),
         Err(why) => wrong.push(why),
     }
     fs::remove_file(&more_of_others).map_err(words)?;
-    let took = kept.wait_room("somebody freed space once more")?;
-    println!("  takes records again {:.1} s after somebody freed space once more", took.as_secs_f64());
+    let took = kept.wait_room("space was freed a second time")?;
+    println!("  accepts records again {:.1} s after space was freed a second time", took.as_secs_f64());
 
-    // Retention keeps pace, or catches up. The load would keep for good what comes back: it ends.
+    // Retention must keep up. Stop the background load, which would keep the freed space forever.
     shared.end();
     let mut short = Filler::open(&broker, "short", &[("retention.bytes", "2000000")])?;
     let begin = Instant::now();
     for _ in 0..2 * DISK_BYTES / BATCH_BYTES as u64 {
         if !short.one()?
-            && let Err(why) = short.wait_room("retention had to let records go")
+            && let Err(why) = short.wait_room("retention became due")
         {
             wrong.push(why);
             break;
@@ -260,8 +260,8 @@ fn story(plan: &BrokerPlan, at: &Path, shared: &Shared) -> Result<(Broker, Vec<S
     }
     let (megabytes, seconds) = (short.acked_bytes / 1_000_000, begin.elapsed().as_secs_f64());
     println!("  retention made room for {megabytes} MB more in {seconds:.1} s");
-    // So that the load's senders come to an end, whatever was wrong.
+    // Free space, so the senders can finish even after a failure.
     fs::remove_file(&last_of_others).map_err(words)?;
-    kept.wait_room("somebody freed the last space")?;
+    kept.wait_room("the remaining space was freed")?;
     Ok((broker, wrong))
 }

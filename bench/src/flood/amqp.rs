@@ -1,28 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Attacks over AMQP: messages whose end never comes, consumers that take nothing, lengths that lie, queues by the ten thousand.
+//! AMQP attacks: unfinished messages, stalled consumers, false lengths, tens of thousands of queues.
 //!
-//! Owns: their counts and sizes. Must not know: how the broker bounds what it holds for them.
+//! Owns: their counts and sizes.
+//! Must not know: the broker's limits.
 
-use super::raw::Field;
+use super::raw::WaveContext;
 use super::words;
 use crate::amqp::connection::{Connection, LinkError};
 use crate::amqp::frames::{self, Arguments, Properties};
 use crate::amqp::queue::{self, Queue};
 use std::time::Duration;
 
-/// Addresses of the attackers, by their last part.
+/// Last octet of the attackers' address.
 const HOST: u8 = 12;
-/// Smaller than what the client and every broker agree upon.
+/// Below the negotiated frame size of every broker.
 const PIECE_BYTES: usize = 100_000;
 
 const HALF_SENT_CONNECTIONS: usize = 64;
 const HALF_SENT_BYTES: u64 = 15 << 20;
 
 const CONSUMERS: usize = 200;
-/// Every queue that is bound to it has each message.
+/// The fanout exchange, which copies each message to every bound queue.
 const EVERYBODY: &str = "amq.fanout";
 
-/// What is written over each place of a method.
+/// False lengths to write at each byte position.
 const LIES: &[&[u8]] =
     &[&[0xff], &[0x7f, 0xff, 0xff, 0xff], &[0x80, 0, 0, 0], &[0, 1, 0xff, 0xf0], &[0xff; 8], &[0, 0, 0, 0, 0, 0, 0, 0]];
 
@@ -30,19 +31,19 @@ const QUEUES: u64 = 60_000;
 const QUEUES_A_CONNECTION: u64 = 2_000;
 
 /// An attacker's connection.
-fn connect(field: &Field) -> Result<Connection, LinkError> {
+fn connect(field: &WaveContext) -> Result<Connection, LinkError> {
     Connection::open_on(field.connect_amqp(HOST)?)
 }
 
-/// One that waits for nothing any more.
-fn open(field: &Field) -> Result<Connection, LinkError> {
+/// Opens a non-blocking attacker connection.
+fn open(field: &WaveContext) -> Result<Connection, LinkError> {
     let connection = connect(field)?;
     connection.set_nonblocking()?;
     Ok(connection)
 }
 
-/// Large messages of which the last part never comes, more together than there is memory.
-pub fn half_sent(field: &Field) -> Result<String, String> {
+/// Sends large unfinished messages that together exceed the memory cap.
+pub fn half_sent(field: &WaveContext) -> Result<String, String> {
     let piece = vec![7; PIECE_BYTES];
     let (mut connections, mut taken, mut closed): (Vec<(Connection, u64)>, u64, u64) = (Vec::new(), 0, 0);
     while !field.over() {
@@ -73,8 +74,8 @@ pub fn half_sent(field: &Field) -> Result<String, String> {
     Ok(format!("{} connections, {} MiB taken of {}, {closed} closed", connections.len(), taken >> 20, all >> 20))
 }
 
-/// Consumers that read nothing, each with a queue of its own, and who sends to all of them.
-pub fn slow_consumers(field: &Field) -> Result<String, String> {
+/// Publishes to many consumers that each have a queue and never read.
+pub fn slow_consumers(field: &WaveContext) -> Result<String, String> {
     let (mut consumers, mut failed) = (Vec::new(), 0u64);
     let mut sender = open(field).map_err(words)?;
     let body = vec![7; PIECE_BYTES];
@@ -100,7 +101,7 @@ pub fn slow_consumers(field: &Field) -> Result<String, String> {
     Ok(format!("{} consumers, {failed} refused; {sent} messages to each, over {senders} connections", consumers.len()))
 }
 
-fn consumer(field: &Field) -> Result<Connection, LinkError> {
+fn consumer(field: &WaveContext) -> Result<Connection, LinkError> {
     let mut connection = connect(field)?;
     let name = Queue::Transient.declare(&mut connection, "")?;
     let binding = Arguments::default().u16(0).short(&name).short(EVERYBODY).short("").u8(0).table(&[]);
@@ -110,8 +111,8 @@ fn consumer(field: &Field) -> Result<Connection, LinkError> {
     Ok(connection)
 }
 
-/// Methods and headers in which every place is overwritten with lengths that nothing stands behind.
-pub fn lies(field: &Field) -> Result<String, String> {
+/// Sends methods and headers with a false length at every position.
+pub fn lies(field: &WaveContext) -> Result<String, String> {
     let mut whole = Vec::new();
     let table = [("x-queue-type", "quorum"), ("x-overflow", "drop-head")];
     let declare = Arguments::default().u16(0).short("flood-lies").u8(2).table(&table);
@@ -134,18 +135,18 @@ pub fn lies(field: &Field) -> Result<String, String> {
                 bytes[place..place + lie.len()].copy_from_slice(lie);
                 let mut connection = connect(field).map_err(words)?;
                 connection.out.extend_from_slice(&bytes);
-                // It is closed, or waits for what was announced: both are well.
+                // The broker may close the connection or wait for the announced bytes.
                 let _ = connection.flush();
                 said += 1;
             }
         }
         rounds += 1;
     }
-    Ok(format!("{said} lies, {} times all of them", rounds.saturating_sub(1)))
+    Ok(format!("{said} malformed frames, {} full passes", rounds.saturating_sub(1)))
 }
 
 /// Durable queues that nobody uses, declared without waiting; then they are deleted again.
-pub fn queues(field: &Field) -> Result<String, String> {
+pub fn queues(field: &WaveContext) -> Result<String, String> {
     let mut made = 0;
     while !field.over() && made < QUEUES {
         let mut connection = connect(field).map_err(words)?;

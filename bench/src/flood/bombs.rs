@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Batches that are small on the wire and large once they are opened, for topics whose batches must be opened.
+//! Decompression bombs.
 //!
-//! Owns: the batches, who sends them. Must not know: the broker's bounds; sizes stand on both sides of any that are sensible.
+//! Owns: the batches and their senders.
+//! Must not know: the broker's limits. The sizes straddle any sensible limit.
 //!
-//! A compacted topic needs every record's key; a look for a time opens what is stored; a topic stamped by the broker need not be
-//! opened and should not be.
+//! Compacted topics decompress to check keys, and timestamp lookups decompress stored batches. Topics with broker
+//! timestamps should not decompress at all.
 
-use super::raw::{self, Field};
+use super::raw::{self, WaveContext};
 use super::words;
 use crate::wire::codec::Encoder;
 use crate::wire::now_ms;
@@ -23,19 +24,19 @@ pub const COMPACTED: TopicPlan = ("flood-compacted", 4, LARGE);
 pub const STAMPED: TopicPlan = ("flood-stamped", 4, OWN_TIME);
 pub const PLAIN: TopicPlan = ("flood-plain", 4, &[("max.message.bytes", "16777216")]);
 
-/// What they become: under a bound of 64 MiB, and over it.
+/// Decompressed sizes, below and above a 64 MiB limit.
 const OPENED_BYTES: [usize; 2] = [48 << 20, 160 << 20];
 const COMPRESSIONS: [Compression; 4] = [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
-/// A request with more than this is not sent: the bomb must be small on the wire.
+/// Larger compressed batches are not sent, because a bomb must be small on the wire.
 const BOMB_BYTES_MAX: usize = 16 << 20;
 const THREADS: usize = 4;
-/// Each waits for its answer before it sends the next: what is under way when the wave is over is little.
+/// Each sender waits for its response, so little work remains when the wave ends.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
-/// The same bomb for so many partitions of one request.
+/// Copies of the bomb per request, one for each partition.
 const PARTITIONS: i32 = 4;
 
-/// See the module.
-pub fn run(field: &Field) -> Result<String, String> {
+/// Runs the wave and returns a summary.
+pub fn run(field: &WaveContext) -> Result<String, String> {
     let mut bombs = Vec::new();
     for opened_bytes in OPENED_BYTES {
         let record = NewRecord {
@@ -63,7 +64,7 @@ pub fn run(field: &Field) -> Result<String, String> {
         threads.into_iter().map(|thread| thread.join().unwrap_or_default()).collect()
     });
     Ok(format!(
-        "{} requests, {} answered, {} kinds of bomb of {} KiB together",
+        "{} requests, {} answered, {} kinds of compression bomb totalling {} KiB",
         counts.iter().map(|one| one.0).sum::<u64>(),
         counts.iter().map(|one| one.1).sum::<u64>(),
         bombs.len(),
@@ -71,14 +72,14 @@ pub fn run(field: &Field) -> Result<String, String> {
     ))
 }
 
-fn throw(field: &Field, bombs: &[Bytes]) -> (u64, u64) {
+fn throw(field: &WaveContext, bombs: &[Bytes]) -> (u64, u64) {
     let (mut sent, mut answered) = (0, 0);
     while !field.over() {
         let Ok(mut stream) = field.connect(8) else { continue };
         if stream.set_read_timeout(Some(ANSWER_TIME_MAX)).is_err() {
             continue;
         }
-        // Until something is wrong with the connection.
+        // Send until the connection fails.
         while !field.over() {
             let bomb = &bombs[field.rng().below(bombs.len() as u64) as usize];
             let (topic, _, _) = field.rng().pick(&[COMPACTED, STAMPED, PLAIN]);
@@ -105,7 +106,7 @@ fn thrown(topic: &str, bomb: &Bytes) -> Vec<u8> {
     raw::request(0, 7, &body.bytes)
 }
 
-/// The first record later than a moment between the bombs' and now.
+/// Builds a timestamp lookup that lands on the bombs.
 fn look_for_time() -> Vec<u8> {
     let mut body = Encoder::default();
     body.i32(-1).i8(0).count(1).string(PLAIN.0).count(PARTITIONS as usize);

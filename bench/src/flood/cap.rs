@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A memory group with a limit, made for one run and taken away after it: a cgroup of version 1 or 2, whichever the machine has.
+//! A temporary memory cgroup, version 1 or 2.
 //!
-//! Owns: the group's files. Must not know: what runs in it.
+//! Owns: the cgroup's files.
+//! Must not know: its processes.
 //!
-//! A process enters by writing itself into the group's door before it becomes the program under test, so that the program finds
-//! the limit when it looks for one. A group without processes can be removed; groups that a cut-off run left are removed by the next.
+//! A process joins the cgroup before `exec`, so the broker sees the limit at startup. Each run removes the empty
+//! cgroups of aborted runs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// See the module.
+/// A cgroup with a memory limit, removed on drop.
 pub struct MemoryCap {
     group: PathBuf,
     version: u8,
@@ -19,7 +20,7 @@ const ROOT: &str = "/sys/fs/cgroup";
 
 impl MemoryCap {
     /// # Errors
-    /// Why such a group cannot be made here.
+    /// The cgroup cannot be created.
     pub fn new(name: &str, bytes: u64) -> Result<MemoryCap, String> {
         let first = Path::new(ROOT).join("memory");
         let (parent, version) = if first.join("memory.limit_in_bytes").exists() {
@@ -27,22 +28,22 @@ impl MemoryCap {
         } else {
             let parent = PathBuf::from(ROOT);
             let controllers = fs::read_to_string(parent.join("cgroup.controllers"))
-                .map_err(|error| format!("the machine has no memory groups: {ROOT}: {error}"))?;
+                .map_err(|error| format!("the machine has no memory cgroups: {ROOT}: {error}"))?;
             if !controllers.split_whitespace().any(|word| word == "memory") {
-                return Err("the machine's groups do not count memory".to_owned());
+                return Err("the cgroup memory controller is unavailable".to_owned());
             }
-            // Children count memory once their parent says so.
+            // The parent must enable the memory controller for its children.
             fs::write(parent.join("cgroup.subtree_control"), "+memory")
-                .map_err(|error| format!("memory groups cannot be made here: {error}"))?;
+                .map_err(|error| format!("cannot enable memory cgroups: {error}"))?;
             (parent, 2)
         };
         sweep(&parent);
         let group = parent.join(name);
-        fs::create_dir(&group).map_err(|error| format!("no memory group can be made here: {error}"))?;
+        fs::create_dir(&group).map_err(|error| format!("cannot create a memory cgroup: {error}"))?;
         let cap = MemoryCap { group, version };
         let limit = if version == 1 { "memory.limit_in_bytes" } else { "memory.max" };
         cap.write(limit, bytes)?;
-        // Where there is swap it must not hide what would not fit. Neither file is there without it.
+        // Swap must not hide an overrun. These files exist only on systems with swap.
         let _ = if version == 1 { cap.write("memory.swappiness", 0) } else { cap.write("memory.swap.max", 0) };
         Ok(cap)
     }
@@ -52,9 +53,9 @@ impl MemoryCap {
         fs::write(&file, value.to_string()).map_err(|error| format!("{}: {error}", file.display()))
     }
 
-    /// In words.
+    /// Describes the cgroup.
     pub fn kind(&self) -> String {
-        format!("a memory group (cgroup version {})", self.version)
+        format!("a memory cgroup (version {})", self.version)
     }
 
     /// The file through which a process enters.
@@ -62,22 +63,22 @@ impl MemoryCap {
         self.group.join("cgroup.procs")
     }
 
-    /// Processes in it that the system has killed for want of memory.
+    /// Number of OOM kills in the cgroup.
     pub fn killed(&self) -> Result<u64, String> {
         let file = self.group.join(if self.version == 1 { "memory.oom_control" } else { "memory.events" });
         let text = fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-        count_of(&text, "oom_kill").ok_or_else(|| format!("{} does not tell how many were killed", file.display()))
+        count_of(&text, "oom_kill").ok_or_else(|| format!("{} has no OOM kill count", file.display()))
     }
 }
 
 impl Drop for MemoryCap {
     fn drop(&mut self) {
-        // It has processes only where the run was cut off; then the next run sweeps it.
+        // Removal fails only after an aborted run, and the next run cleans up.
         let _ = fs::remove_dir(&self.group);
     }
 }
 
-/// Removes what earlier runs left. A group with a process in it stays.
+/// Removes the empty cgroups of earlier runs.
 fn sweep(parent: &Path) {
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with("polylog-flood-") {

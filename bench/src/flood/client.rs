@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The well-behaved clients of a flood: one sends at a steady pace and says how long each answer took; one reads along; two commit.
+//! The well-behaved clients of a flood: a paced producer that measures latency, a reader and two committers.
 //!
-//! Owns: the pace, the times. Must not know: which wave goes on.
+//! Owns: the pace, the latencies.
+//! Must not know: the current wave.
 //!
-//! The sender is due every [`PERIOD`] whatever happened before, and an answer's time counts from when its batch was due: a stall is
-//! seen by all batches that it held up, not by one.
+//! A batch is due every [`PERIOD`]. Latency starts at that time, so a stall counts against every delayed batch.
 
 use crate::kill::committer::{self, CommitterPlan};
 use crate::kill::reader::{self, ReaderPlan};
@@ -20,31 +20,31 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::Scope;
 use std::time::{Duration, Instant};
 
-/// Connections that they need, when none breaks.
+/// Expected number of connections if none breaks.
 pub const CLIENTS: u64 = 4;
 const SENDER: u32 = 1;
 const PERIOD: Duration = Duration::from_millis(10);
-/// A refusal for now is asked again after this.
+/// Backoff after a retriable error.
 const PUT_OFF_PAUSE: Duration = Duration::from_millis(10);
 const BATCH_RECORDS_MAX: u64 = 4;
 const RECORD_BYTES_MAX: u64 = 1_000;
 
-/// What the steady sender met.
+/// The paced producer's observations.
 #[derive(Default)]
 pub struct Answers {
     pub took_ms: Vec<f64>,
-    /// Times that it was told to come again.
+    /// Number of retriable errors.
     pub put_off: u64,
 }
 
-/// Where the sender leaves what it met, and the waves take it from.
+/// Passes the producer's observations to the waves.
 #[derive(Default)]
 pub struct Pace {
     answers: Mutex<Answers>,
 }
 
 impl Pace {
-    /// Everything since the last time.
+    /// Takes the observations since the last call.
     pub fn take(&self) -> Answers {
         std::mem::take(&mut *self.answers.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -56,7 +56,7 @@ impl Pace {
     }
 }
 
-/// Starts them; they end when `shared` does.
+/// Starts the clients, which stop when `shared` ends.
 pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shared, pace: &'scope Pace, seed: u64) {
     let rng = move |client: u32| Rng::of(seed, u64::from(client));
     scope.spawn(move || send(shared, pace, rng(SENDER)));
@@ -66,7 +66,7 @@ pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shared, p
     }
 }
 
-/// One batch, until it is told what became of it.
+/// A batch without a final outcome.
 struct Sending {
     partition: u64,
     bytes: Bytes,
@@ -153,7 +153,7 @@ fn make(
     Sending { partition, bytes: batch::build(&records, numbering).bytes().clone(), op, due, put_off: 0 }
 }
 
-/// True when it was answered for good, false when it shall come again.
+/// Sends once. Returns `false` if the batch needs a retry.
 fn one(connection: &mut Connection, shared: &Shared, sending: &Sending) -> Result<bool, WireError> {
     let mut produced = Vec::new();
     connection.send_produce(TOPIC, -1, &[(sending.partition as i32, &sending.bytes)])?;
@@ -168,7 +168,7 @@ fn one(connection: &mut Connection, shared: &Shared, sending: &Sending) -> Resul
         Some(answer) if answer.error.retriable() => Ok(false),
         answer => {
             shared.record(|push| push(Event::SendInfo { op }));
-            shared.refuse(format!("the steady sender was answered {answer:?}"));
+            shared.refuse(format!("unexpected response to the steady sender: {answer:?}"));
             Ok(true)
         }
     }

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Requests whose lengths lie: every place of well-formed requests is overwritten with lengths that nothing stands behind.
+//! Requests with false lengths.
 //!
-//! Owns: the requests, the lies. Must not know: where in a request its lengths are: a lie is put at every byte, so no length of the
-//! wire, of a batch's header or of a record is left out.
+//! Owns: the requests and the false values.
+//! Must not know: field positions. Every byte gets overwritten, so no length in a request, batch or record is missed.
 //!
-//! Three kinds: well-formed requests of the versions before the flexible ones, in which 2, 4 or 8 bytes lie; batches, whose
-//! checksum is made right again so that the lie behind it is looked at; and any request at any version that the broker speaks, made
-//! of small numbers with a lie between them, as fixed number and as varint.
+//! The wave sends three kinds of input:
+//! - valid non-flexible requests with 2, 4 or 8 false bytes
+//! - corrupted batches with a recomputed checksum, so the broker parses them
+//! - small numbers around a false length (fixed or varint), for every supported API and version
 
 use super::bombs;
-use super::raw::{self, Field};
+use super::raw::{self, WaveContext};
 use super::words;
 use crate::wire::codec::Encoder;
 use crate::wire::{Connection, now_ms};
@@ -20,7 +21,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// What is written over a place.
+/// False lengths to write at each position.
 const LIES: &[&[u8]] = &[
     &[0x7f, 0xff],
     &[0x80, 0x00],
@@ -30,20 +31,20 @@ const LIES: &[&[u8]] = &[
     &[0xff, 0xff, 0xff, 0xff, 0x0f],
     &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
 ];
-/// Requests of any shape, for each request and version.
+/// Random bodies per API and version.
 const SHAPES: u64 = 12;
 const SHAPE_BYTES_MAX: u64 = 60;
-/// Lies in a batch at its places so far: its header, and the beginning of its records.
+/// Positions to corrupt in a batch: its header and the start of its records.
 const BATCH_PLACES_MAX: usize = 120;
 const THREADS: u64 = 8;
-/// An answer that has not come by then will not come: the broker waits for the rest of a request.
+/// After this time, assume that the broker waits for more bytes.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(40);
 /// Requests on one connection before the next is opened. Many faults close it earlier.
 const CONNECTION_REQUESTS_MAX: u64 = 50;
 
-/// See the module.
-pub fn run(field: &Field) -> Result<String, String> {
-    let mut connection = Connection::open(field.doors.kafka, super::PATIENCE).map_err(words)?;
+/// Runs the wave and returns a summary.
+pub fn run(field: &WaveContext) -> Result<String, String> {
+    let mut connection = Connection::open(field.endpoints.kafka, super::TIMEOUT).map_err(words)?;
     let versions = connection.api_versions().map_err(words)?;
     let batches = batches()?;
     let field = &field.anew();
@@ -69,16 +70,16 @@ pub fn run(field: &Field) -> Result<String, String> {
     });
     let total = |of: fn(&Liar) -> u64| liars.iter().map(of).sum::<u64>();
     let rounds = liars.iter().map(|liar| liar.rounds).min().unwrap_or(0);
-    let rounds = if rounds > 0 { format!("{rounds} times all of them") } else { "NOT ALL of them".to_owned() };
+    let rounds = if rounds > 0 { format!("{rounds} full passes") } else { "NO full pass".to_owned() };
     Ok(format!(
-        "{} lies, {rounds}; {} answered, {} closed",
+        "{} malformed requests, {rounds}; {} answered, {} closed",
         total(|one| one.said),
         total(|one| one.answered),
         total(|one| one.closed)
     ))
 }
 
-/// A small batch, and what it is compressed.
+/// A small batch, plain and compressed.
 fn batches() -> Result<Vec<Bytes>, String> {
     let record = NewRecord {
         key: Some(Bytes::from_static(b"key")),
@@ -91,7 +92,7 @@ fn batches() -> Result<Vec<Bytes>, String> {
     kinds.into_iter().map(|kind| Ok(batch::compressed(&plain, kind).map_err(words)?.bytes().clone())).collect()
 }
 
-/// Requests of the versions before the flexible ones: number, version, body.
+/// Valid non-flexible requests: API key, version, body.
 fn well_formed() -> Vec<(i16, i16, Vec<u8>)> {
     let mut all = Vec::new();
     let mut add = |key, version, make: fn(&mut Encoder)| {
@@ -138,8 +139,8 @@ fn well_formed() -> Vec<(i16, i16, Vec<u8>)> {
 }
 
 struct Liar {
-    field: Field,
-    /// Of [`THREADS`] lies it says one.
+    field: WaveContext,
+    /// This thread's index. Each thread sends one in [`THREADS`] requests.
     number: u64,
     next: u64,
     stream: Option<TcpStream>,
@@ -151,17 +152,17 @@ struct Liar {
 }
 
 impl Liar {
-    fn new(field: Field, number: u64) -> Liar {
+    fn new(field: WaveContext, number: u64) -> Liar {
         Liar { field, number, next: 0, stream: None, on_it: 0, said: 0, answered: 0, closed: 0, rounds: 0 }
     }
 
-    /// Whether the next lie is its own.
+    /// Whether the next request belongs to this thread.
     fn is_due(&mut self) -> bool {
         self.next += 1;
         self.next % THREADS == self.number && !self.field.over()
     }
 
-    /// Says it and looks for an answer, on the connection that is there or on a new one.
+    /// Sends bytes and waits briefly for a response, reconnecting if needed.
     fn say(&mut self, bytes: &[u8]) {
         if self.on_it == CONNECTION_REQUESTS_MAX {
             self.stream = None;
@@ -174,7 +175,7 @@ impl Liar {
         let _ = stream.set_read_timeout(Some(ANSWER_TIME_MAX));
         self.said += 1;
         self.on_it += 1;
-        // Something comes at once, or the broker waits for what the length promised: then it is left waiting.
+        // The broker either responds promptly or waits for the announced bytes.
         if stream.write_all(bytes).is_ok() && raw::answered(stream) {
             self.answered += 1;
         } else {
@@ -183,7 +184,7 @@ impl Liar {
         }
     }
 
-    /// Each lie at each place, the length of the request and its header among them.
+    /// Writes each false length at each position, including the length prefix and header.
     fn well_formed_but(&mut self, requests: &[(i16, i16, Vec<u8>)]) {
         for (key, version, body) in requests {
             let whole = raw::request(*key, *version, body);
@@ -199,7 +200,7 @@ impl Liar {
         }
     }
 
-    /// The same in a batch, and in what a compressed one is opened to.
+    /// Corrupts plain and compressed batches in the same way.
     fn batches_but(&mut self, batches: &[Bytes]) {
         for whole in batches {
             for lie in LIES {
@@ -209,7 +210,7 @@ impl Liar {
                     }
                     let mut bytes = whole.to_vec();
                     bytes[place..place + lie.len()].copy_from_slice(lie);
-                    // The checksum, so that what lies behind it is believed.
+                    // Fix the checksum, so the broker parses the records.
                     if place >= batch::CRC_START {
                         let crc = model::crc::crc32c(&bytes[batch::CRC_START..]);
                         bytes[batch::CRC_START - 4..batch::CRC_START].copy_from_slice(&crc.to_be_bytes());
@@ -223,7 +224,7 @@ impl Liar {
         }
     }
 
-    /// Small numbers, among them a lie.
+    /// Sends random small numbers around one false length.
     fn any_shape(&mut self, key: i16, version: i16) {
         for _ in 0..SHAPES {
             if !self.is_due() {

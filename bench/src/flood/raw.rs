@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Connections that say whatever bytes they are given, from addresses of their own, and requests with any body.
+//! Raw connections from separate addresses, and requests with arbitrary bodies.
 //!
-//! Owns: opening such a connection, the request header. Must not know: why somebody would send such a thing.
+//! Owns: connecting, the request header.
+//! Must not know: the attacks.
 
-use crate::kill::shared::Doors;
+use crate::kill::shared::Endpoints;
 use crate::wire::codec::Encoder;
 use checker::rng::Rng;
 use rustix::net::{AddressFamily, SocketType, sockopt};
@@ -12,31 +13,31 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
 use std::time::{Duration, Instant};
 
-/// An attacker waits no longer for a connection or for one write, so that it comes to its end in time.
+/// Timeout for each connect and write, so a wave ends on time.
 const STEP_TIME_MAX: Duration = Duration::from_millis(250);
 
-/// Where a wave happens, and until when.
-pub struct Field {
-    pub doors: Doors,
+/// A wave's target addresses and deadline.
+pub struct WaveContext {
+    pub endpoints: Endpoints,
     lasts: Duration,
     until: Instant,
     rng: RefCell<Rng>,
 }
 
-impl Field {
-    pub fn new(doors: Doors, lasts: Duration, rng: Rng) -> Field {
-        Field { doors, lasts, until: Instant::now() + lasts, rng: RefCell::new(rng) }
+impl WaveContext {
+    pub fn new(endpoints: Endpoints, lasts: Duration, rng: Rng) -> WaveContext {
+        WaveContext { endpoints, lasts, until: Instant::now() + lasts, rng: RefCell::new(rng) }
     }
 
-    /// The part of the wave that a thread of its own carries.
-    pub fn part(&self) -> Field {
+    /// Forks the context for another thread.
+    pub fn part(&self) -> WaveContext {
         let rng = Rng::new(self.rng.borrow_mut().bits());
-        Field { doors: self.doors, lasts: self.lasts, until: self.until, rng: RefCell::new(rng) }
+        WaveContext { endpoints: self.endpoints, lasts: self.lasts, until: self.until, rng: RefCell::new(rng) }
     }
 
-    /// The whole of it again, for a wave that had something to make first.
-    pub fn anew(&self) -> Field {
-        Field { until: Instant::now() + self.lasts, ..self.part() }
+    /// Restarts the deadline after a wave's setup.
+    pub fn anew(&self) -> WaveContext {
+        WaveContext { until: Instant::now() + self.lasts, ..self.part() }
     }
 
     pub fn rng(&self) -> std::cell::RefMut<'_, Rng> {
@@ -47,19 +48,19 @@ impl Field {
         Instant::now() >= self.until
     }
 
-    /// A pause, no longer than the wave.
+    /// Sleeps, but not past the deadline.
     pub fn pause(&self, most: Duration) {
         std::thread::sleep(most.min(self.until.saturating_duration_since(Instant::now())));
     }
 
-    /// A connection from 127.0.0.`host` to where Kafka is spoken.
+    /// Connects from 127.0.0.`host` to the Kafka listener.
     pub fn connect(&self, host: u8) -> io::Result<TcpStream> {
-        self.connect_to(self.doors.kafka, host)
+        self.connect_to(self.endpoints.kafka, host)
     }
 
-    /// One to where AMQP is.
+    /// Connects from 127.0.0.`host` to the AMQP listener.
     pub fn connect_amqp(&self, host: u8) -> io::Result<TcpStream> {
-        self.connect_to(self.doors.amqp.ok_or(io::ErrorKind::NotConnected)?, host)
+        self.connect_to(self.endpoints.amqp.ok_or(io::ErrorKind::NotConnected)?, host)
     }
 
     fn connect_to(&self, to: SocketAddr, host: u8) -> io::Result<TcpStream> {
@@ -75,7 +76,7 @@ impl Field {
     }
 }
 
-/// A whole request: length, header (as before the flexible versions) and `body`.
+/// Encodes length, non-flexible header and `body`.
 pub fn request(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut out = Encoder::default();
     out.i32(0).i16(key).i16(version).i32(7).string("flood");
@@ -85,14 +86,14 @@ pub fn request(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     out.bytes
 }
 
-/// A request of which only the beginning is there: its length says `announced`.
+/// Encodes a partial request whose length prefix says `announced`.
 pub fn beginning(key: i16, version: i16, body: &[u8], announced: i32) -> Vec<u8> {
     let mut bytes = request(key, version, body);
     bytes[..4].copy_from_slice(&announced.to_be_bytes());
     bytes
 }
 
-/// Reads what comes until the answer is whole, the connection closes, or nothing comes for a while. True when it was an answer.
+/// Discards one response. Returns `false` on a disconnect or timeout.
 pub fn answered(stream: &mut TcpStream) -> bool {
     let mut length = [0; 4];
     if stream.read_exact(&mut length).is_err() {
@@ -102,7 +103,7 @@ pub fn answered(stream: &mut TcpStream) -> bool {
     io::copy(&mut Read::by_ref(stream).take(length), &mut io::sink()).is_ok_and(|count| count == length)
 }
 
-/// Writes as much as is taken at once of what is left. False when the connection is gone.
+/// Writes once and advances `bytes`. Returns `false` if the connection is closed.
 pub fn write_some(stream: &mut TcpStream, bytes: &mut &[u8]) -> bool {
     match stream.write(bytes) {
         Ok(count) => {

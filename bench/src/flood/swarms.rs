@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Swarms of things that a broker remembers: topics, producers, members of groups.
+//! Floods the broker's state with topics, producers and group members.
 //!
-//! Owns: how many of each, and their names. Must not know: how the broker bounds them.
+//! Owns: their counts and names.
+//! Must not know: the broker's limits.
 
 use super::bombs::TopicPlan;
-use super::raw::{self, Field};
-use super::{PATIENCE, words};
+use super::raw::{self, WaveContext};
+use super::{TIMEOUT, words};
 use crate::wire::codec::Encoder;
 use crate::wire::{Code, Connection, WireError, now_ms};
 use bytes::Bytes;
@@ -14,27 +15,27 @@ use model::{ProducerEpoch, ProducerId};
 use std::io::Write;
 use std::time::Duration;
 
-/// Names that are made by describing them.
+/// Topics to auto-create through Metadata.
 const NAMES_MAX: usize = 4_000;
-/// Of one request.
+/// Topic names per request.
 const NAMES_A_REQUEST: usize = 50;
 const BROAD_TOPICS: usize = 20;
 const BROAD_PARTITIONS: i32 = 1_000;
-/// One name in so many is deleted while others are made.
+/// One in this many topics is deleted during the wave.
 const DELETED_ONE_IN: usize = 4;
 
-/// Where producers write.
+/// The topic for the producer flood.
 pub const WIDE: TopicPlan = ("flood-wide", WIDE_PARTITIONS, &[]);
 const WIDE_PARTITIONS: i32 = 500;
-/// Pairs of producer and partition: more than are remembered by default.
+/// More (producer, partition) pairs than the broker keeps by default.
 const PAIRS_MAX: u64 = 1_200_000;
-/// Their ids begin where the broker's own do not reach.
+/// Above any producer id that the broker assigns.
 const FIRST_ID: i64 = 1 << 40;
 
 const GROUPS_MAX: u64 = 3_000;
-/// So long the broker waits for each.
+/// Session timeout of each member.
 const SESSION_MS: i32 = 6_000;
-/// Members that join over one connection before it goes.
+/// Joins per connection.
 const JOINS_A_CONNECTION: u64 = 10;
 const THREADS: usize = 4;
 
@@ -56,10 +57,10 @@ fn delete_request(names: &[String]) -> Vec<u8> {
     raw::request(20, 1, &body.bytes)
 }
 
-/// Thousands of names, and topics of many partitions, made and in part deleted at once.
-pub fn topics(field: &Field) -> Result<String, String> {
+/// Creates thousands of topics, some with many partitions, and deletes some concurrently.
+pub fn topics(field: &WaveContext) -> Result<String, String> {
     let mut stream = field.connect(10).map_err(words)?;
-    stream.set_read_timeout(Some(PATIENCE)).map_err(words)?;
+    stream.set_read_timeout(Some(TIMEOUT)).map_err(words)?;
     let (mut names, mut deleted, mut partitions, mut unanswered) = (0, 0, 0, 0u64);
     while !field.over() && names < NAMES_MAX {
         let batch: Vec<String> = (names..names + NAMES_A_REQUEST).map(spam).collect();
@@ -87,18 +88,19 @@ pub fn topics(field: &Field) -> Result<String, String> {
     }
     field.pause(Duration::MAX);
     Ok(format!(
-        "{names} names, {deleted} of them deleted, {partitions} partitions in {} topics, {unanswered} requests unanswered",
+        "{names} names, {deleted} of them deleted, {partitions} partitions in {} topics, {unanswered} requests \
+         unanswered",
         partitions / BROAD_PARTITIONS
     ))
 }
 
-/// Deletes what [`topics`] made and left.
+/// Deletes the topics that [`topics`] left.
 pub fn delete_all(connection: &mut Connection) -> Result<(), WireError> {
     let names: Vec<String> = (0..NAMES_MAX).map(spam).chain((0..BROAD_TOPICS).map(broad)).collect();
     for names in names.chunks(NAMES_A_REQUEST) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         match connection.delete_topics(&names) {
-            // Gone already, or never made.
+            // The topic is already deleted or was never created.
             Ok(()) | Err(WireError::Refused { code: Code::UNKNOWN_TOPIC_OR_PARTITION, .. }) => {}
             Err(error) => return Err(error),
         }
@@ -106,9 +108,9 @@ pub fn delete_all(connection: &mut Connection) -> Result<(), WireError> {
     Ok(())
 }
 
-/// Idempotent producers that nobody gave an id, each with one record in each of many partitions; and ids asked for and never used.
-pub fn producers(field: &Field) -> Result<String, String> {
-    let mut connection = Connection::open(field.doors.kafka, PATIENCE).map_err(words)?;
+/// Writes one record per partition under invented producer ids, and requests ids that stay unused.
+pub fn producers(field: &WaveContext) -> Result<String, String> {
+    let mut connection = Connection::open(field.endpoints.kafka, TIMEOUT).map_err(words)?;
     let mut produced = Vec::new();
     let (mut pairs, mut put_off, mut refused, mut ids) = (0, 0u64, 0u64, 0u64);
     let mut id = FIRST_ID;
@@ -132,11 +134,11 @@ pub fn producers(field: &Field) -> Result<String, String> {
         id += 1;
     }
     field.pause(Duration::MAX);
-    Ok(format!("{pairs} producers in partitions, {put_off} put off, {refused} refused; {ids} ids asked for"))
+    Ok(format!("{pairs} producer-partition pairs, {put_off} told to retry, {refused} refused; {ids} ids requested"))
 }
 
-/// Members that join and are never heard of again, in groups that nobody else knows.
-pub fn groups(field: &Field) -> Result<String, String> {
+/// Joins many new groups and abandons the members.
+pub fn groups(field: &WaveContext) -> Result<String, String> {
     let joins: u64 = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|_| {
@@ -149,7 +151,7 @@ pub fn groups(field: &Field) -> Result<String, String> {
     Ok(format!("{joins} members of up to {GROUPS_MAX} groups"))
 }
 
-fn join(field: &Field) -> u64 {
+fn join(field: &WaveContext) -> u64 {
     let mut joins = 0;
     while !field.over() {
         let Ok(mut stream) = field.connect(11) else { continue };
@@ -164,7 +166,7 @@ fn join(field: &Field) -> u64 {
             body.string("consumer").count(1).string("range").byte_string(&[7; 500]);
             joins += u64::from(stream.write_all(&raw::request(11, 5, &body.bytes)).is_ok());
         }
-        // Some wait for the first answer, some are gone before it.
+        // Half of the connections close before the first response.
         if field.rng().once_in(2) {
             raw::answered(&mut stream);
         }

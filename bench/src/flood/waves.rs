@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The waves of a flood, and those of them that work by the sheer number and slowness of connections.
+//! The list of waves, and the attacks that use many or slow connections.
 //!
-//! Owns: their order, what stands ready before the first, what is cleared up after the last. Must not know: what the broker does.
+//! Owns: their order, setup and cleanup.
+//! Must not know: the broker's reaction.
 //!
-//! A wave ends when its time is over; until then it does what it does again and again, within the counts that stand here. Requests
-//! refused and connections closed are what a wave wants to see: they are counted, never judged.
+//! A wave repeats its attack until its deadline, within the counts below. Rejections and disconnects are expected, so
+//! they are only counted.
 
-use super::raw::{self, Field};
-use super::{PATIENCE, amqp, bombs, lies, swarms, words};
+use super::raw::{self, WaveContext};
+use super::{TIMEOUT, amqp, bombs, lies, swarms, words};
 use crate::wire::codec::Encoder;
 use crate::wire::{Code, Connection, WireError, now_ms};
 use checker::rng::Rng;
@@ -16,11 +17,11 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// One of them.
+/// One attack.
 pub struct Wave {
     pub name: &'static str,
-    /// Says what it did.
-    pub run: fn(&Field) -> Result<String, String>,
+    /// Runs the attack and returns a summary.
+    pub run: fn(&WaveContext) -> Result<String, String>,
 }
 
 pub const WAVES: &[Wave] = &[
@@ -47,38 +48,38 @@ const BULK: &str = "flood-bulk";
 const BULK_BATCHES: u64 = 96;
 const BULK_BATCH_BYTES: usize = 1_000_000;
 
-/// Connections of the flood, by the last part of their address. One address may have 5,000.
+/// Connection counts by last address octet. The broker allows 5,000 per address.
 const CONNECTIONS: [(u8, usize); 2] = [(2, 5_200), (3, 1_300)];
-/// Replaced in one step, once all are there.
+/// Connections replaced per step, once all are open.
 const CHURN: usize = 50;
 const CHURN_PAUSE: Duration = Duration::from_millis(100);
 
 const HALF_SENT_CONNECTIONS: usize = 48;
 const HALF_SENT_BYTES: usize = 15 * 1024 * 1024;
 const HALF_SENT_ANNOUNCED: i32 = 16 * 1024 * 1024;
-/// What is written to one connection before the next has its turn.
+/// Bytes to write per connection and turn.
 const HALF_SENT_STEP_BYTES: usize = 256 * 1024;
 
 const DRIPS: usize = 600;
 const DRIP_PAUSE: Duration = Duration::from_millis(250);
 
 const SLOW_CONSUMERS: usize = 400;
-/// Fetches under way on each.
+/// Fetches in flight per connection.
 const SLOW_FETCHES: usize = 4;
 
 const DESCRIBERS: usize = 24;
-/// Requests that each has under way at once.
+/// Metadata requests in flight per connection.
 const DESCRIBER_REQUESTS: usize = 8;
 
 /// Makes the topics that the waves need.
 pub fn prepare(address: SocketAddr) -> Result<(), String> {
-    let mut connection = Connection::open(address, PATIENCE).map_err(words)?;
+    let mut connection = Connection::open(address, TIMEOUT).map_err(words)?;
     for (name, partitions, settings) in
         [(BULK, 1, &[][..]), bombs::COMPACTED, bombs::STAMPED, bombs::PLAIN, swarms::WIDE]
     {
         connection.create_topic(name, partitions, settings).map_err(|error| format!("topic {name}: {error}"))?;
     }
-    // Bytes that nothing makes smaller.
+    // Incompressible bytes.
     let mut rng = Rng::new(7);
     let value: Vec<u8> = (0..BULK_BATCH_BYTES / 8).flat_map(|_| rng.bits().to_le_bytes()).collect();
     let record = NewRecord { value: Some(value.into()), timestamp_ms: now_ms(), ..NewRecord::default() };
@@ -91,29 +92,29 @@ pub fn prepare(address: SocketAddr) -> Result<(), String> {
         match produced.first().map(|answer| answer.error) {
             Some(Code::NONE) => taken += 1,
             Some(code) if code.retriable() => std::thread::sleep(Duration::from_millis(10)),
-            other => return Err(format!("a batch for {BULK} was answered {other:?}")),
+            other => return Err(format!("unexpected response to a batch for {BULK}: {other:?}")),
         }
     }
     Ok(())
 }
 
-/// Deletes what the waves made.
+/// Deletes the waves' topics.
 pub fn clear_up(address: SocketAddr) -> Result<(), String> {
-    let mut connection = Connection::open(address, PATIENCE).map_err(words)?;
+    let mut connection = Connection::open(address, TIMEOUT).map_err(words)?;
     for name in [BULK, bombs::COMPACTED.0, bombs::STAMPED.0, bombs::PLAIN.0, swarms::WIDE.0] {
         connection.delete_topic(name).map_err(|error| format!("topic {name}: {error}"))?;
     }
     swarms::delete_all(&mut connection).map_err(|error: WireError| error.to_string())
 }
 
-/// Nothing: what the well-behaved have for themselves.
-fn idle(field: &Field) -> Result<String, String> {
+/// The baseline without an attack.
+fn idle(field: &WaveContext) -> Result<String, String> {
     field.pause(Duration::MAX);
     Ok("nothing".to_owned())
 }
 
-/// Half of them silent, a quarter in the middle of a request, a quarter that has asked once and does not read the answer.
-fn connections(field: &Field) -> Result<String, String> {
+/// Opens many connections: half silent, a quarter with a partial request, a quarter with an unread response.
+fn connections(field: &WaveContext) -> Result<String, String> {
     let reached: Vec<(usize, u64, u64)> = std::thread::scope(|scope| {
         let threads = CONNECTIONS.map(|(host, most)| {
             let part = field.part();
@@ -130,7 +131,7 @@ fn connections(field: &Field) -> Result<String, String> {
     ))
 }
 
-fn crowd(field: &Field, host: u8, most: usize) -> (usize, u64, u64) {
+fn crowd(field: &WaveContext, host: u8, most: usize) -> (usize, u64, u64) {
     let asks = raw::request(18, 0, &[]);
     let half = raw::beginning(3, 5, &[0; 4], 1_000);
     let (mut open, mut reached, mut opened, mut failed) = (Vec::new(), 0, 0u64, 0);
@@ -145,7 +146,7 @@ fn crowd(field: &Field, host: u8, most: usize) -> (usize, u64, u64) {
         }
         match field.connect(host) {
             Ok(mut stream) => {
-                // A connection that was closed at once is one of those that the wave wants to see.
+                // An immediate disconnect is expected here.
                 let _ = match opened % 4 {
                     0 => stream.write_all(&half),
                     1 => stream.write_all(&asks),
@@ -164,8 +165,8 @@ fn crowd(field: &Field, host: u8, most: usize) -> (usize, u64, u64) {
     (reached, opened, failed)
 }
 
-/// Large requests of which the last part never comes, more together than there is memory.
-pub fn half_sent(field: &Field) -> Result<String, String> {
+/// Sends large unfinished requests that together exceed the memory cap.
+pub fn half_sent(field: &WaveContext) -> Result<String, String> {
     let mut body = Encoder::default();
     body.nullable_string(None).i16(-1).i32(30_000).count(1).string(BULK).count(1).i32(0);
     body.i32(HALF_SENT_ANNOUNCED - 100).bytes.resize(HALF_SENT_BYTES, 0);
@@ -201,7 +202,7 @@ pub fn half_sent(field: &Field) -> Result<String, String> {
 }
 
 /// Requests that arrive one byte at a time.
-fn byte_by_byte(field: &Field) -> Result<String, String> {
+fn byte_by_byte(field: &WaveContext) -> Result<String, String> {
     let mut body = Encoder::default();
     body.nullable_string(None).i16(-1).i32(30_000).count(1).string(BULK).count(1).i32(0).byte_string(&[0; 4_000]);
     let bytes = raw::request(0, 7, &body.bytes);
@@ -227,8 +228,8 @@ fn byte_by_byte(field: &Field) -> Result<String, String> {
     Ok(format!("{} connections, {sent} bytes in as many writes, {closed} closed", streams.len()))
 }
 
-/// Each asks for everything, several times; half read nothing, half a byte now and then.
-fn slow_consumers(field: &Field) -> Result<String, String> {
+/// Each consumer fetches everything several times. Half never read; the rest read single bytes.
+fn slow_consumers(field: &WaveContext) -> Result<String, String> {
     let mut body = Encoder::default();
     body.i32(-1).i32(500).i32(1).i32(i32::MAX).i8(0).i32(0).i32(-1).count(1).string(BULK).count(1);
     body.i32(0).i32(-1).i64(0).i64(-1).i32(i32::MAX).count(0).string("");
@@ -262,8 +263,8 @@ fn slow_consumers(field: &Field) -> Result<String, String> {
     Ok(format!("{} connections at the end, {opened} opened, {taken} bytes read", streams.len()))
 }
 
-/// Everything described again and again, to clients that take their time.
-fn metadata(field: &Field) -> Result<String, String> {
+/// Slow clients repeatedly request metadata for all topics.
+fn metadata(field: &WaveContext) -> Result<String, String> {
     let mut body = Encoder::default();
     body.i32(-1).bool(false);
     let asks = raw::request(3, 5, &body.bytes).repeat(DESCRIBER_REQUESTS);
@@ -276,7 +277,7 @@ fn metadata(field: &Field) -> Result<String, String> {
                 streams.push(stream);
             }
         }
-        // A third reads; the others leave their answers where they are.
+        // Only a third of the clients read their responses.
         let mut number = 0;
         streams.retain_mut(|stream| {
             number += 1;

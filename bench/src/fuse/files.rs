@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Files in memory as two images: what a reader of this moment gets, and what a loss of power leaves.
+//! In-memory files with a current and a durable image.
 //!
-//! Owns: nodes, names, bytes, what of them is durable, and what a failed sync and a loss of power make of it. Must not know: the
-//! protocol through which it is asked, when faults come.
+//! Owns: inodes, names, bytes, and the effects of failed fsyncs and power loss.
+//! Must not know: the FUSE protocol, fault timing.
 //!
-//! - A page written since its last sync remembers how it was then. A sync forgets that; a loss of power brings back any of its sectors.
-//! - A directory remembers its changes since its last sync, in order; a loss of power leaves any first part of them, as a journal does.
-//! - After a failed sync some pages are durable; the others read well and are *lost*: a later sync does not cover them until they are
-//!   written again. That is what Linux does after a failed write-back.
+//! - A dirty page keeps its last synced contents. A power loss restores any subset of those sectors.
+//! - A directory logs its unsynced changes. A power loss keeps a prefix of that log, as a journal does.
+//! - A failed fsync persists some pages. The others stay readable, but later fsyncs skip them until they are rewritten,
+//!   as on Linux.
 
 use checker::rng::Rng;
 use std::collections::BTreeMap;
 
-/// All bytes of all files together; beyond, there is no space.
+/// Capacity of the file system.
 pub const BYTES_MAX: u64 = 512 * 1024 * 1024;
 pub const PAGE: usize = 4096;
 const SECTOR: usize = 512;
@@ -35,7 +35,7 @@ impl Errno {
     pub const NOTEMPTY: Errno = Errno(39);
 }
 
-/// Requests that faults can be asked for.
+/// The calls that a fault can hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Call {
     Read,
@@ -44,9 +44,9 @@ pub enum Call {
     SyncDir,
 }
 
-/// What a file is for, by the directory that it is in.
+/// A file's role, derived from its directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Place {
+pub enum FileRole {
     #[default]
     Elsewhere,
     Log,
@@ -54,12 +54,12 @@ pub enum Place {
     Checkpoints,
 }
 
-impl Place {
-    fn below(self, name: &str) -> Place {
+impl FileRole {
+    fn below(self, name: &str) -> FileRole {
         match name {
-            "wal" => Place::Log,
-            "seg" => Place::Segments,
-            "ckpt" => Place::Checkpoints,
+            "wal" => FileRole::Log,
+            "seg" => FileRole::Segments,
+            "ckpt" => FileRole::Checkpoints,
             _ => self,
         }
     }
@@ -68,7 +68,7 @@ impl Place {
 /// A page as it is on the disk.
 struct Durable {
     bytes: Box<[u8; PAGE]>,
-    /// A sync of it failed: only writing it again makes it one that can be synced.
+    /// The page's fsync failed. Only a new write makes the page syncable again.
     lost: bool,
 }
 
@@ -76,11 +76,11 @@ struct Durable {
 struct Content {
     bytes: Vec<u8>,
     durable_len: usize,
-    /// By number: pages that differ from the disk.
+    /// Dirty pages by page number.
     unsynced: BTreeMap<usize, Durable>,
 }
 
-/// One change of a directory: names, and what each was before.
+/// One directory change: the affected names and their previous inodes.
 type Change = Vec<(String, Option<u64>)>;
 
 #[derive(Default)]
@@ -96,20 +96,20 @@ enum Kind {
 
 struct Node {
     kind: Kind,
-    place: Place,
-    /// How often the system was told of it and has not forgotten it.
+    place: FileRole,
+    /// The kernel's lookup count.
     visitors: u64,
 }
 
-/// What the system wants to know of a node.
+/// An inode's attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct Attributes {
     pub node: u64,
     pub bytes: u64,
     pub is_directory: bool,
 }
 
-/// See the module.
+/// All inodes of the file system.
 pub struct Files {
     nodes: BTreeMap<u64, Node>,
     next: u64,
@@ -118,13 +118,13 @@ pub struct Files {
 
 impl Default for Files {
     fn default() -> Files {
-        let root = Node { kind: Kind::Directory(Directory::default()), place: Place::Elsewhere, visitors: 1 };
+        let root = Node { kind: Kind::Directory(Directory::default()), place: FileRole::Elsewhere, visitors: 1 };
         Files { nodes: BTreeMap::from([(ROOT, root)]), next: ROOT + 1, bytes: 0 }
     }
 }
 
 impl Content {
-    /// Remembers the pages of a range as they are on the disk, unless they are remembered already.
+    /// Saves the durable contents of the clean pages in a range.
     fn remember(&mut self, from: usize, to: usize) {
         for page in from / PAGE..to.div_ceil(PAGE) {
             let (bytes, durable_len) = (&self.bytes, self.durable_len);
@@ -160,7 +160,7 @@ impl Content {
 
     /// Some pages are written, the others are lost.
     fn sync_fails(&mut self) {
-        // Every second one: which they are does not matter, that there are both does.
+        // Persist every second page. The choice only has to include both outcomes.
         let mut written = false;
         self.unsynced.retain(|_, page| {
             written = !written;
@@ -174,7 +174,7 @@ impl Content {
         let len = if rng.once_in(2) { self.bytes.len().max(self.durable_len) } else { self.durable_len };
         let end = self.bytes.len().max(len);
         self.bytes.resize(end, 0);
-        // Of this loss some writes are there in no sector, some in all, some in some.
+        // Vary the share of surviving sectors from none to most.
         let percent = rng.pick(&[0, 0, 50, 90]);
         for (page, before) in std::mem::take(&mut self.unsynced) {
             for sector in (0..PAGE).step_by(SECTOR) {
@@ -223,17 +223,17 @@ impl Directory {
 }
 
 impl Files {
-    /// What a node is for.
-    pub fn place(&self, node: u64) -> Place {
+    /// The role of an inode.
+    pub fn place(&self, node: u64) -> FileRole {
         self.nodes.get(&node).map(|node| node.place).unwrap_or_default()
     }
 
-    pub fn facts(&self, node: u64) -> Result<Facts, Errno> {
+    pub fn facts(&self, node: u64) -> Result<Attributes, Errno> {
         let (bytes, is_directory) = match &self.nodes.get(&node).ok_or(Errno::NOENT)?.kind {
             Kind::File(content) => (content.bytes.len() as u64, false),
             Kind::Directory(_) => (0, true),
         };
-        Ok(Facts { node, bytes, is_directory })
+        Ok(Attributes { node, bytes, is_directory })
     }
 
     /// Bytes in use.
@@ -255,14 +255,14 @@ impl Files {
         }
     }
 
-    /// The node of a name, which the system remembers from now on.
-    pub fn visit(&mut self, parent: u64, name: &str) -> Result<Facts, Errno> {
+    /// Looks up a name and increments the lookup count.
+    pub fn visit(&mut self, parent: u64, name: &str) -> Result<Attributes, Errno> {
         let node = *self.directory(parent)?.names.get(name).ok_or(Errno::NOENT)?;
         self.nodes.get_mut(&node).ok_or(Errno::NOENT)?.visitors += 1;
         self.facts(node)
     }
 
-    /// The system has forgotten a node so many times.
+    /// Decrements an inode's lookup count.
     pub fn leave(&mut self, node: u64, times: u64) {
         if let Some(node) = self.nodes.get_mut(&node) {
             node.visitors = node.visitors.saturating_sub(times);
@@ -270,7 +270,7 @@ impl Files {
         self.clear(node);
     }
 
-    /// The system has forgotten everything.
+    /// Resets all lookup counts.
     pub fn forget_visitors(&mut self) {
         let nodes: Vec<u64> = self.nodes.keys().copied().collect();
         for node in nodes {
@@ -278,7 +278,7 @@ impl Files {
         }
     }
 
-    /// Forgets a node that nothing names, not even after a loss of power.
+    /// Frees an inode that no current or durable name refers to.
     fn clear(&mut self, node: u64) {
         let Some(known) = self.nodes.get(&node) else { return };
         let named = |other: &Node| matches!(&other.kind, Kind::Directory(directory) if directory.knows(node));
@@ -290,8 +290,8 @@ impl Files {
         }
     }
 
-    /// Makes a file or a directory; the system remembers it.
-    pub fn make(&mut self, parent: u64, name: &str, is_directory: bool) -> Result<Facts, Errno> {
+    /// Creates a file or directory, with a lookup count of one.
+    pub fn make(&mut self, parent: u64, name: &str, is_directory: bool) -> Result<Attributes, Errno> {
         let place = self.place(parent).below(name);
         let node = self.next;
         let directory = self.directory(parent)?;
@@ -306,7 +306,7 @@ impl Files {
     }
 
     /// Gives a file a second name.
-    pub fn link(&mut self, node: u64, parent: u64, name: &str) -> Result<Facts, Errno> {
+    pub fn link(&mut self, node: u64, parent: u64, name: &str) -> Result<Attributes, Errno> {
         self.content(node)?;
         let directory = self.directory(parent)?;
         if directory.names.contains_key(name) {
@@ -326,7 +326,7 @@ impl Files {
         Ok(())
     }
 
-    /// Within one directory one change; across two it is two.
+    /// A rename is atomic within one directory, but is two changes across directories.
     pub fn rename(&mut self, parent: u64, name: &str, new_parent: u64, new_name: &str) -> Result<(), Errno> {
         let node = *self.directory(parent)?.names.get(name).ok_or(Errno::NOENT)?;
         if parent == new_parent {
@@ -339,7 +339,7 @@ impl Files {
     }
 
     /// Names, nodes, and whether each is a directory.
-    pub fn list(&mut self, node: u64) -> Result<Vec<(String, Facts)>, Errno> {
+    pub fn list(&mut self, node: u64) -> Result<Vec<(String, Attributes)>, Errno> {
         let names: Vec<(String, u64)> =
             self.directory(node)?.names.iter().map(|(name, node)| (name.clone(), *node)).collect();
         names.into_iter().map(|(name, node)| Ok((name, self.facts(node)?))).collect()
@@ -378,7 +378,7 @@ impl Files {
         Ok(())
     }
 
-    /// A file's bytes, or a directory's names, become durable.
+    /// Makes a file's bytes or a directory's names durable.
     pub fn sync(&mut self, node: u64) -> Result<(), Errno> {
         let gone: Vec<u64> = match &mut self.nodes.get_mut(&node).ok_or(Errno::NOENT)?.kind {
             Kind::File(content) => {
@@ -393,14 +393,14 @@ impl Files {
         Ok(())
     }
 
-    /// A sync that failed on the way.
+    /// Applies a partly failed fsync.
     pub fn sync_fails(&mut self, node: u64) {
         if let Ok(content) = self.content(node) {
             content.sync_fails();
         }
     }
 
-    /// See the module. The system must have forgotten everything.
+    /// Simulates a power loss. All lookup counts must be zero.
     pub fn lose_power(&mut self, rng: &mut Rng) {
         for node in self.nodes.values_mut() {
             match &mut node.kind {
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_synced_survives_and_what_was_not_need_not() {
+    fn only_synced_data_must_survive() {
         let mut kept_all = 0;
         for seed in 0..50 {
             let mut files = Files::default();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The mount, through the system's own calls. Without the right to mount there is nothing to see.
+//! Tests the mount through real system calls. The tests do nothing without permission to mount.
 
 use super::*;
 use std::fs;
@@ -26,7 +26,7 @@ fn remount(disk: &Disk, mounted: Mounted, at: &Path) -> Mounted {
 }
 
 #[test]
-fn files_are_there_as_on_any_disk_and_only_what_was_synced_stays() {
+fn the_mount_behaves_like_a_disk_and_keeps_only_synced_data() {
     let Some((disk, mounted, at)) = mounted("stays") else { return };
     fs::create_dir_all(at.join("data/wal/00")).unwrap();
     let file = File::options().create_new(true).read(true).write(true).open(at.join("data/wal/00/0000")).unwrap();
@@ -57,7 +57,7 @@ fn faults_hit_the_request_they_wait_for() {
     fs::create_dir(at.join("wal")).unwrap();
     let file = File::options().create_new(true).read(true).write(true).open(at.join("wal/0000")).unwrap();
     let plant = |call, fault| {
-        mounted.plant(Rule { call, place: Place::Log, after: 1, times: 1, fault });
+        mounted.plant(Rule { call, place: FileRole::Log, after: 1, times: 1, fault });
     };
     plant(Call::Sync, Fault::Fails(Errno::IO));
     file.sync_data().unwrap();
@@ -74,7 +74,7 @@ fn faults_hit_the_request_they_wait_for() {
     file.read_exact_at(&mut bytes, 0).unwrap();
     assert_eq!((bytes[0], bytes[499], bytes[500]), (4, 4, 1));
     assert!(file.read_at(&mut bytes, 0).is_err());
-    // A sync that stalls lets the others pass, and goes on when it is let.
+    // A stalled fsync blocks no other request and resumes on release.
     plant(Call::Sync, Fault::Stalls);
     file.sync_data().unwrap();
     let before = mounted.hits();

@@ -1,20 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The kernel's side of FUSE: its requests and answers as bytes, in the machine's own byte order.
+//! Encodes and decodes FUSE messages, in native byte order.
 //!
-//! Owns: layouts (those of `linux/fuse.h`, protocol 7.31), and which request asks what of the files. Must not know: faults' reasons.
+//! Owns: the layouts (`linux/fuse.h`, protocol 7.31), and dispatch to the files.
+//! Must not know: fault rules.
 //!
 //! ```text
-//! request  len u32, opcode u32, unique u64, node u64, uid u32, gid u32, pid u32, padding u32    then the opcode's own
-//! answer   len u32, error i32 (negative), unique u64                                            then the opcode's own
+//! request  len u32, opcode u32, unique u64, node u64, uid u32, gid u32, pid u32, padding u32    then the body
+//! reply    len u32, error i32 (negative), unique u64                                            then the body
 //! ```
-//! What is not known is answered ENOSYS, which the kernel takes for "not offered".
+//! Unknown opcodes get ENOSYS, which the kernel treats as unsupported.
 
 use super::Fault;
-use super::files::{BYTES_MAX, Call, Errno, Facts, Files, PAGE};
+use super::files::{Attributes, BYTES_MAX, Call, Errno, Files, PAGE};
 
 const HEAD_BYTES: usize = 40;
 const WRITE_BYTES_MAX: u32 = 1024 * 1024;
-/// A request: the largest write with its heads.
+/// The largest write plus its headers.
 pub const REQUEST_BYTES_MAX: usize = WRITE_BYTES_MAX as usize + 8192;
 
 const LOOKUP: u32 = 1;
@@ -49,7 +50,7 @@ const BIG_WRITES: u32 = 1 << 5;
 const MAX_PAGES: u32 = 1 << 22;
 const SET_SIZE: u32 = 1 << 3;
 const DIRECT_IO: u32 = 1;
-/// How long the kernel may believe names and sizes: nobody else changes them.
+/// Cache lifetime of names and attributes, which only the kernel changes.
 const VALID_S: u64 = 3_600;
 
 /// A request of the kernel.
@@ -60,7 +61,7 @@ pub struct Request<'a> {
     body: &'a [u8],
 }
 
-/// What it is answered.
+/// A reply to the kernel.
 #[derive(Debug)]
 pub enum Answer {
     Error(Errno),
@@ -68,7 +69,7 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// With its head.
+    /// Encodes the reply with its header.
     pub fn bytes(self, unique: u64) -> Vec<u8> {
         let (error, body) = match self {
             Answer::Error(Errno(number)) => (-number, Vec::new()),
@@ -99,17 +100,17 @@ impl Encoder {
         self.0.resize(self.0.len() + count, 0);
     }
 
-    fn facts(&mut self, facts: &Facts) -> &mut Encoder {
+    fn facts(&mut self, facts: &Attributes) -> &mut Encoder {
         let (mode, links) = if facts.is_directory { (0o040_700, 2) } else { (0o100_600, 1) };
         self.u64(facts.node).u64(facts.bytes).u64(facts.bytes.div_ceil(512));
-        // Times, whole and in nanoseconds.
+        // Timestamps: seconds, then nanoseconds.
         self.u64(0).u64(0).u64(0).u32(0).u32(0).u32(0);
         // Mode, links, owner, group, device, block size, flags.
         self.u32(mode).u32(links).u32(0).u32(0).u32(0).u32(PAGE as u32).u32(0)
     }
 
-    /// A node that the kernel learns of.
-    fn entry(&mut self, facts: &Facts) -> &mut Encoder {
+    /// Encodes a lookup result.
+    fn entry(&mut self, facts: &Attributes) -> &mut Encoder {
         self.u64(facts.node).u64(0).u64(VALID_S).u64(VALID_S).u32(0).u32(0).facts(facts)
     }
 
@@ -127,7 +128,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 impl<'a> Request<'a> {
-    /// Takes what one read of the device gave.
+    /// Parses one read from the device.
     pub fn parse(bytes: &'a [u8]) -> Option<Request<'a>> {
         Some(Request {
             opcode: u32_at(bytes, 4)?,
@@ -141,12 +142,12 @@ impl<'a> Request<'a> {
         self.opcode == INIT
     }
 
-    /// It wants no answer.
+    /// Whether the request has no reply.
     pub fn is_silent(&self) -> bool {
         matches!(self.opcode, FORGET | BATCH_FORGET | INTERRUPT)
     }
 
-    /// What faults can hit.
+    /// The call type, if faults can hit this request.
     pub fn call(&self) -> Option<Call> {
         match self.opcode {
             READ => Some(Call::Read),
@@ -165,7 +166,7 @@ impl<'a> Request<'a> {
         u64_at(self.body, at).ok_or(Errno::INVAL)
     }
 
-    /// The names behind the first bytes of the body, each ended by a zero.
+    /// The NUL-terminated names from byte `at` of the body.
     fn names(&self, at: usize) -> Result<impl Iterator<Item = &'a str>, Errno> {
         let names = self.body.get(at..).ok_or(Errno::INVAL)?;
         Ok(names.split(|byte| *byte == 0).filter_map(|name| std::str::from_utf8(name).ok()))
@@ -181,18 +182,18 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The answer to the first request: the version, and how much at once.
+/// The reply to INIT: version and limits.
 pub fn greeting() -> Answer {
     let mut out = Encoder::default();
-    // Version; read ahead (none: direct IO); flags; requests in the background, and when that is many (two halves of a word).
+    // Version, read-ahead (none with direct IO), flags, background limit and congestion threshold.
     out.u32(7).u32(31).u32(0).u32(BIG_WRITES | MAX_PAGES).u32(12 << 16 | 16);
-    // Largest write; grain of times; pages of a request; further flags and room.
+    // Largest write, time granularity, pages per request, further flags and padding.
     out.u32(WRITE_BYTES_MAX).u32(1).u32(WRITE_BYTES_MAX / PAGE as u32).u32(0).u32(0);
     out.zeros(24);
     Answer::Body(out.0)
 }
 
-/// Does it, or what the fault makes of it.
+/// Executes a request, with an optional fault.
 pub fn carry_out(request: &Request<'_>, files: &mut Files, fault: Option<Fault>) -> Option<Answer> {
     match request.opcode {
         FORGET => {

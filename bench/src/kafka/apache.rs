@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The peer: one node of Apache Kafka in its combined mode, fetched by Maven, on ports of its own.
+//! Runs one Apache Kafka node in combined mode, fetched with Maven, on free ports.
 //!
-//! Owns: fetching, settings, start, stop. The settings are Kafka's defaults but for what a single node needs; the heap is fixed
-//! so that a run does not measure its growth.
+//! Owns: download, settings, start, stop.
 //! Must not know: the workloads.
+//!
+//! The node uses Kafka's defaults, except as a single node requires. The heap is fixed, so no run measures its growth.
 
 use crate::process;
 use crate::wire::Connection;
@@ -27,10 +28,10 @@ const JAVA_FLAGS: [&str; 6] = [
     "-Djava.awt.headless=true",
 ];
 
-/// Puts Kafka's jars into `folder/kafka-VERSION`, once.
+/// Downloads Kafka's jars into `folder/kafka-VERSION` on first use.
 ///
 /// # Errors
-/// A sentence that says what is missing, to stand behind "skipped: …, because".
+/// The reason, worded to follow "skipped: …, because".
 pub fn fetch(folder: &Path) -> Result<PathBuf, String> {
     let jars = folder.join(format!("kafka-{VERSION}"));
     if jars.join("complete").exists() {
@@ -42,12 +43,15 @@ pub fn fetch(folder: &Path) -> Result<PathBuf, String> {
     fs::create_dir_all(&jars).map_err(|error| format!("{}: {error}", jars.display()))?;
     let dependency = |artifact| {
         format!(
-            "<dependency><groupId>org.apache.kafka</groupId><artifactId>{artifact}</artifactId><version>{VERSION}</version></dependency>"
+            "<dependency><groupId>org.apache.kafka</groupId><artifactId>{artifact}</artifactId>\
+             <version>{VERSION}</version></dependency>"
         )
     };
     let project = format!(
-        "<project xmlns=\"http://maven.apache.org/POM/4.0.0\"><modelVersion>4.0.0</modelVersion><groupId>polylog.bench</groupId>\
-         <artifactId>apache-kafka</artifactId><version>1</version><packaging>pom</packaging><dependencies>{}{}</dependencies></project>\n",
+        "<project xmlns=\"http://maven.apache.org/POM/4.0.0\"><modelVersion>4.0.0</modelVersion>\
+         <groupId>polylog.bench</groupId>\
+         <artifactId>apache-kafka</artifactId><version>1</version><packaging>pom</packaging>\
+         <dependencies>{}{}</dependencies></project>\n",
         dependency("kafka_2.13"),
         dependency("kafka-tools")
     );
@@ -63,7 +67,7 @@ pub fn fetch(folder: &Path) -> Result<PathBuf, String> {
         .map_err(|error| format!("mvn: {error}"))?;
     if !done.status.success() {
         let said = String::from_utf8_lossy(&done.stdout);
-        let why = said.lines().find(|line| line.contains("ERROR")).unwrap_or("it said nothing").to_owned();
+        let why = said.lines().find(|line| line.contains("ERROR")).unwrap_or("no output").to_owned();
         return Err(format!("mvn could not fetch Apache Kafka {VERSION}: {why}"));
     }
     fs::write(jars.join("complete"), VERSION).map_err(|error| error.to_string())?;
@@ -139,7 +143,7 @@ impl Drop for ApacheKafka {
     }
 }
 
-/// A loopback address whose port was free a moment ago: Kafka cannot say which port it was given, so it must be told one.
+/// Finds a free loopback port, because Kafka cannot report an ephemeral port.
 fn free_address() -> io::Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
 }

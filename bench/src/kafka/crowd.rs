@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Many connections with a little each: one record a request, sent as soon as an answer makes room. Few threads carry them all, so that
-//! what is measured is the broker under a crowd and not the scheduler under a crowd of clients.
+//! Many connections that send one record per request. A few threads drive them all, so the run measures the broker and
+//! not the scheduler.
 //!
-//! Owns: which connection may send. Must not know: which broker it loads.
+//! Owns: each connection's window.
+//! Must not know: the broker under test.
 
 use super::generator::{ProduceLoad, Template, producer_id, together};
 use crate::outcome::{LoadOutcome, histogram};
@@ -16,7 +17,7 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const THREADS: u32 = 2;
 
 /// One client: a connection with its own producer.
@@ -35,7 +36,7 @@ struct Member {
 pub fn produce(address: SocketAddr, load: &ProduceLoad) -> Result<LoadOutcome, WireError> {
     let mut crowds: Vec<Vec<Member>> = (0..THREADS).map(|_| Vec::new()).collect();
     for index in 0..load.connections {
-        let mut connection = Connection::open(address, PATIENCE)?;
+        let mut connection = Connection::open(address, TIMEOUT)?;
         let producer = if load.idempotent { producer_id(&mut connection)? } else { (-1, -1) };
         crowds[(index % THREADS) as usize].push(Member {
             connection,
@@ -67,7 +68,7 @@ fn carry(mut crowd: Vec<Member>, requests: u64, load: &ProduceLoad) -> Result<Hi
     let (mut left, mut answered) = (requests, 0);
     let (mut answer_us, mut produced) = (histogram(), Vec::new());
     let mut send = |member: &mut Member, left: &mut u64| -> Result<(), WireError> {
-        while *left > 0 && member.connection.under_way() < load.in_flight_max {
+        while *left > 0 && member.connection.in_flight() < load.in_flight_max {
             let partition = member.next_partition;
             member.next_partition = (partition + 1) % load.partitions;
             let sequence = &mut member.sequences[partition as usize];
@@ -79,11 +80,11 @@ fn carry(mut crowd: Vec<Member>, requests: u64, load: &ProduceLoad) -> Result<Hi
         }
         Ok(())
     };
-    // One each before the second each, so that all take part from the beginning.
+    // Send round robin, so all connections take part from the start.
     for member in &mut crowd {
         send(member, &mut left)?;
     }
-    let wait = Timespec::try_from(PATIENCE).map_err(|_| WireError::Io(io::ErrorKind::InvalidInput.into()))?;
+    let wait = Timespec::try_from(TIMEOUT).map_err(|_| WireError::Io(io::ErrorKind::InvalidInput.into()))?;
     while answered < requests {
         let ready: Vec<bool> = {
             let mut waited: Vec<PollFd<'_>> =
@@ -97,13 +98,13 @@ fn carry(mut crowd: Vec<Member>, requests: u64, load: &ProduceLoad) -> Result<Hi
             loop {
                 member.connection.receive_produce(&mut produced)?;
                 let Some(at) = member.sent_at.pop_front() else {
-                    return Err(WireError::Malformed { api: Api::Produce, why: "an answer to no request" });
+                    return Err(WireError::Malformed { api: Api::Produce, why: "an unsolicited response" });
                 };
                 answer_us.saturating_record(at.elapsed().as_micros() as u64);
                 match produced[..] {
                     [part] if part.error == Code::NONE && part.base_offset >= 0 => answered += 1,
                     [part] => return Err(WireError::Refused { api: Api::Produce, code: part.error }),
-                    _ => return Err(WireError::Malformed { api: Api::Produce, why: "not one partition" }),
+                    _ => return Err(WireError::Malformed { api: Api::Produce, why: "expected exactly one partition" }),
                 }
                 if !member.connection.has_read_ahead() {
                     break;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Load without a client library: batches made once, stamped with their sequence and sent as fast as the window allows; answers
-//! of a replay counted by their batch headers alone. What is left to measure is the broker.
+//! A raw-wire load generator with negligible client cost. It stamps pre-encoded batches, and counts fetched records
+//! from batch headers only.
 //!
-//! Owns: threads, one connection each; windows; the time from a request's last byte sent to its answer.
-//! Must not know: which broker it loads, where results go.
+//! Owns: one thread per connection, windows, latency from the last sent byte to the response.
+//! Must not know: the broker under test, result storage.
 
 use crate::outcome::{LoadOutcome, histogram};
 use crate::wire::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError};
@@ -16,35 +16,35 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What to produce.
+/// Parameters of a produce load.
 #[derive(Clone, Debug)]
 pub struct ProduceLoad {
     pub topic: String,
     pub partitions: i32,
     pub connections: u32,
-    /// Requests under way on one connection.
+    /// Requests in flight per connection.
     pub in_flight_max: i32,
     pub batch_records: u32,
-    /// Partitions that one request has a batch for.
+    /// Partitions per request.
     pub partitions_a_request: i32,
     pub record_bytes: usize,
     pub idempotent: bool,
-    /// Of all connections together, rounded up to whole requests.
+    /// Total records, rounded up to whole requests.
     pub records: u64,
 }
 
-/// The answer times of all load threads, or the first that failed.
+/// Merges the latencies of all threads, or returns the first error.
 pub fn together(outcomes: Vec<Result<Histogram<u64>, WireError>>) -> Result<Histogram<u64>, WireError> {
     let mut answer_us = histogram();
     for outcome in outcomes {
-        answer_us.add(outcome?).expect("the same bounds");
+        answer_us.add(outcome?).expect("the histograms have the same bounds");
     }
     Ok(answer_us)
 }
 
-/// A batch whose numbering is written in later.
+/// A pre-encoded batch whose producer fields are patched before each send.
 pub struct Template {
     bytes: Vec<u8>,
 }
@@ -71,7 +71,7 @@ impl Template {
         &self.bytes
     }
 
-    /// Writes the numbering and the checksum, which covers it.
+    /// Writes the producer fields and updates the checksum.
     pub fn stamp(&mut self, producer: (i64, i16), base_sequence: i32) -> &[u8] {
         self.bytes[43..51].copy_from_slice(&producer.0.to_be_bytes());
         self.bytes[51..53].copy_from_slice(&producer.1.to_be_bytes());
@@ -89,7 +89,7 @@ impl Template {
 pub fn produce(address: SocketAddr, load: &ProduceLoad) -> Result<LoadOutcome, WireError> {
     let mut connections = Vec::new();
     for _ in 0..load.connections {
-        let mut connection = Connection::open(address, PATIENCE)?;
+        let mut connection = Connection::open(address, TIMEOUT)?;
         let producer = if load.idempotent { producer_id(&mut connection)? } else { (-1, -1) };
         connections.push((connection, producer));
     }
@@ -114,12 +114,12 @@ pub fn produce(address: SocketAddr, load: &ProduceLoad) -> Result<LoadOutcome, W
     Ok(LoadOutcome { records: requests * request_records, seconds, answer_us })
 }
 
-/// A fresh producer. Apache Kafka takes its ids in blocks of a thousand and refuses while the next block is on its way.
+/// Gets a producer id. Apache Kafka allocates blocks of a thousand and rejects requests between blocks.
 pub fn producer_id(connection: &mut Connection) -> Result<(i64, i16), WireError> {
     let begin = Instant::now();
     loop {
         match connection.init_producer_id() {
-            Err(WireError::Refused { code, .. }) if code.coordinator_busy() && begin.elapsed() < PATIENCE => {
+            Err(WireError::Refused { code, .. }) if code.coordinator_busy() && begin.elapsed() < TIMEOUT => {
                 thread::sleep(Duration::from_millis(20));
             }
             answer => return answer,
@@ -149,7 +149,10 @@ fn produce_on(
         match produced.iter().find(|part| part.error != Code::NONE) {
             Some(part) => Err(WireError::Refused { api: wire::Api::Produce, code: part.error }),
             None if produced.len() == together as usize => Ok(()),
-            None => Err(WireError::Malformed { api: wire::Api::Produce, why: "not as many partitions as were sent" }),
+            None => Err(WireError::Malformed {
+                api: wire::Api::Produce,
+                why: "the partition count differs from the request",
+            }),
         }
     };
     for number in 0..requests {
@@ -165,19 +168,19 @@ fn produce_on(
         }
         connection.send_produce(&load.topic, -1, &batches)?;
         sent_at.push_back(Instant::now());
-        while connection.under_way() >= load.in_flight_max {
+        while connection.in_flight() >= load.in_flight_max {
             take(&mut connection, &mut sent_at)?;
         }
     }
-    while connection.under_way() > 0 {
+    while connection.in_flight() > 0 {
         take(&mut connection, &mut sent_at)?;
     }
     Ok(answer_us)
 }
 
-/// Reads a topic from its start, and again, until `ended`: bytes of batches.
+/// Rereads a topic from its start until `ended`. Returns the bytes read.
 pub fn read_until(address: SocketAddr, topic: &str, partitions: i32, ended: &AtomicBool) -> Result<u64, WireError> {
-    let mut connection = Connection::open(address, PATIENCE)?;
+    let mut connection = Connection::open(address, TIMEOUT)?;
     let mut positions: Vec<(i32, i64)> = Vec::new();
     let (mut bytes, mut ends) = (0, Vec::new());
     while !ended.load(Ordering::Relaxed) {
@@ -197,7 +200,7 @@ pub fn read_until(address: SocketAddr, topic: &str, partitions: i32, ended: &Ato
                 bytes += batch.len() as u64;
                 let position = positions.iter_mut().find(|(partition, _)| *partition == part.partition);
                 let Some((_, next)) = position else {
-                    return Err(WireError::Malformed { api: wire::Api::Fetch, why: "a partition not asked for" });
+                    return Err(WireError::Malformed { api: wire::Api::Fetch, why: "an unrequested partition" });
                 };
                 *next = header.next_offset().0 as i64;
             }
@@ -225,13 +228,13 @@ pub fn replay(address: SocketAddr, topic: &str, partitions: i32, connections: u3
     for count in counts {
         let (records, answer_us) = count?;
         outcome.records += records;
-        outcome.answer_us.add(answer_us).expect("the same bounds");
+        outcome.answer_us.add(answer_us).expect("the histograms have the same bounds");
     }
     Ok(outcome)
 }
 
 fn replay_on(address: SocketAddr, topic: &str, partitions: &[i32]) -> Result<(u64, Histogram<u64>), WireError> {
-    let mut connection = Connection::open(address, PATIENCE)?;
+    let mut connection = Connection::open(address, TIMEOUT)?;
     let mut positions = Vec::new();
     for &partition in partitions {
         let (begin, _) = connection.list_offset(topic, partition, EARLIEST)?;
@@ -256,7 +259,7 @@ fn replay_on(address: SocketAddr, topic: &str, partitions: &[i32]) -> Result<(u6
             }
             let position = positions.iter_mut().find(|(partition, ..)| *partition == part.partition);
             let Some((_, next, _)) = position else {
-                return Err(WireError::Malformed { api: wire::Api::Fetch, why: "a partition that was not asked for" });
+                return Err(WireError::Malformed { api: wire::Api::Fetch, why: "an unrequested partition" });
             };
             for (header, _) in wire::batches(part.records) {
                 records += u64::from(header.record_count as u32);

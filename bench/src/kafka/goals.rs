@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is expected of Polylog in each workload beside Apache Kafka.
+//! Polylog's goals for each Kafka workload.
 
 use crate::goals::Bound;
 
@@ -25,7 +25,7 @@ pub const GOALS: &[Goal] = &[
     Goal { workload: "bulk-cold-reader", bounds: &[Bound::P99TimesBefore(2.0)] },
 ];
 
-/// Of a start on an empty directory.
+/// Goal for a start on an empty directory.
 pub const START_MS_MAX: f64 = 300.0;
 pub const IDLE_MB_MAX: f64 = 100.0;
 

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One measured run: a client against a broker, and what it cost.
+//! Measures one client against one broker.
 //!
-//! Owns: the figures of a run; that everything acknowledged is stored. Must not know: how brokers are started.
+//! Owns: the measurements, and the check that all acknowledged records are stored.
+//! Must not know: how brokers start.
 
 use super::generator::{self, ProduceLoad};
 use super::native_client::NativeClient;
 use super::workload::{BATCH_BYTES, Client, Kind, LINGER_MS, SLICE, Workload};
-use super::{PATIENCE, crowd};
+use super::{TIMEOUT, crowd};
 use crate::bare::{self, Pace};
 use crate::meter::Meter;
-use crate::outcome::{ClientOutcome, Waited};
+use crate::outcome::{ClientOutcome, LatencySummary};
 use crate::process;
 use crate::results::RunFigures;
 use crate::wire::{Connection, LATEST, WireError};
@@ -19,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A client at a fixed rate needs this long until its consumer stands at the end of the topic, on a busy machine too.
+/// Time for a paced client's consumer to reach the end of the topic, even on a busy machine.
 const PREPARES: Duration = Duration::from_secs(5);
 
 /// A broker as a client sees it.
@@ -30,14 +31,14 @@ pub struct Peer {
     pub address: SocketAddr,
     pub pid: u32,
     pub data_dir: PathBuf,
-    /// For the topics of its runs.
+    /// Settings for this broker's benchmark topics.
     pub topic_settings: &'static [(&'static str, &'static str)],
 }
 
-/// Runs `workload` once with `records` records on the topic, which exists. `folder` lies on the disk that the broker writes to.
+/// Runs `workload` once with `records` records on an existing topic. `folder` must be on the broker's disk.
 ///
 /// # Errors
-/// A sentence: the client could not do it, or saw something missing.
+/// The client failed, or records were missing.
 pub fn run(
     workload: &Workload,
     records: u64,
@@ -51,13 +52,13 @@ pub fn run(
     let partitions = workload.partitions;
     let stored_before = stored(peer.address, topic, partitions).map_err(|error| error.to_string())?;
     if workload.kind == Kind::BesideColdReader {
-        process::forget_pages(&peer.data_dir).map_err(failed)?;
+        process::evict_pages(&peer.data_dir).map_err(failed)?;
     }
     let meter = Meter::begin(peer.pid, folder).map_err(failed)?;
-    let mut beside = Beside::default();
+    let mut beside = ConcurrentResults::default();
     let (name, mut outcome) = match workload.client {
         Client::Librdkafka => {
-            let client = client.ok_or("the librdkafka client is not there")?;
+            let client = client.ok_or("the librdkafka client is unavailable")?;
             let outcome = with_library(workload, records, peer, topic, client, folder, &mut beside)?;
             (format!("librdkafka {}", client.version), outcome)
         }
@@ -67,7 +68,7 @@ pub fn run(
     };
     let spent = meter.end(outcome.client_cpu_s).map_err(failed)?;
     if workload.client != Client::Librdkafka {
-        // Otherwise this program's own time is the bare loop's.
+        // With an external client, this process's CPU time belongs to the bare disk loop.
         outcome.client_cpu_s = spent.own_cpu_s;
     }
     let stored = stored(peer.address, topic, partitions).map_err(|error| error.to_string())? - stored_before;
@@ -89,16 +90,16 @@ pub fn run(
     })
 }
 
-/// What went on beside the client.
+/// Results of the concurrent bare disk loop or cold reader.
 #[derive(Default)]
-struct Beside {
-    bare: Option<Waited>,
+struct ConcurrentResults {
+    bare: Option<LatencySummary>,
     cold_bytes: Option<u64>,
 }
 
 /// Records in a topic, by the ends of its partitions.
 fn stored(address: SocketAddr, topic: &str, partitions: i32) -> Result<u64, WireError> {
-    let mut connection = Connection::open(address, PATIENCE)?;
+    let mut connection = Connection::open(address, TIMEOUT)?;
     let mut count = 0;
     for partition in 0..partitions {
         count += connection.list_offset(topic, partition, LATEST)?.0.unsigned_abs();
@@ -113,7 +114,7 @@ fn with_library(
     topic: &str,
     client: &NativeClient,
     folder: &Path,
-    beside: &mut Beside,
+    beside: &mut ConcurrentResults,
 ) -> Result<ClientOutcome, String> {
     let mut arguments = vec![
         format!("topic={topic}"),
@@ -133,7 +134,7 @@ fn with_library(
             arguments.push(format!("records={records}"));
             client.run("replay", peer.address, &arguments)
         }
-        Kind::BesideColdReader => Err("only the raw generator works beside a reader".to_owned()),
+        Kind::BesideColdReader => Err("only the raw generator supports a concurrent reader".to_owned()),
         Kind::Latency { rate, warm_seconds } => {
             let clock = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
             let begin = Instant::now() + PREPARES;
@@ -162,7 +163,7 @@ fn raw(
     records: u64,
     peer: &Peer,
     topic: &str,
-    beside: &mut Beside,
+    beside: &mut ConcurrentResults,
 ) -> Result<ClientOutcome, String> {
     let mut load = ProduceLoad {
         topic: topic.to_owned(),
@@ -176,7 +177,7 @@ fn raw(
         records,
     };
     match workload.client {
-        Client::Librdkafka => return Err("it has a client of its own".to_owned()),
+        Client::Librdkafka => return Err("this workload has its own client".to_owned()),
         Client::RawWire { connections, batch_records, partitions_a_request } => {
             (load.connections, load.batch_records) = (connections, batch_records);
             load.partitions_a_request = partitions_a_request;
@@ -201,11 +202,11 @@ fn raw(
                 outcome
             })
         }
-        Kind::Latency { .. } => return Err("the raw generator keeps no rate".to_owned()),
+        Kind::Latency { .. } => return Err("the raw generator does not support a fixed rate".to_owned()),
     };
     let outcome = outcome.map_err(|error| format!("the raw generator ({}): {error}", workload.name))?;
     if beside.cold_bytes == Some(0) {
-        return Err("the reader beside the producers read nothing".to_owned());
+        return Err("the concurrent reader read nothing".to_owned());
     }
     Ok(ClientOutcome::from(&outcome))
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The librdkafka client (`bench/clients/librdkafka.c`): built once with the system's compiler and library, run as a process of
-//! its own so that its CPU time stands apart.
+//! Builds the librdkafka client (`bench/clients/librdkafka.c`) and runs it as a separate process, so its CPU time is
+//! counted separately.
 
 use crate::outcome::ClientOutcome;
 use crate::process;
@@ -17,10 +17,10 @@ pub struct NativeClient {
 }
 
 impl NativeClient {
-    /// Compiles the client into `folder`. Where the library is missing and this is root on a Debian, it is installed first.
+    /// Compiles the client into `folder`. As root on Debian, first installs the library if it is missing.
     ///
     /// # Errors
-    /// A sentence that says what is missing, to stand behind "skipped: …, because".
+    /// The reason, worded to follow "skipped: …, because".
     pub fn build(source: &Path, folder: &Path) -> Result<NativeClient, String> {
         process::find_program("cc").ok_or("no C compiler (`cc`) is installed")?;
         fs::create_dir_all(folder).map_err(|error| error.to_string())?;
@@ -40,8 +40,7 @@ impl NativeClient {
         }
         if !done.status.success() {
             let said = String::from_utf8_lossy(&done.stderr);
-            let why =
-                said.lines().find(|line| line.contains("error")).unwrap_or("the compiler said nothing").to_owned();
+            let why = said.lines().find(|line| line.contains("error")).unwrap_or("no compiler output").to_owned();
             return Err(format!("the client does not build without librdkafka-dev: {why}"));
         }
         let version = Command::new(&program).arg("version").output().map_err(|error| error.to_string())?;
@@ -49,7 +48,7 @@ impl NativeClient {
         Ok(NativeClient { program, version })
     }
 
-    /// Runs it once. Arguments are `name=value`, as its source says.
+    /// Runs the client once. Its source lists the `name=value` arguments.
     pub fn run(&self, mode: &str, broker: SocketAddr, arguments: &[String]) -> Result<ClientOutcome, String> {
         let done = Command::new(&self.program)
             .arg(mode)

@@ -1,28 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is measured beside Apache Kafka: names, sizes, clients.
+//! The Kafka workloads: names, sizes, clients.
 //!
-//! Owns: the list. A workload is data, so that another is another entry. Must not know: what is expected of it (`goals`).
+//! Owns: the list. A new workload is a new entry.
+//! Must not know: the goals (`goals`).
 
 use std::time::Duration;
 
-/// Which client carries the load.
+/// The client that generates the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Client {
-    /// A process of its own over librdkafka: what users run.
+    /// A librdkafka process, as real applications use.
     Librdkafka,
-    /// The generator of this program: batches made before the run, so that a client's own cost does not hide the broker's.
+    /// The raw-wire generator, whose low cost exposes the broker's cost.
     RawWire { connections: u32, batch_records: u32, partitions_a_request: i32 },
-    /// The same with one record a request over many connections, carried by two threads.
+    /// The raw-wire generator with one record per request, over many connections on two threads.
     Crowd { connections: u32, in_flight_max: i32 },
 }
 
-/// What is done.
+/// The kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Produce,
-    /// Reads what the produce run before it wrote.
+    /// Reads the previous workload's records.
     Replay,
-    /// Goes on producing into the topic of the run before it, while somebody reads that from its start, the page cache emptied.
+    /// Produces to the previous workload's topic while a reader replays it with a cold page cache.
     BesideColdReader,
     /// At a fixed rate, linger 0, one producer and one consumer; a bare write-and-sync loop in the pauses.
     Latency {
@@ -31,7 +32,7 @@ pub enum Kind {
     },
 }
 
-/// What the brokers are when the workload comes.
+/// The state of the brokers when a workload starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// Both have been up and warm since the beginning.
@@ -49,7 +50,7 @@ pub enum Size {
         quick: u64,
         full: u64,
     },
-    /// This part of `--bulk-gb`.
+    /// This fraction of `--bulk-gb`.
     Bulk(f64),
 }
 
@@ -64,7 +65,7 @@ pub struct Workload {
     pub partitions: i32,
     pub record_bytes: u64,
     pub size: Size,
-    /// Measured for Apache Kafka with a sync before each ack too, in so many records.
+    /// Record count for an extra Apache Kafka run with an fsync before each ack.
     pub synced_peer_records: Option<u64>,
 }
 
@@ -77,7 +78,7 @@ impl Workload {
         }
     }
 
-    /// It uses the topic of the one before it.
+    /// Whether the workload reuses the previous workload's topic.
     pub fn follows(&self) -> bool {
         matches!(self.kind, Kind::Replay | Kind::BesideColdReader)
     }
@@ -86,7 +87,7 @@ impl Workload {
 /// Limits of a producer batch, the same for both brokers.
 pub const BATCH_BYTES: u64 = 128 << 10;
 pub const LINGER_MS: u64 = 5;
-/// Of a run at a fixed rate: so long for the broker, so long for the bare disk, in turns.
+/// In a paced run, the broker and the bare disk alternate in slices of this length.
 pub const SLICE: Duration = Duration::from_millis(500);
 
 const PRODUCE: Workload = Workload {
@@ -103,10 +104,11 @@ const PRODUCE: Workload = Workload {
 const fn raw(batch_records: u32) -> Client {
     Client::RawWire { connections: 2, batch_records, partitions_a_request: 1 }
 }
-/// Records of 1 KB in the largest batch of 1 MiB; with 9 or 10 bytes around each and 61 before them it is 1,046,461 bytes.
+/// 1 KB records per 1 MiB batch. With 9 or 10 bytes of overhead each and a 61-byte header, the batch has 1,046,461
+/// bytes.
 const BATCH_1_MIB: u32 = 1_012;
 
-/// In the order in which they run: a replay reads what the produce before it left.
+/// All workloads, in run order. A replay reads the preceding produce's data.
 pub const WORKLOADS: &[Workload] = &[
     Workload {
         name: "produce-1k-8p",
@@ -179,7 +181,7 @@ pub const WORKLOADS: &[Workload] = &[
     },
     Workload {
         name: "raw-replay-1k-8p",
-        title: "replay of it, 2 connections, checksums not looked at",
+        title: "replay of that data, 2 connections, checksums not verified",
         client: raw(124),
         kind: Kind::Replay,
         size: Size::Records { quick: 700_000, full: 3_000_000 },
@@ -194,10 +196,11 @@ pub const WORKLOADS: &[Workload] = &[
     },
     Workload {
         name: "partitions-10k",
-        title: "1 KB over 9,900 partitions (10,000 in one request Apache Kafka refuses), one record a batch, 100 partitions a request, 2 connections, 5 in flight",
+        title: "1 KB over 9,900 partitions (Apache Kafka refuses 10,000 in one request), one record per batch, 100 \
+            partitions per request, 2 connections, 5 in flight",
         client: Client::RawWire { connections: 2, batch_records: 1, partitions_a_request: 100 },
         stage: Stage::Kept,
-        // Apache Kafka's controller makes at most 10,000 records of one request, the topic's own among them.
+        // Apache Kafka's controller allows 10,000 metadata records per request, including the topic's record.
         partitions: 9_900,
         size: Size::Records { quick: 200_000, full: 1_000_000 },
         ..PRODUCE
@@ -212,7 +215,7 @@ pub const WORKLOADS: &[Workload] = &[
     },
     Workload {
         name: "bulk-cold-reader",
-        title: "bulk goes on beside a reader of its beginning, page cache emptied",
+        title: "bulk with a concurrent reader of the oldest data, cold page cache",
         client: raw(BATCH_1_MIB),
         kind: Kind::BesideColdReader,
         stage: Stage::Alone,

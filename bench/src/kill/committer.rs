@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Clients that commit offsets all the time, alone or as static members of a group, and ask what is committed after every kill.
+//! Clients that keep committing offsets, standalone or as static members, and fetch them after every kill.
 //!
-//! Each commit carries its number in the history as offset and as metadata: they grow, and whoever asks learns which one it is.
-//! The members share one group, so the group lives through every kill in the generation that it had: a member whose session lasts
-//! and that is thrown out by a restart is a refusal without reason.
+//! Each commit uses its operation number as offset and metadata, so a fetch identifies the commit. The members' group
+//! must keep its generation across kills. Evicting a member with a live session is a failure.
 
 use super::shared::{PARTITIONS, Shared, TOPIC};
 use crate::wire::groups::Membership;
@@ -13,20 +12,20 @@ use checker::rng::Rng;
 use std::time::{Duration, Instant};
 
 const SESSION_MS: i32 = 15_000;
-/// A coordinator that has no room now is asked again after this.
+/// Backoff for a busy coordinator.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
 /// How one committer behaves.
 #[derive(Clone, Debug)]
 pub struct CommitterPlan {
-    /// Its number in the history, and its group's.
+    /// The client's id in the history.
     pub client: u32,
     pub group: u32,
-    /// The place that it has as a static member; `None`: it commits alone.
+    /// The static member's instance number, or `None` for a standalone committer.
     pub slot: Option<u32>,
 }
 
-/// The groups of a loop: the first two are of clients alone, the third has members.
+/// Two groups of standalone committers and one group with members.
 pub const GROUPS: u32 = 3;
 
 /// A group's name.
@@ -40,7 +39,7 @@ struct Committer<'a> {
     rng: Rng,
     who: Membership,
     owned: Vec<i32>,
-    /// When it asked what was last answered well, as a member.
+    /// Send time of the member's last successful request.
     contact: Option<Instant>,
 }
 
@@ -59,7 +58,7 @@ pub fn run(plan: CommitterPlan, shared: &Shared, rng: Rng) {
         match committer.drive(connection) {
             Ok(()) => break,
             Err(WireError::Io(_)) => {}
-            // Asked on a fresh connection what is committed, it could not say now.
+            // The coordinator was busy during the first offset fetch.
             Err(WireError::Refused { code, .. }) if code.coordinator_busy() => std::thread::sleep(BUSY_PAUSE),
             Err(error) => shared.refuse(format!("committer {}: {error}", committer.plan.client)),
         }
@@ -89,7 +88,7 @@ impl Committer<'_> {
         }
     }
 
-    /// Says that it is alive, or joins. False: there is nothing to commit for now.
+    /// Sends a heartbeat or joins. Returns `false` if the member cannot commit yet.
     fn be_a_member(&mut self, connection: &mut Connection) -> Result<bool, WireError> {
         let asked = Instant::now();
         if self.who.generation >= 0 {
@@ -114,7 +113,7 @@ impl Committer<'_> {
             Err(error) => return Err(error),
         };
         (self.who.member_id, self.who.generation) = (joined.member_id, joined.generation);
-        // An assignment is one byte a partition.
+        // An assignment has one byte per partition.
         let count = joined.members.len().max(1);
         let shares: Vec<Vec<u8>> = (0..count)
             .map(|slot| (0..PARTITIONS as u8).filter(|partition| *partition as usize % count == slot).collect())
@@ -135,7 +134,7 @@ impl Committer<'_> {
         }
     }
 
-    /// A member's word was refused with that code.
+    /// Handles the rejection of a member's request.
     fn fallen_out(&mut self, code: Code) {
         if code.coordinator_busy() {
             return std::thread::sleep(BUSY_PAUSE);
@@ -143,9 +142,9 @@ impl Committer<'_> {
         let lasts = self.contact.is_some_and(|contact| contact.elapsed() < Duration::from_millis(SESSION_MS as u64));
         let thrown_out = matches!(code, Code::UNKNOWN_MEMBER_ID | Code::FENCED_INSTANCE_ID);
         if thrown_out && lasts && self.who.generation >= 0 {
-            self.shared.refuse(format!("member {:?} was thrown out while its session lasts: {code}", self.who));
+            self.shared.refuse(format!("member {:?} was removed before its session expired: {code}", self.who));
         } else if !thrown_out && !matches!(code, Code::ILLEGAL_GENERATION | Code::REBALANCE_IN_PROGRESS) {
-            self.shared.refuse(format!("member {:?} was answered {code}", self.who));
+            self.shared.refuse(format!("member {:?} got {code}", self.who));
         }
         if thrown_out {
             self.who.member_id.clear();
@@ -190,7 +189,7 @@ impl Committer<'_> {
         match fenced {
             Some(code) if self.plan.slot.is_some() => self.fallen_out(code),
             Some(code) if code.coordinator_busy() => std::thread::sleep(BUSY_PAUSE),
-            Some(code) => self.shared.refuse(format!("a commit alone was answered {code}")),
+            Some(code) => self.shared.refuse(format!("a standalone commit got {code}")),
             None => {}
         }
         Ok(())
@@ -201,7 +200,7 @@ impl Committer<'_> {
     }
 }
 
-/// Asks what a group has committed for every partition, and writes it down.
+/// Fetches a group's offsets and records them in the history.
 pub fn recall(connection: &mut Connection, shared: &Shared, client: u32, group: u32) -> Result<(), WireError> {
     let partitions: Vec<i32> = (0..PARTITIONS as i32).collect();
     let ops: Vec<Op> = partitions.iter().map(|_| shared.next_op()).collect();
@@ -217,7 +216,7 @@ pub fn recall(connection: &mut Connection, shared: &Shared, client: u32, group: 
         events.push(match found {
             Some(one) if one.error == Code::NONE && one.offset < 0 => Event::RecallOk { op: *op, found: None },
             Some(one) if one.error == Code::NONE => {
-                // A text that no commit had is a commit that nobody made.
+                // Unparsable metadata counts as an invented commit.
                 let commit = one.metadata.parse().unwrap_or(Op::MAX);
                 Event::RecallOk { op: *op, found: Some((commit, one.offset as u64)) }
             }

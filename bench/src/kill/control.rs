@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The control: a broker that is meant to fail, and a loop that must say so.
+//! The control: the kill loop must detect a deliberately broken broker. `all` tries each of [`BUGS`].
 //!
-//! Owns: what counts as seen. Must not know: how a bug fails; any broken rule, a refusal, and a broker that does not start again count. One
-//! that does not start on an empty directory does not: it may not know the bug, or be a build without any.
-//! `all` takes each of [`BUGS`] in turn.
+//! Owns: the definition of detection.
+//! Must not know: how a bug shows.
+//!
+//! Any violation, unexpected rejection or failed restart counts. A failed start on an empty directory does not count,
+//! because the build may lack the bug.
 
-use super::{GROUPS, KillPlan, PATIENCE, Verdict, run_group};
+use super::{GROUPS, KillPlan, TIMEOUT, Verdict, run_group};
 use crate::broker::{Broker, BrokerPlan};
 use std::fs;
 
-/// Bugs that a killed process shows through its clients. Those that only a loss of power, a damaged disk or a group's rebalance shows
-/// are for the other rigs and the simulator.
+/// Bugs that a process kill exposes. Other rigs and the simulator cover power loss, disk damage and rebalances.
 const BUGS: [&str; 7] = [
     "lost-sync",
     "ack-before-durable",
@@ -21,10 +22,10 @@ const BUGS: [&str; 7] = [
     "compaction-loses-last",
 ];
 
-/// Runs the loop until the bug was seen, at most `plan.rounds` rounds with each group of settings. True when each bug was.
+/// Runs until each bug is detected, for at most `plan.rounds` rounds per group. Returns whether all bugs were detected.
 ///
 /// # Errors
-/// The loop could not be carried out.
+/// The loop could not run.
 pub fn run(plan: &KillPlan, bug: &str) -> Result<bool, String> {
     let bugs: Vec<&str> = if bug == "all" { BUGS.to_vec() } else { vec![bug] };
     let mut unseen = Vec::new();
@@ -41,7 +42,7 @@ pub fn run(plan: &KillPlan, bug: &str) -> Result<bool, String> {
     Ok(unseen.is_empty())
 }
 
-/// How it was seen: after how many kills, and what was told. The settings under which most is written to disk come first.
+/// Describes the detection, if any. Tries the most write-heavy settings first.
 fn seen(plan: &KillPlan, bug: &str) -> Result<Option<String>, String> {
     let (program, folder) = (plan.program.clone(), plan.folder.join(format!("planted-{bug}")));
     let plan = KillPlan { planted: Some(bug.to_owned()), program, folder, ..*plan };
@@ -60,17 +61,17 @@ fn seen(plan: &KillPlan, bug: &str) -> Result<Option<String>, String> {
     Ok(None)
 }
 
-/// The broker has the bug and says so.
+/// Checks that the broker has the bug and reports it as active.
 fn knows(plan: &KillPlan, bug: &str) -> Result<(), String> {
     let _ = fs::remove_dir_all(&plan.folder);
     let mut broker = BrokerPlan::new(&plan.program, &plan.folder.join("empty"));
     broker.environment.push(("POLYLOG_PLANTED".to_owned(), bug.to_owned()));
-    let started = Broker::start(&broker, PATIENCE).map_err(|error| format!("{bug} cannot be planted: {error}"))?;
+    let started = Broker::start(&broker, TIMEOUT).map_err(|error| format!("{bug} cannot be planted: {error}"))?;
     started.kill().map_err(|error| error.to_string())?;
     let said = fs::read_to_string(&broker.log).map_err(|error| error.to_string())?;
     if said.contains(&format!("the bug {bug} is planted")) {
         Ok(())
     } else {
-        Err(format!("{bug} cannot be planted: the broker does not say so"))
+        Err(format!("{bug} cannot be planted: the broker did not confirm it"))
     }
 }

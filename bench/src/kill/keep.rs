@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keepers: clients that each change some things of their own, one request at a time, and know after every fault what must be there.
+//! Keepers: clients that each modify their own objects, one request at a time, and verify them after every fault.
 //!
-//! Owns: the life of a keeper through faults; when it looks. Must not know: what is kept ([`Keeper`]), in which protocol ([`Link`]).
+//! Owns: a keeper's lifecycle across faults, and when it verifies.
+//! Must not know: the objects ([`Keeper`]) or the protocol ([`Link`]).
 //!
-//! Nobody else changes what a keeper owns, so what it knows is exact: what was acknowledged stands, and of the one change that a
-//! fault left without an answer either all is there or nothing. What was seen afterwards has then been decided, for ever. A
-//! keeper looks as soon as a new broker answers, now and then in between, and once more at the end.
+//! No other client touches a keeper's objects, so its model is exact. Acknowledged changes must persist. The one change
+//! that a fault left unanswered must be applied completely or not at all, and the first observation decides which. A
+//! keeper verifies after each restart, occasionally in between, and at the end.
 
 pub mod channel;
 pub mod groups;
@@ -27,19 +28,19 @@ use std::fmt;
 use std::thread::Scope;
 use std::time::Duration;
 
-/// Requests in one life are this far apart.
+/// Interval between requests.
 const PACE_US: std::ops::Range<u64> = 500..6_000;
-/// Changes between two looks at a broker that lives.
-const LOOK_ONE_IN: u64 = 40;
-/// So often a keeper fails at its last look, at a broker that lives; then it says so and ends.
-const LAST_LOOKS_MAX: u32 = 20;
-/// A broker that cannot now is asked again after this.
+/// Average number of changes between two verifications while the broker is up.
+const VERIFY_ONE_IN: u64 = 40;
+/// Attempts at the final verification before the keeper reports a failure.
+const FINAL_ATTEMPTS_MAX: u32 = 20;
+/// Backoff after a retriable error.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
-/// How many there are.
+/// Number of keepers.
 pub const KEEPERS: u32 = 5;
 
-/// A connection that a keeper works on, and what its errors say.
+/// A keeper's connection, with a classification of its errors.
 pub trait Link: Sized {
     type Error: fmt::Display;
 
@@ -49,14 +50,14 @@ pub trait Link: Sized {
     fn fault(error: &Self::Error) -> Fault;
 }
 
-/// What an error means for who keeps something.
+/// Classification of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The connection is gone: what was asked is in doubt.
+    /// The connection broke, so the request's outcome is unknown.
     Broke,
-    /// The broker cannot now.
+    /// A retriable error.
     Busy,
-    /// No correct broker says that.
+    /// A correct broker never returns this error.
     Wrong,
 }
 
@@ -76,20 +77,20 @@ impl Link for Connection {
     }
 }
 
-/// Who keeps something.
+/// A client that modifies and verifies its own objects.
 pub trait Keeper {
     type Link: Link;
 
-    /// Sees whether everything is as it must be, and what became of the change that nobody told about.
+    /// Compares the broker with the model, and resolves the change whose outcome was unknown.
     ///
     /// # Errors
-    /// Of the connection. What is wrong goes to `shared`.
-    fn look(&mut self, link: &mut Self::Link, shared: &Shared) -> Result<(), <Self::Link as Link>::Error>;
+    /// Connection errors only. Violations are reported to `shared`.
+    fn verify(&mut self, link: &mut Self::Link, shared: &Shared) -> Result<(), <Self::Link as Link>::Error>;
 
-    /// Changes something.
+    /// Makes one change.
     ///
     /// # Errors
-    /// Of the connection, or the broker could not say: what was asked is in doubt.
+    /// The connection or the broker failed, so the outcome is unknown.
     fn change(
         &mut self,
         link: &mut Self::Link,
@@ -98,7 +99,7 @@ pub trait Keeper {
     ) -> Result<(), <Self::Link as Link>::Error>;
 }
 
-/// Starts those that speak Kafka's protocol; they end when `shared` does. `named` is part of the names of what they keep.
+/// Starts the Kafka keepers, which run until `shared` ends. `named` becomes part of their objects' names.
 pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shared, seed: u64, named: u32) {
     let rng = move |part| Rng::of(seed, u64::MAX - part);
     scope.spawn(move || run(&mut topics::Topics::new(named), shared, rng(0)));
@@ -108,7 +109,7 @@ pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shared, s
     scope.spawn(move || run(&mut settings::Settings::new(named), shared, rng(4)));
 }
 
-/// The same for AMQP.
+/// Starts the AMQP keepers.
 pub fn start_amqp<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shared, seed: u64, named: u32) {
     let rng = move |part| Rng::of(seed, u64::MAX - part);
     scope.spawn(move || run(&mut tokens::Tokens::new(named), shared, rng(5)));
@@ -121,7 +122,7 @@ fn run<K: Keeper>(keeper: &mut K, shared: &Shared, mut rng: Rng) {
     let (mut seen, mut broke, mut last_looks) = (0, false, 0);
     while let Some((mut link, life)) = K::Link::connect(shared, seen) {
         if life == seen && broke && !shared.ending() {
-            // What was sent to this broker may still be under way: only its death decides.
+            // This broker may still be processing the request. Its outcome is final only once the broker has died.
             continue;
         }
         seen = life;
@@ -136,47 +137,47 @@ fn run<K: Keeper>(keeper: &mut K, shared: &Shared, mut rng: Rng) {
             break;
         }
         last_looks += u32::from(shared.ending());
-        if last_looks > LAST_LOOKS_MAX {
-            return shared.refuse("a keeper could not look at what it keeps".to_owned());
+        if last_looks > FINAL_ATTEMPTS_MAX {
+            return shared.refuse("a keeper could not complete its final verification".to_owned());
         }
     }
 }
 
-/// Works on one connection until the stretch ends.
+/// Uses one connection until the run ends.
 fn live<K: Keeper>(
     keeper: &mut K,
     link: &mut K::Link,
     shared: &Shared,
     rng: &mut Rng,
 ) -> Result<(), <K::Link as Link>::Error> {
-    keeper.look(link, shared)?;
+    keeper.verify(link, shared)?;
     while !shared.ending() {
         keeper.change(link, shared, rng)?;
-        if rng.once_in(LOOK_ONE_IN) {
-            keeper.look(link, shared)?;
+        if rng.once_in(VERIFY_ONE_IN) {
+            keeper.verify(link, shared)?;
         }
         std::thread::sleep(Duration::from_micros(rng.within(PACE_US)));
     }
-    keeper.look(link, shared)
+    keeper.verify(link, shared)
 }
 
-/// What became of a change.
-enum Told {
-    /// It is done, and stands.
+/// Outcome of a change.
+enum ChangeOutcome {
+    /// Applied and durable.
     Done,
-    /// It was refused and has no effect.
+    /// Rejected, with no effect.
     Refused,
 }
 
-/// Sorts an answer to a change.
+/// Classifies the response to a change.
 ///
 /// # Errors
-/// Nobody told what became of it.
-fn told<T>(answer: Result<T, WireError>, what: &str, shared: &Shared) -> Result<Told, WireError> {
+/// The outcome is unknown.
+fn told<T>(answer: Result<T, WireError>, what: &str, shared: &Shared) -> Result<ChangeOutcome, WireError> {
     match answer {
         Ok(_) => {
             shared.changed();
-            Ok(Told::Done)
+            Ok(ChangeOutcome::Done)
         }
         Err(WireError::Refused { code, api }) if code == Code::REQUEST_TIMED_OUT => {
             Err(WireError::Refused { code, api })
@@ -187,18 +188,18 @@ fn told<T>(answer: Result<T, WireError>, what: &str, shared: &Shared) -> Result<
             } else {
                 shared.refuse(format!("{what} was answered {code}"));
             }
-            Ok(Told::Refused)
+            Ok(ChangeOutcome::Refused)
         }
         Err(error) => Err(error),
     }
 }
 
-/// A record as it was read.
+/// A fetched record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Read {
     offset: i64,
     timestamp_ms: i64,
-    /// The broker's clock, not the sender's.
+    /// The timestamp is the broker's log append time.
     stamped: bool,
     key: Option<Bytes>,
     value: Option<Bytes>,
@@ -212,7 +213,7 @@ fn read(connection: &mut Connection, topic: &str, partition: i32, from: i64, end
         connection.send_fetch(topic, &[(partition, next)], bounds)?;
         let fetched = connection.receive_fetch()?;
         let malformed = |why| WireError::Malformed { api: wire::Api::Fetch, why };
-        let part = fetched.first().ok_or(malformed("no answer for the partition"))?;
+        let part = fetched.first().ok_or(malformed("the response lacks the partition"))?;
         if part.error != Code::NONE {
             return Err(WireError::Refused { api: wire::Api::Fetch, code: part.error });
         }

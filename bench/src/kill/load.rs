@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The clients that live on through the faults of a rig: senders, readers, committers, all over one topic; and, where a rig asks for
-//! them, keepers of all else (`keep.rs`).
+//! The clients that run across a rig's faults: senders, readers and committers on one topic, and optionally keepers
+//! (`keep.rs`).
 //!
-//! Owns: how many of each, and their sizes. Must not know: which faults come.
+//! Owns: the number of clients and their parameters.
+//! Must not know: which faults are injected.
 
 use super::committer::{self, CommitterPlan};
 use super::keep;
@@ -16,7 +17,7 @@ use checker::value;
 use std::thread::Scope;
 use std::time::Duration;
 
-/// Of each sender: idempotent, most records of a batch, most bytes of a record, whether it compresses.
+/// Per sender: idempotent, maximum records per batch, maximum record size, compressed.
 const SENDERS: [(bool, u64, u64, bool); 7] = [
     (true, 4, 400, false),
     (true, 40, 200, false),
@@ -26,18 +27,18 @@ const SENDERS: [(bool, u64, u64, bool); 7] = [
     (false, 1, 1_000, false),
     (true, 16, 300, true),
 ];
-/// Beside keepers: batches so large that the log lends its slots to segments.
+/// Runs with the keepers. Its batches are large enough for the WAL to lend slots to segments.
 const LARGE_SENDER: (bool, u64, u64, bool) = (true, 3, 150_000, false);
-/// Of each reader: in a session of fetches, from the tail.
+/// Per reader: uses a fetch session, starts at the tail.
 const READERS: [(bool, bool); 3] = [(false, false), (true, false), (false, true)];
-/// Of each committer: its group, and its place as a member.
+/// Per committer: its group and its member index.
 const COMMITTERS: [(u32, Option<u32>); 4] = [(0, None), (1, None), (2, Some(0)), (2, Some(1))];
-/// Numbers that the clients have in the history, from the first on.
+/// Number of client ids used in the history.
 pub const CLIENTS: u32 = (SENDERS.len() + READERS.len() + COMMITTERS.len()) as u32;
-/// The same with keepers and what comes with them.
+/// Number of client ids when keepers run too.
 pub const CLIENTS_AND_KEEPERS: u32 = CLIENTS + 1 + keep::KEEPERS;
 
-/// Starts them; they end when `shared` does.
+/// Starts the clients, which run until `shared` ends.
 pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, shared: &'scope Shared, seed: u64, first_client: u32) {
     let mut clients = first_client..;
     let mut next = || {
@@ -71,8 +72,7 @@ fn start_sender<'scope>(
     scope.spawn(move || sender::run(plan, shared, rng));
 }
 
-/// Starts the keepers of both protocols too, and a sender of large batches. What they keep has names of its own, after the number of the first
-/// client.
+/// Also starts the keepers of both protocols and a sender of large batches. Their object names include `first_client`.
 pub fn start_with_keepers<'scope>(
     scope: &'scope Scope<'scope, '_>,
     shared: &'scope Shared,
@@ -86,9 +86,9 @@ pub fn start_with_keepers<'scope>(
     keep::start_amqp(scope, shared, seed, first_client);
 }
 
-/// From the start of the process to its first answer about data, the topic made when it is not there yet.
-pub fn first_answer(broker: &Broker, patience: Duration) -> Result<Duration, WireError> {
-    let mut connection = Connection::open(broker.address, patience)?;
+/// Measures the time from process start to the first data response. Creates the topic if needed.
+pub fn first_answer(broker: &Broker, time_limit: Duration) -> Result<Duration, WireError> {
+    let mut connection = Connection::open(broker.address, time_limit)?;
     match connection.list_offset(TOPIC, 0, LATEST) {
         Err(WireError::Refused { code: Code::UNKNOWN_TOPIC_OR_PARTITION, .. }) => {
             connection.create_topic(TOPIC, PARTITIONS as i32, &[])?
@@ -98,7 +98,7 @@ pub fn first_answer(broker: &Broker, patience: Duration) -> Result<Duration, Wir
     Ok(broker.started.elapsed())
 }
 
-/// Reads everything that the clients wrote and committed. `client` is the number of who asks.
+/// Reads everything that the clients wrote and committed, using the history id `client`.
 pub fn read_everything(connection: &mut Connection, shared: &Shared, client: u32) -> Result<(), WireError> {
     reader::drain(connection, shared, TOPIC, 0, PARTITIONS as i32)?;
     for group in 0..committer::GROUPS {

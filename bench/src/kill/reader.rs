@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Clients that read along, and the last full reading. What they saw goes into the history: nothing seen may vanish or change.
+//! Concurrent readers and the final full read. Their observations go into the history and must never vanish or change.
 
 use super::shared::{PARTITIONS, Shared, TOPIC};
 use crate::wire::{self, Api, Code, Connection, EARLIEST, FetchBounds, FetchSession, Fetched, WireError};
@@ -8,7 +8,7 @@ use checker::history::{Event, Op};
 use checker::rng::Rng;
 use checker::value;
 
-/// Nobody waits long: the moment of the fault matters.
+/// Short waits keep the readers active when a fault hits.
 const BOUNDS: FetchBounds =
     FetchBounds { wait_ms_max: 20, bytes_min: 1, bytes_max: 50 * 1024 * 1024, partition_bytes_max: 1024 * 1024 };
 
@@ -16,18 +16,18 @@ fn known(mark: i64) -> Option<u64> {
     u64::try_from(mark).ok()
 }
 
-/// How one reader behaves.
+/// Parameters of one reader.
 #[derive(Clone, Copy, Debug)]
 pub struct ReaderPlan {
-    /// Its number in the history.
+    /// Its id in the history.
     pub client: u32,
-    /// It keeps a session of fetches, whose answers leave out what has nothing new.
+    /// Uses a fetch session, whose responses omit unchanged partitions.
     pub in_session: bool,
-    /// After a fault it goes on where the partitions end, not where it was.
+    /// Resumes at the end of the partitions after a fault.
     pub from_tail: bool,
 }
 
-/// Reads along until the stretch ends, now and then again from an earlier offset.
+/// Reads until the run ends, and occasionally rewinds.
 pub fn run(plan: ReaderPlan, shared: &Shared, mut rng: Rng) {
     let mut positions: Vec<(i32, i64)> = (0..PARTITIONS as i32).map(|partition| (partition, 0)).collect();
     let (mut life, mut session) = (0, FetchSession::NEW);
@@ -51,7 +51,7 @@ pub fn run(plan: ReaderPlan, shared: &Shared, mut rng: Rng) {
     }
 }
 
-/// Any neighbouring partitions with each fetch, no session.
+/// Fetches a random range of partitions each time, without a session.
 fn run_at_will(
     connection: &mut Connection,
     plan: ReaderPlan,
@@ -76,7 +76,7 @@ fn run_at_will(
     Ok(())
 }
 
-/// All partitions with the first fetch, and then only those whose position has changed.
+/// Names all partitions in the first fetch, and afterwards only those whose position changed.
 fn run_in_session(
     connection: &mut Connection,
     client: u32,
@@ -85,12 +85,12 @@ fn run_in_session(
     positions: &mut [(i32, i64)],
 ) -> Result<(), WireError> {
     if session.id != 0 {
-        // The broker that knew it is dead.
+        // The session belonged to a broker that has died.
         connection.send_fetch_in(*session, TOPIC, &[], BOUNDS)?;
         match connection.receive_fetch_in() {
             Err(WireError::Refused { code: Code::FETCH_SESSION_ID_NOT_FOUND, .. }) => {}
             Err(error @ WireError::Io(_)) => return Err(error),
-            _ => shared.refuse(format!("reader {client}: a session of a dead broker goes on")),
+            _ => shared.refuse(format!("reader {client}: a fetch session survived a restart")),
         }
     }
     *session = FetchSession::NEW;
@@ -107,14 +107,14 @@ fn run_in_session(
         session.id = id;
         session.epoch = if id == 0 { 0 } else { session.epoch + 1 };
         if id == 0 {
-            // The broker keeps no session now: all positions again.
+            // The broker created no session, so send all positions again.
             told.clear();
         }
     }
     Ok(())
 }
 
-/// Asks for both ends of a partition of the topic under load, and answers the upper one.
+/// Queries a partition's start and end offsets, and returns the end.
 fn look(connection: &mut Connection, client: u32, shared: &Shared, partition: i32) -> Result<i64, WireError> {
     let op = shared.next_op();
     shared.record(|push| push(Event::Look { op, client, partition: partition as u64 }));
@@ -129,7 +129,7 @@ fn look(connection: &mut Connection, client: u32, shared: &Shared, partition: i3
     high.map(|(_, high)| high)
 }
 
-/// Says in the history that these positions are being read.
+/// Records the start of the reads in the history.
 fn begin(client: u32, shared: &Shared, first: u64, positions: &[(i32, i64)]) -> Vec<Op> {
     let ops: Vec<Op> = positions.iter().map(|_| shared.next_op()).collect();
     shared.record(|push| {
@@ -140,7 +140,7 @@ fn begin(client: u32, shared: &Shared, first: u64, positions: &[(i32, i64)]) -> 
     ops
 }
 
-/// Says in the history what came, and moves the positions on. Returns how many records that were.
+/// Records the results in the history and advances the positions. Returns the number of records.
 fn end(shared: &Shared, ops: &[Op], positions: &mut [(i32, i64)], parts: &[Fetched<'_>]) -> u64 {
     let mut records = 0;
     let mut events = Vec::new();
@@ -154,8 +154,8 @@ fn end(shared: &Shared, ops: &[Op], positions: &mut [(i32, i64)], parts: &[Fetch
     records
 }
 
-/// One Fetch of `positions` (partition, next offset), moved on by what came. Returns how many records that were. Partition `n` of
-/// the topic is called `first + n` in the history.
+/// Fetches once from `positions` (partition, next offset) and advances them. Returns the number of records. Partition
+/// `n` has the id `first + n` in the history.
 fn read(
     connection: &mut Connection,
     client: u32,
@@ -172,7 +172,7 @@ fn read(
     fetched.map(|_| records)
 }
 
-/// Turns one partition's answer into events.
+/// Converts one partition's response into events.
 fn saw(events: &mut Vec<Event>, op: Op, part: &Fetched<'_>, next: &mut i64) -> u64 {
     let (start, high) = (known(part.log_start), known(part.high_watermark));
     match part.error {
@@ -219,13 +219,13 @@ fn saw(events: &mut Vec<Event>, op: Op, part: &Fetched<'_>, next: &mut i64) -> u
             *next = after;
             events.push(Event::ReadOk { op, start, high });
         }
-        // Bytes that no reader could take were served as good ones.
+        // The broker served undecodable bytes without an error.
         Err(_) => events.push(Event::Saw { op, offset: *next as u64, first: NOT_A_VALUE, count: 1 }),
     }
     records
 }
 
-/// Reads everything of a topic from its start to its end. Partition `n` is called `first + n` in the history.
+/// Reads a whole topic. Partition `n` has the id `first + n` in the history.
 pub fn drain(
     connection: &mut Connection,
     shared: &Shared,
@@ -238,7 +238,7 @@ pub fn drain(
         let (begin, _) = connection.list_offset(topic, partition, EARLIEST)?;
         let mut position = [(partition, begin)];
         let (mut end, _) = connection.list_offset(topic, partition, wire::LATEST)?;
-        // Once more where the end is thought to be: the answer's watermark says whether it is.
+        // Fetch once more at the presumed end, so that the high watermark confirms it.
         end += 1;
         while position[0].1 < end {
             let bounds = FetchBounds { wait_ms_max: 0, ..FetchBounds::default() };

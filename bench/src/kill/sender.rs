@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A client that sends numbered records through kills and says in the history what became of each batch.
+//! A client that produces numbered records across kills and records each batch's outcome in the history.
 //!
-//! An idempotent sender (acks=all) repeats whatever a dead connection left unanswered, with the same producer id and sequence
-//! numbers, until it is told: one operation with one outcome. A plain sender (acks=1) repeats nothing: what was under way stays
-//! unknown for ever.
+//! An idempotent sender (acks=all) retries unanswered batches with the same producer id and sequence numbers, so each
+//! operation has one outcome. A plain sender (acks=1) never retries, so the outcome of its in-flight batches stays
+//! unknown.
 //!
-//! Owns: the window of requests under way, sequences, the pace. Must not know: whether the answers are right (the checker).
+//! Owns: the in-flight window, sequence numbers and pacing.
+//! Must not know: whether the responses are correct. The checker decides that.
 
 use super::shared::{PARTITIONS, Shared, TOPIC};
 use crate::wire::{Code, Connection, Produced, WireError, now_ms};
@@ -19,26 +20,26 @@ use model::{ProducerEpoch, ProducerId};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Requests under way on one connection, as many as an idempotent producer may have.
+/// In-flight requests per connection: the maximum for an idempotent producer.
 const WINDOW: usize = 5;
 
-/// What a sender that compresses takes in turns.
+/// The codecs that a compressing sender cycles through.
 const CODECS: [Compression; 4] = [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// How one sender behaves.
+/// Parameters of one sender.
 #[derive(Clone, Copy, Debug)]
 pub struct SenderPlan {
-    /// Its number in the history; its records carry numbers of its own from `first_number` on.
+    /// Its id in the history. Its records are numbered from `first_number`.
     pub client: u32,
     pub first_number: u64,
     pub idempotent: bool,
     pub batch_records_max: u64,
     pub record_bytes_max: u64,
-    /// Its batches are compressed, each with another codec.
+    /// Compresses its batches, cycling through the codecs.
     pub compresses: bool,
 }
 
-/// One batch of a request under way.
+/// One batch of an in-flight request.
 struct Part {
     op: Op,
     partition: u64,
@@ -51,20 +52,20 @@ struct Sender<'a> {
     shared: &'a Shared,
     rng: Rng,
     next_number: u64,
-    /// Id and epoch; `None` until the broker gave them.
+    /// Producer id and epoch, once assigned.
     producer: Option<(i64, i16)>,
     sequences: [i32; PARTITIONS as usize],
-    under_way: VecDeque<Vec<Part>>,
+    in_flight: VecDeque<Vec<Part>>,
 }
 
-/// What to do with the connection after an answer.
+/// The next step after a response.
 enum Next {
     GoOn,
-    /// The broker could not do it now: take the other answers, then send again what is left.
+    /// A retriable error: collect the other responses, then resend the remaining batches.
     Repeat,
 }
 
-/// Runs until the stretch ends and everything under way has an outcome.
+/// Runs until the run ends and every in-flight batch has an outcome.
 pub fn run(plan: SenderPlan, shared: &Shared, rng: Rng) {
     let mut sender = Sender {
         plan,
@@ -73,10 +74,10 @@ pub fn run(plan: SenderPlan, shared: &Shared, rng: Rng) {
         next_number: plan.first_number,
         producer: None,
         sequences: [0; PARTITIONS as usize],
-        under_way: VecDeque::new(),
+        in_flight: VecDeque::new(),
     };
     let mut life = 0;
-    while let Some((connection, now)) = shared.connect(life, !sender.under_way.is_empty()) {
+    while let Some((connection, now)) = shared.connect(life, !sender.in_flight.is_empty()) {
         life = now;
         match sender.drive(connection) {
             Ok(()) => break,
@@ -87,14 +88,14 @@ pub fn run(plan: SenderPlan, shared: &Shared, rng: Rng) {
             sender.give_up();
         }
     }
-    let unanswered = sender.under_way.len();
+    let unanswered = sender.in_flight.len();
     if unanswered > 0 {
         shared.refuse(format!("client {}: {unanswered} requests were never answered", plan.client));
     }
 }
 
 impl Sender<'_> {
-    /// Works on one connection. Returns when the stretch ends with nothing under way, or with the error that broke it.
+    /// Uses one connection until it breaks, or until the run ends with nothing in flight.
     fn drive(&mut self, mut connection: Connection) -> Result<(), WireError> {
         if self.plan.idempotent && self.producer.is_none() {
             let producer = connection.init_producer_id()?;
@@ -106,27 +107,27 @@ impl Sender<'_> {
         let mut window = 1;
         loop {
             let ending = self.shared.ending();
-            if ending && self.under_way.is_empty() {
+            if ending && self.in_flight.is_empty() {
                 return Ok(());
             }
-            if !ending && self.under_way.len() < window {
+            if !ending && self.in_flight.len() < window {
                 self.send_new(&mut connection)?;
                 continue;
             }
             connection.receive_produce(&mut produced)?;
             if let Next::Repeat = self.take(&produced) {
-                while connection.under_way() > 0 {
+                while connection.in_flight() > 0 {
                     connection.receive_produce(&mut produced)?;
-                    let later = self.under_way.pop_front();
+                    let later = self.in_flight.pop_front();
                     let left = later.map(|parts| self.settle(parts, &produced, true));
-                    self.under_way.extend(left.filter(|parts| !parts.is_empty()));
+                    self.in_flight.extend(left.filter(|parts| !parts.is_empty()));
                 }
                 std::thread::sleep(Duration::from_millis(10));
                 self.send_again(&mut connection)?;
             }
             window = self.rng.within(1..WINDOW as u64 + 1) as usize;
             if self.rng.percent(60) {
-                // A pace that leaves the machine's two cores some air: the moment of the kill matters, not the rate.
+                // Leave some CPU idle. The timing of the kill matters more than throughput.
                 std::thread::sleep(Duration::from_micros(self.rng.within(200..2_000)));
             }
         }
@@ -137,9 +138,10 @@ impl Sender<'_> {
     }
 
     fn send_again(&mut self, connection: &mut Connection) -> Result<(), WireError> {
-        // A connection that broke between the answers to a window has left what was put off behind what was never answered.
-        self.under_way.make_contiguous().sort_by_key(|parts| parts.first().map(|part| part.op));
-        for parts in &self.under_way {
+        // If the connection broke in the middle of a window, batches to retry are queued after unanswered ones. Restore
+        // the order.
+        self.in_flight.make_contiguous().sort_by_key(|parts| parts.first().map(|part| part.op));
+        for parts in &self.in_flight {
             send(connection, self.acks(), parts)?;
         }
         Ok(())
@@ -149,13 +151,13 @@ impl Sender<'_> {
         let first = self.rng.below(PARTITIONS);
         let count = if self.rng.once_in(4) { self.rng.within(2..4) } else { 1 };
         let parts: Vec<Part> = (0..count).map(|step| self.part((first + step) % PARTITIONS)).collect();
-        self.under_way.push_back(parts);
-        let parts = self.under_way.back().expect("just pushed");
+        self.in_flight.push_back(parts);
+        let parts = self.in_flight.back().expect("just pushed");
         send(connection, self.acks(), parts)?;
         Ok(())
     }
 
-    /// Makes a batch and says so in the history, before it leaves.
+    /// Builds a batch and records it in the history before it is sent.
     fn part(&mut self, partition: u64) -> Part {
         let count = self.rng.within(1..self.plan.batch_records_max + 1) as u32;
         let first = self.next_number;
@@ -177,7 +179,7 @@ impl Sender<'_> {
         self.sequences[partition as usize] = batch::sequence_plus(sequence, count as i32);
         let plain = batch::build(&records, numbering.unwrap_or(Numbering::NONE));
         let codec = if self.plan.compresses { self.rng.pick(&CODECS) } else { Compression::None };
-        // A codec that fails is a fault of this program's, and leaves the batch as it is.
+        // A codec failure is a bug in this program. The batch then stays uncompressed.
         let bytes = batch::compressed(&plain, codec).unwrap_or(plain).bytes().clone();
         let op = self.shared.next_op();
         let producer = self.producer.map(|(id, epoch)| Producer { id, epoch, sequence });
@@ -186,27 +188,27 @@ impl Sender<'_> {
         Part { op, partition, sequence, bytes }
     }
 
-    /// Something that compresses, since the payload does not.
+    /// Compressible bytes, since the payload is incompressible.
     fn headers(&self) -> Vec<(Bytes, Option<Bytes>)> {
         let padding = || (Bytes::from_static(b"padding"), Some(Bytes::from_static(&[b'.'; 150])));
         self.plan.compresses.then(padding).into_iter().collect()
     }
 
-    /// Takes the answer to the oldest request.
+    /// Handles the response to the oldest request.
     fn take(&mut self, produced: &[Produced]) -> Next {
-        let Some(parts) = self.under_way.pop_front() else { return Next::GoOn };
+        let Some(parts) = self.in_flight.pop_front() else { return Next::GoOn };
         let left = self.settle(parts, produced, false);
         if left.is_empty() {
             return Next::GoOn;
         }
-        self.under_way.push_front(left);
-        // The requests behind it keep their order when they are sent again behind it.
-        self.under_way.rotate_left(1);
+        self.in_flight.push_front(left);
+        // Later requests keep their order when they are resent after it.
+        self.in_flight.rotate_left(1);
         Next::Repeat
     }
 
-    /// Records what became of each part and returns those that must be sent again. `behind` says that an earlier request of this
-    /// connection was put off, so that a gap in the sequence is its consequence.
+    /// Records each batch's outcome and returns the batches to resend. `behind` means that an earlier request on this
+    /// connection must be retried, which explains a sequence gap.
     fn settle(&mut self, parts: Vec<Part>, produced: &[Produced], behind: bool) -> Vec<Part> {
         let mut left = Vec::new();
         for part in parts {
@@ -228,11 +230,12 @@ impl Sender<'_> {
                     self.shared.record(|push| push(Event::SendInfo { op }));
                 }
                 answer => {
-                    // A correct broker has no reason to refuse any of these batches, a repeated one least of all.
-                    let code = answer.map_or("no answer for the partition".into(), |answer| answer.error.to_string());
+                    // A correct broker has no reason to reject any of these batches.
+                    let code =
+                        answer.map_or("the response lacks the partition".into(), |answer| answer.error.to_string());
                     self.shared.record(|push| push(Event::SendInfo { op }));
                     self.shared.refuse(format!(
-                        "client {}: batch with sequence {} for partition {} was answered {code}",
+                        "client {}: batch with sequence {} for partition {} got {code}",
                         self.plan.client, part.sequence, part.partition
                     ));
                 }
@@ -241,9 +244,9 @@ impl Sender<'_> {
         left
     }
 
-    /// A plain sender's connection broke: nobody will ever tell about what was under way.
+    /// Marks a plain sender's in-flight batches as unknown after its connection broke.
     fn give_up(&mut self) {
-        let lost: Vec<Op> = self.under_way.drain(..).flatten().map(|part| part.op).collect();
+        let lost: Vec<Op> = self.in_flight.drain(..).flatten().map(|part| part.op).collect();
         self.shared.record(|push| {
             for op in lost {
                 push(Event::SendInfo { op });

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the client threads of one stretch of rounds share: the history, where the broker is now, and whether to come to an end.
+//! State shared by the client threads of a run: the history, the broker's address and the stop flag.
 //!
-//! The broker's place changes with every restart. It carries the number of its life, so that a thread whose connection broke waits
-//! for a later life and does not connect to the one that it saw die.
+//! The address changes with every restart and carries an incarnation number. A thread whose connection broke waits for
+//! a later incarnation instead of reconnecting to the dying one.
 
 use super::verdict::Findings;
 use crate::amqp::connection as amqp;
@@ -15,43 +15,43 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// No request of a healthy broker takes longer; a longer silence counts as a broken connection.
+/// A request that takes longer counts as a broken connection.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
-/// A connection that breaks for another reason than a kill may be opened again to the same life after this.
+/// After this time a client may reconnect to the same incarnation, in case the break was not caused by a kill.
 const SAME_LIFE_AFTER: Duration = Duration::from_secs(2);
-/// So long a sender tries, once it is time to end, to have what it has under way answered.
+/// How long a sender keeps retrying its in-flight batches after the run has ended.
 const RETURN_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The topic that is under load, and its partitions.
 pub const TOPIC: &str = "under-load";
 pub const PARTITIONS: u64 = 6;
 
-/// Where a broker is reached.
+/// A broker's listener addresses.
 #[derive(Clone, Copy, Debug)]
-pub struct Doors {
+pub struct Endpoints {
     pub kafka: SocketAddr,
-    /// Clients of AMQP wait in vain where there is none.
+    /// Without it, AMQP clients keep waiting.
     pub amqp: Option<SocketAddr>,
 }
 
-impl From<&Broker> for Doors {
-    fn from(broker: &Broker) -> Doors {
-        Doors { kafka: broker.address, amqp: broker.amqp }
+impl From<&Broker> for Endpoints {
+    fn from(broker: &Broker) -> Endpoints {
+        Endpoints { kafka: broker.address, amqp: broker.amqp }
     }
 }
 
-struct Place {
+struct BrokerLocation {
     life: u64,
-    doors: Option<Doors>,
-    /// Since when it is time to end. A broker serves then.
+    endpoints: Option<Endpoints>,
+    /// When the run was told to end. A broker is serving at that time.
     ending: Option<Instant>,
     abandoned: bool,
 }
 
-/// See the module.
+/// State shared by all client threads.
 pub struct Shared {
     history: Mutex<History>,
-    place: Mutex<Place>,
+    place: Mutex<BrokerLocation>,
     moved: Condvar,
     begin: Instant,
     findings: Mutex<Findings>,
@@ -68,7 +68,7 @@ impl Shared {
     pub fn new(history: History, begin: Instant) -> Shared {
         Shared {
             history: Mutex::new(history),
-            place: Mutex::new(Place { life: 0, doors: None, ending: None, abandoned: false }),
+            place: Mutex::new(BrokerLocation { life: 0, endpoints: None, ending: None, abandoned: false }),
             moved: Condvar::new(),
             begin,
             findings: Mutex::default(),
@@ -78,7 +78,7 @@ impl Shared {
         }
     }
 
-    /// Pushes what `events` makes in one piece; `at_us` is the same for all.
+    /// Appends events atomically, all with the same timestamp.
     pub fn record(&self, events: impl FnOnce(&mut dyn FnMut(Event))) {
         let mut history = lock(&self.history);
         let at_us = self.begin.elapsed().as_micros() as u64;
@@ -90,54 +90,54 @@ impl Shared {
         });
     }
 
-    /// A number for a new operation.
+    /// Allocates an operation id.
     pub fn next_op(&self) -> Op {
         lock(&self.history).next_op()
     }
 
-    /// How many batches were acknowledged so far: a measure of the load that does not depend on the machine.
+    /// Number of acknowledged batches: a measure of load that is independent of the machine.
     pub fn acked_batches(&self) -> u64 {
         self.acked_batches.load(Ordering::Relaxed)
     }
 
-    /// How many connections the clients have opened: one each, where none broke.
+    /// Number of connections opened. It is one per client unless some broke.
     pub fn connections(&self) -> u64 {
         self.connections.load(Ordering::Relaxed)
     }
 
-    /// An answer that no correct broker gives, in words.
+    /// Reports a response that a correct broker never gives.
     pub fn refuse(&self, what: String) {
         lock(&self.findings).refused.push(what);
     }
 
-    /// Something acknowledged, or seen, that does not stand, in words.
+    /// Reports that acknowledged or observed state was lost.
     pub fn broken(&self, what: String) {
         lock(&self.findings).broken.push(what);
     }
 
-    /// A change that must stand from now on was acknowledged.
+    /// Counts an acknowledged change.
     pub fn changed(&self) {
         lock(&self.findings).changes += 1;
     }
 
-    /// How many there were so far.
+    /// Number of acknowledged changes.
     pub fn changes(&self) -> u64 {
         lock(&self.findings).changes
     }
 
-    /// So many records have been compacted away where somebody looked.
+    /// Counts records that a keeper found removed by compaction.
     pub fn compacted(&self, records: u64) {
         lock(&self.findings).compacted += records;
     }
 
-    /// The broker gave this id to a producer: nobody may have had it before.
+    /// Records an issued producer id and checks that it is new.
     pub fn producer_given(&self, id: i64) {
         if !lock(&self.producers).insert(id) {
             self.broken(format!("producer id {id} was given to two producers"));
         }
     }
 
-    /// Takes everything out once the threads have ended.
+    /// Returns the results after the threads have ended.
     pub fn into_parts(self) -> (History, Findings) {
         let history = self.history.into_inner().unwrap_or_else(PoisonError::into_inner);
         let mut findings = self.findings.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -145,20 +145,20 @@ impl Shared {
         (history, findings)
     }
 
-    /// The broker serves there.
-    pub fn serve_at(&self, doors: impl Into<Doors>) {
+    /// Announces a new broker incarnation.
+    pub fn serve_at(&self, endpoints: impl Into<Endpoints>) {
         let mut place = lock(&self.place);
         place.life += 1;
-        place.doors = Some(doors.into());
+        place.endpoints = Some(endpoints.into());
         self.moved.notify_all();
     }
 
-    /// The broker is dead.
+    /// Announces that the broker has died.
     pub fn gone(&self) {
-        lock(&self.place).doors = None;
+        lock(&self.place).endpoints = None;
     }
 
-    /// Senders finish what is under way and end; readers end.
+    /// Ends the run. Senders first finish their in-flight batches.
     pub fn end(&self) {
         lock(&self.place).ending = Some(Instant::now());
         self.moved.notify_all();
@@ -169,55 +169,56 @@ impl Shared {
         lock(&self.place).ending.is_some()
     }
 
-    /// No broker will come any more.
+    /// Announces that no broker will start again.
     pub fn abandon(&self) {
         let mut place = lock(&self.place);
         (place.ending, place.abandoned) = (Some(Instant::now()), true);
         self.moved.notify_all();
     }
 
-    /// Connects to the broker and returns the number of its life, waiting for one later than `seen`: a connection breaks a moment
-    /// before the kill is known here. `None` when it is time to end; a sender with unanswered requests is `patient` and waits on
-    /// for [`RETURN_TIME_MAX`].
+    /// Connects to an incarnation later than `seen` and returns its number. The wait is needed because connections
+    /// break just before the kill is announced. Returns `None` once the run has ended. A `patient` sender, which has
+    /// unanswered requests, waits up to [`RETURN_TIME_MAX`] longer.
     pub fn connect(&self, seen: u64, patient: bool) -> Option<(Connection, u64)> {
-        self.connect_by(seen, patient, |doors| Connection::open(doors.kafka, ANSWER_TIME_MAX).ok())
+        self.connect_by(seen, patient, |endpoints| Connection::open(endpoints.kafka, ANSWER_TIME_MAX).ok())
     }
 
-    /// The same for a client of AMQP.
+    /// Connects over AMQP.
     pub fn connect_amqp(&self, seen: u64, patient: bool) -> Option<(amqp::Connection, u64)> {
-        self.connect_by(seen, patient, |doors| amqp::Connection::open(doors.amqp?).ok())
+        self.connect_by(seen, patient, |endpoints| amqp::Connection::open(endpoints.amqp?).ok())
     }
 
-    fn connect_by<C>(&self, seen: u64, patient: bool, open: impl Fn(Doors) -> Option<C>) -> Option<(C, u64)> {
+    fn connect_by<C>(&self, seen: u64, patient: bool, open: impl Fn(Endpoints) -> Option<C>) -> Option<(C, u64)> {
         let begin = Instant::now();
         loop {
             let mut place = lock(&self.place);
-            let doors = loop {
+            let endpoints = loop {
                 let waited = begin.elapsed();
-                // Not from the break on: a slow machine may have taken longer to come back.
+                // Count from the end of the run, not from the break, because a restart can take longer on a slow
+                // machine.
                 let is_over = place.ending.is_some_and(|since| !patient || since.elapsed() > RETURN_TIME_MAX);
                 if place.abandoned || is_over {
                     return None;
                 }
-                match place.doors {
-                    Some(doors) if place.life > seen || waited > SAME_LIFE_AFTER => break doors,
+                match place.endpoints {
+                    Some(endpoints) if place.life > seen || waited > SAME_LIFE_AFTER => break endpoints,
                     _ => place = self.wait(place),
                 }
             };
             let life = place.life;
             drop(place);
-            match open(doors) {
+            match open(endpoints) {
                 Some(connection) => {
                     self.connections.fetch_add(1, Ordering::Relaxed);
                     return Some((connection, life));
                 }
-                // It was killed between the two lines above: look again.
+                // The broker was killed just now. Retry.
                 None => std::thread::sleep(Duration::from_millis(5)),
             }
         }
     }
 
-    fn wait<'a>(&self, place: MutexGuard<'a, Place>) -> MutexGuard<'a, Place> {
+    fn wait<'a>(&self, place: MutexGuard<'a, BrokerLocation>) -> MutexGuard<'a, BrokerLocation> {
         self.moved
             .wait_timeout(place, Duration::from_millis(200))
             .map_or_else(|error| error.into_inner().0, |(place, _)| place)

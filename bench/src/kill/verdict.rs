@@ -1,24 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! How a rig tells what it found: what clients had to say, the tally of all rules, the first of what was wrong, times as percentiles.
+//! Reporting for the rigs: client findings, totals per rule, the first violations and time percentiles.
 //!
-//! Owns: what counts as clean, how much is shown. Must not know: how the load was made, what took the broker down.
+//! Owns: the definition of a clean run, and how much is printed.
+//! Must not know: the load or the faults.
 
 use checker::Report;
 use std::fmt;
 
-/// Violations and findings that are shown; the evidence has all of them.
+/// Maximum violations and findings printed. The evidence file has all of them.
 const SHOWN_MAX: usize = 12;
 
-/// What clients found that is wrong by itself, without a look at the whole history, and how much they looked at.
+/// Violations that clients detect without the full history, and counts of how much they checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Answers that no correct broker gives.
+    /// Responses that a correct broker never gives.
     pub refused: Vec<String>,
-    /// Acknowledged changes of topics, settings, groups and queues that did not stand, records of the keepers that are not what they were.
+    /// Acknowledged changes that were lost, and keepers' records that changed.
     pub broken: Vec<String>,
-    /// Changes that keepers had acknowledged.
+    /// Number of acknowledged keeper changes.
     pub changes: u64,
-    /// Records that compaction had removed when keepers looked.
+    /// Records that keepers found removed by compaction.
     pub compacted: u64,
 }
 
@@ -28,7 +29,7 @@ impl Findings {
     }
 }
 
-/// What came out, rule by rule. The same for every rig.
+/// Totals per rule, shared by all rigs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     pub acked: u64,
@@ -81,18 +82,19 @@ impl Tally {
         self.refused += more.refused;
     }
 
-    /// Nothing was wrong.
+    /// True if there were no violations.
     pub fn clean(&self) -> bool {
         self.lost + self.duplicated + self.moved + self.reordered + self.back + self.broken + self.refused == 0
     }
 }
 
-/// The line that everybody reads last.
+/// The final summary line.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} acked: lost {}, duplicated {}, moved {}, reordered {}; {} commits: back {}; {} changes of topics, groups and queues: broken {}",
+            "{} acked: lost {}, duplicated {}, moved {}, reordered {}; {} commits: back {}; {} changes of topics, \
+             groups and queues: broken {}",
             self.acked,
             self.lost,
             self.duplicated,
@@ -110,16 +112,16 @@ impl fmt::Display for Tally {
     }
 }
 
-/// One line about a part of a run, and what is wrong below it. True when nothing is.
+/// Prints a summary of part of a run, followed by its violations. Returns true if there are none.
 pub fn tell(what: &str, report: &Report, findings: &Findings) -> bool {
     let tally = Tally::of(report, findings);
-    let wrong = if tally.clean() { "" } else { ": WRONG" };
+    let wrong = if tally.clean() { "" } else { ": FAILED" };
     println!("{what}: {tally}; {} read again, {} never answered{wrong}", tally.drained, tally.unknown);
     show(report, findings);
     tally.clean()
 }
 
-/// Prints what was wrong.
+/// Prints the violations.
 pub fn show(report: &Report, findings: &Findings) {
     for violation in report.violations.iter().take(SHOWN_MAX) {
         println!("  {violation}");
@@ -134,7 +136,7 @@ pub fn show(report: &Report, findings: &Findings) {
     }
 }
 
-/// The value that `part` of them (0 to 1) do not exceed, in any order; 0 where there are none.
+/// The `part` quantile (0 to 1) of unsorted values, or 0 if there are none.
 pub fn percentile(of: &[f64], part: f64) -> f64 {
     let mut sorted = of.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -146,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_was_found_is_not_clean() {
+    fn any_finding_fails_the_run() {
         let nothing = Findings { changes: 3, ..Findings::default() };
         assert!(Tally::of(&Report::default(), &nothing).clean());
         let broken = Findings { broken: vec!["a topic is gone".to_owned()], ..nothing.clone() };

@@ -1,20 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The guest's drive: a disk with a volatile cache, served to QEMU over a Unix socket in the protocol of network block devices.
+//! The guest's drive: a disk with a volatile cache, served to QEMU over NBD on a Unix socket.
 //!
-//! Owns: what is durable and what is not. A write is in the cache until a flush; a flush that was answered has made everything before
-//! it durable, and nothing after it; at a cut of the power any part of what was not flushed may have reached the platter: nothing, the
-//! oldest of it, some of the writes, or some of their sectors. A sector is old or new, never in between, and never newer than a later
-//! version of itself.
-//! Must not know: what is on the disk.
+//! Owns: which writes are durable.
+//! Must not know: the disk's contents.
 //!
-//! A flush may take its time ([`Pace`]), and requests go on being served meanwhile, so that much is unflushed at once. A cut may wait for a
-//! flush ([`Trigger`]): when one comes with enough behind it, the drive falls silent, takes what still arrives into its cache, and answers
-//! nobody any more.
+//! A completed flush makes all earlier writes durable, and no later ones. At a power cut, the surviving unflushed data
+//! is one of: nothing, a prefix, some writes, or some sectors. Sector writes are atomic, and an older version never
+//! overwrites a newer one.
 //!
-//! Why of our own: QEMU's drives hand writes to the host's page cache, or straight to its disk, and neither forgets anything when QEMU
-//! is killed. Bytes that the guest wrote and never flushed would be there again, which no machine promises.
+//! Flushes may be slow ([`Pace`]) while other requests continue, so unflushed data accumulates. A cut may wait for a
+//! large enough flush ([`Trigger`]). The drive then keeps caching writes but stops replying.
 //!
-//! Source: the NBD protocol document, fixed newstyle handshake, `NBD_OPT_GO`, simple replies. One client; only flushes are answered late.
+//! QEMU's own drives write to the host's page cache or disk. Both survive killing QEMU, so unflushed data would never
+//! be lost.
+//!
+//! Source: the NBD protocol document (fixed newstyle handshake, `NBD_OPT_GO`, simple replies). There is one client, and
+//! only flush replies are delayed.
 
 use checker::rng::Rng;
 use std::collections::{BTreeMap, VecDeque};
@@ -29,15 +30,15 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// What a drive writes in one piece or not at all.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
-/// A full cache makes its oldest writes durable, as a drive's does.
+/// A full cache writes back its oldest entries, like a real drive.
 const CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Flushes that wait for their time; one more is carried out at once, with all before it.
+/// Maximum delayed flushes. One more completes all of them at once.
 const FLUSHES_WAITING_MAX: usize = 64;
-/// No request is larger; one that claims to be ends the connection.
+/// A larger request closes the connection.
 const REQUEST_BYTES_MAX: u32 = 32 * 1024 * 1024;
-/// Bytes of options of a handshake.
+/// Maximum size of a handshake option.
 const OPTION_BYTES_MAX: u32 = 4096;
 
 const OPTION_MAGIC: u64 = 0x4948_4156_454f_5054;
@@ -49,14 +50,14 @@ const OPTION_GO: u32 = 7;
 const REPLY_ACK: u32 = 1;
 const REPLY_INFO: u32 = 3;
 const REPLY_UNSUPPORTED: u32 = 0x8000_0001;
-/// Has flags, takes flushes, takes writes that are durable when they are answered.
+/// HAS_FLAGS, SEND_FLUSH and SEND_FUA.
 const EXPORT_FLAGS: u16 = 1 | 1 << 2 | 1 << 3;
 const FLAG_DURABLE: u16 = 1;
 const EINVAL: u32 = 22;
 
 type Sector = [u8; SECTOR_BYTES];
 
-/// A write that no flush has followed.
+/// A write that has not been flushed.
 struct Unflushed {
     number: u64,
     first: u64,
@@ -69,7 +70,7 @@ pub struct Pace {
     pub flush_us: Range<u64>,
 }
 
-/// A flush that was asked for and is not carried out yet.
+/// A pending flush.
 struct Waiting {
     handle: [u8; 8],
     /// The number of the first write after it.
@@ -77,12 +78,12 @@ struct Waiting {
     due: Instant,
 }
 
-/// The flush at which the power is to go.
+/// Selects the flush at which to cut the power.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aim {
-    /// So many sectors must be unflushed when it comes.
+    /// Minimum unflushed sectors when the flush arrives.
     pub sectors_min: u64,
-    /// It is still carried out, and only its answer is lost.
+    /// The flush completes, and only its reply is lost.
     pub is_done: bool,
 }
 
@@ -92,17 +93,17 @@ struct Armed {
     silent: bool,
 }
 
-/// How the rig tells the drive at which flush to fall silent, and hears that it has.
+/// Lets the rig choose the flush at which the drive stops replying, and wait for it.
 #[derive(Clone, Default)]
 pub struct Trigger(Arc<(Mutex<Armed>, Condvar)>);
 
 impl Trigger {
-    /// Waits until the drive has fallen silent; false when no such flush came in that time.
-    pub fn fire(&self, aim: Aim, patience: Duration) -> bool {
+    /// Waits until the drive stops replying. Returns false on timeout.
+    pub fn fire(&self, aim: Aim, time_limit: Duration) -> bool {
         let (armed, fell) = &*self.0;
         let mut armed = armed.lock().unwrap_or_else(PoisonError::into_inner);
         armed.aim = Some(aim);
-        let until = Instant::now() + patience;
+        let until = Instant::now() + time_limit;
         while !armed.silent {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -114,7 +115,7 @@ impl Trigger {
         true
     }
 
-    /// A flush came. The aim, if this is the one.
+    /// Called for each flush. Returns the aim if this flush matches it.
     fn flush(&self, unflushed_sectors: u64) -> Option<Aim> {
         let (armed, fell) = &*self.0;
         let mut armed = armed.lock().unwrap_or_else(PoisonError::into_inner);
@@ -125,18 +126,18 @@ impl Trigger {
     }
 }
 
-/// What a cut did.
+/// The effect of a power cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cut {
     /// Writes that had not been flushed.
     pub unflushed: u64,
-    /// Their sectors, each as often as it was written.
+    /// Sectors in those writes, counting repeats.
     pub sectors: u64,
-    /// Of those: not on the platter.
+    /// Unflushed sectors that were lost.
     pub sectors_lost: u64,
-    /// Of those: not a sector of it is there.
+    /// Unflushed writes that were lost completely.
     pub lost: u64,
-    /// Of those: some sectors are there.
+    /// Unflushed writes that were lost in part.
     pub torn: u64,
 }
 
@@ -160,8 +161,8 @@ impl fmt::Display for Cut {
     }
 }
 
-/// Is it a block with which ext4's journal ends a transaction? Such a one is kept whole or not at all: the guest's kernel mounts nothing whose
-/// journal ends in a part of one, so a cut would test that, and not the broker.
+/// True for an ext4 journal commit block, which is never torn here. The guest kernel refuses to mount after a torn
+/// commit block, so such a cut would not test the broker.
 fn is_journal_commit(sectors: &[Sector]) -> bool {
     const MAGIC_AND_KIND: [u8; 8] = [0xc0, 0x3b, 0x39, 0x98, 0, 0, 0, 2];
     sectors.len() == 8 && sectors[0].starts_with(&MAGIC_AND_KIND)
@@ -177,7 +178,7 @@ pub struct Drive {
     cached: BTreeMap<u64, (u64, Sector)>,
     next_number: u64,
     pub flushes: u64,
-    /// `None`: a flush takes no time.
+    /// `None` if flushes are instant.
     pub pace: Option<Pace>,
     pub trigger: Trigger,
 }
@@ -258,15 +259,14 @@ impl Drive {
         self.unflushed_bytes = 0;
     }
 
-    /// The power is gone. What was not flushed is lost, or there in part: in the order of the writes, so that a sector
-    /// never holds an older version under a newer one that was kept.
+    /// Cuts the power, losing some or all unflushed data. Surviving sectors are applied in write order.
     ///
     /// # Errors
     /// The image cannot be written.
     pub fn cut(&mut self, rng: &mut Rng) -> io::Result<Cut> {
         let sectors: usize = self.unflushed.iter().map(|write| write.sectors.len()).sum();
         let mut cut = Cut { unflushed: self.unflushed.len() as u64, sectors: sectors as u64, ..Cut::default() };
-        // A quarter of the cuts each: all of it lost; the oldest kept up to a sector; whole writes kept or lost; sectors kept or lost.
+        // Four equally likely modes: lose everything, keep a prefix, keep random writes, keep random sectors.
         let (mut in_order, writes_kept, sectors_kept) = match rng.below(4) {
             0 => (0, 0, 0),
             1 => (rng.below(sectors as u64 + 1), 0, 0),
@@ -294,7 +294,7 @@ impl Drive {
         Ok(cut)
     }
 
-    /// Takes one client and serves it until its connection ends: a client that is killed just ends. Hands the disk back.
+    /// Serves one client until its connection closes, then returns the drive.
     pub fn serve(mut self, listener: &UnixListener) -> (Drive, io::Result<()>) {
         let served = listener.accept().and_then(|(stream, _)| {
             let mut reader = BufReader::with_capacity(256 * 1024, stream.try_clone()?);
@@ -308,7 +308,7 @@ impl Drive {
         (self, served)
     }
 
-    /// True when the client goes on to requests.
+    /// Returns true if the client enters the transmission phase.
     fn shake_hands(&self, reader: &mut impl Read, mut stream: &UnixStream) -> io::Result<bool> {
         let mut hello = b"NBDMAGIC".to_vec();
         hello.extend(OPTION_MAGIC.to_be_bytes());
@@ -441,10 +441,10 @@ fn reply(error: u32, handle: [u8; 8]) -> Vec<u8> {
     reply
 }
 
-/// True when a request, or the end of the connection, came in that time.
-fn readable(stream: &UnixStream, patience: Duration) -> io::Result<bool> {
+/// Returns true if a request or EOF arrives before the timeout.
+fn readable(stream: &UnixStream, time_limit: Duration) -> io::Result<bool> {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
-    let wait = Timespec::try_from(patience).map_err(io::Error::other)?;
+    let wait = Timespec::try_from(time_limit).map_err(io::Error::other)?;
     let mut waited = [PollFd::from_borrowed_fd(stream.as_fd(), PollFlags::IN)];
     Ok(poll(&mut waited, Some(&wait))? > 0)
 }
@@ -456,7 +456,7 @@ fn take<const COUNT: usize>(reader: &mut impl Read) -> io::Result<[u8; COUNT]> {
 }
 
 fn malformed(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{what} is not as the protocol says"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("{what} violates the protocol"))
 }
 
 #[cfg(test)]
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_flushed_stays_and_what_was_not_is_old_or_new() {
+    fn flushed_sectors_survive_and_others_are_old_or_new() {
         let (mut lost, mut kept) = (0, 0);
         for seed in 0..60 {
             let mut drive = drive("flush");
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_transaction_of_the_file_system_is_whole_or_not_there() {
+    fn a_journal_commit_block_is_never_torn() {
         let mut block = [7; SECTOR_BYTES * 8];
         block[..8].copy_from_slice(&[0xc0, 0x3b, 0x39, 0x98, 0, 0, 0, 2]);
         let cuts = (0..60).map(|seed| {
@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_makes_durable_what_was_before_it_and_nothing_else() {
+    fn a_flush_covers_only_earlier_writes() {
         let mut drive = drive("prefix");
         drive.write(0, &[1; SECTOR_BYTES * 2]).unwrap();
         let before = drive.next_number;
@@ -531,7 +531,7 @@ mod tests {
         assert_eq!((sector(&drive, 0), sector(&drive, 1), sector(&drive, 2)), (1, 1, 0));
     }
 
-    /// The client's side: a request without data, or with.
+    /// Sends a request as the client.
     fn request(stream: &mut UnixStream, kind: u16, handle: u8, at: u64, data: &[u8]) {
         let mut bytes = REQUEST_MAGIC.to_be_bytes().to_vec();
         bytes.extend(0u16.to_be_bytes());
@@ -569,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drive_that_was_aimed_at_falls_silent_and_takes_what_still_comes() {
+    fn a_triggered_drive_stops_replying_but_caches_writes() {
         for is_done in [false, true] {
             let mut drive = drive("silent");
             let trigger = drive.trigger.clone();
@@ -581,7 +581,7 @@ mod tests {
             });
             let aimed =
                 std::thread::spawn(move || trigger.fire(Aim { sectors_min: 2, is_done }, Duration::from_secs(20)));
-            // Flushes with too little behind them are answered, until the aim is known and one has enough.
+            // Flushes get replies until the trigger is armed and one is large enough.
             let mut flushes = 0;
             while !aimed.is_finished() && flushes < 100_000 {
                 flushes += 1;
@@ -596,7 +596,7 @@ mod tests {
                     break;
                 }
             }
-            assert!(aimed.join().unwrap(), "it fell silent");
+            assert!(aimed.join().unwrap(), "the drive stopped replying");
             request(&mut client, 1, 4, 2 * 512, &[4; SECTOR_BYTES]);
             drop(client);
             let mut drive = served.join().unwrap();

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A machine that can lose its power: QEMU without KVM, the broker inside, its disk served by [`Drive`].
+//! A virtual machine that can lose power: QEMU without KVM, running the broker on a [`Drive`].
 //!
-//! Owns: one boot of it, from start to cut, and what its second serial line says. Must not know: what is sent to the broker.
+//! Owns: one boot from start to cut, and the control protocol on the second serial line.
+//! Must not know: the broker's load.
 //!
-//! The network is QEMU's own, restricted: the guest reaches nothing, and the host reaches two ports over loopback. QEMU dies with the
-//! thread that started it (`setpriv --pdeathsig`), so nothing is left behind however the rig ends.
+//! QEMU's restricted user network isolates the guest and forwards two loopback ports. `setpriv --pdeathsig` kills QEMU
+//! when the spawning thread exits, so no process is left behind.
 
 use super::drive::{Aim, Cut, Drive, Pace, Trigger};
-use crate::kill::shared::Doors;
+use crate::kill::shared::Endpoints;
 use crate::process;
 use checker::rng::Rng;
 use std::io::{self, BufRead, BufReader, Write};
@@ -19,22 +20,22 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Lines of the guest that nobody has taken; beyond, its serial line waits.
+/// Maximum unread lines from the guest before its serial line blocks.
 const LINES_MAX: usize = 64;
 
-/// What to boot.
+/// Boot parameters.
 pub struct GuestPlan {
     pub kernel: PathBuf,
     pub initial: PathBuf,
     pub disk: PathBuf,
-    /// What the kernel and the broker print, over all boots: one file a boot would be too many, so the last one.
+    /// Kernel and broker output of the latest boot.
     pub log: PathBuf,
     pub socket: PathBuf,
     /// Environment of the broker.
     pub settings: Vec<(String, String)>,
 }
 
-/// A guest that runs. Dropped, it is killed and its disk keeps what was flushed.
+/// A running guest. Dropping it kills the guest and keeps the flushed data.
 pub struct Guest {
     qemu: Child,
     drive: Option<JoinHandle<(Drive, io::Result<()>)>>,
@@ -43,18 +44,18 @@ pub struct Guest {
     log: PathBuf,
     socket: PathBuf,
     trigger: Trigger,
-    /// Where the broker in it is reached.
-    pub doors: Doors,
-    /// When QEMU was started, and then when the broker was last.
+    /// The broker's forwarded addresses.
+    pub endpoints: Endpoints,
+    /// When QEMU was started, or the broker last restarted.
     pub started: Instant,
 }
 
 impl Guest {
-    /// Switches it on and waits until its broker serves. Its drive flushes at that pace.
+    /// Boots the guest and waits until its broker is ready. `pace` sets the flush duration.
     ///
     /// # Errors
-    /// A sentence, with the end of the guest's log.
-    pub fn boot(plan: &GuestPlan, pace: Option<Pace>, patience: Duration) -> Result<Guest, String> {
+    /// The message includes the end of the guest's log.
+    pub fn boot(plan: &GuestPlan, pace: Option<Pace>, time_limit: Duration) -> Result<Guest, String> {
         let mut drive = Drive::open(&plan.disk).map_err(|error| format!("{}: {error}", plan.disk.display()))?;
         drive.pace = pace;
         let trigger = drive.trigger.clone();
@@ -68,7 +69,7 @@ impl Guest {
         let mut qemu = match spawned {
             Ok(qemu) => qemu,
             Err(error) => {
-                // The server waits for a client: be it, and go.
+                // Connect once to unblock the drive's `accept`.
                 drop(UnixStream::connect(&plan.socket));
                 let _ = drive.join();
                 return Err(format!("qemu: {error}"));
@@ -84,69 +85,70 @@ impl Guest {
             }
         });
         let (log, socket) = (plan.log.clone(), plan.socket.clone());
-        let doors = Doors { kafka, amqp: Some(amqp) };
-        let mut guest = Guest { qemu, drive: Some(drive), lines, orders, log, socket, trigger, doors, started };
-        guest.wait_ready(patience)?;
+        let endpoints = Endpoints { kafka, amqp: Some(amqp) };
+        let mut guest = Guest { qemu, drive: Some(drive), lines, orders, log, socket, trigger, endpoints, started };
+        guest.wait_ready(time_limit)?;
         Ok(guest)
     }
 
     /// Waits for the broker's ready line.
-    fn wait_ready(&mut self, patience: Duration) -> Result<(), String> {
-        self.wait_line(patience, "the broker in the guest did not serve", |line| line.starts_with('{'))
+    fn wait_ready(&mut self, time_limit: Duration) -> Result<(), String> {
+        self.wait_line(time_limit, "the broker in the guest did not become ready", |line| line.starts_with('{'))
     }
 
-    fn wait_line(&mut self, patience: Duration, what: &str, wanted: impl Fn(&str) -> bool) -> Result<(), String> {
-        let until = Instant::now() + patience;
+    fn wait_line(&mut self, time_limit: Duration, what: &str, wanted: impl Fn(&str) -> bool) -> Result<(), String> {
+        let until = Instant::now() + time_limit;
         let failed = |why: String| Err(format!("{what}: {why}\n{}", process::tail_of(&self.log)));
         loop {
             match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok(line) if wanted(&line) => return Ok(()),
                 Ok(line) if line.starts_with("failed") || line.starts_with("ended") => return failed(line),
                 Ok(_) => {}
-                Err(RecvTimeoutError::Timeout) => return failed(format!("nothing after {} s", patience.as_secs())),
+                Err(RecvTimeoutError::Timeout) => return failed(format!("timed out after {} s", time_limit.as_secs())),
                 Err(RecvTimeoutError::Disconnected) => return failed("the guest is gone".to_owned()),
             }
         }
     }
 
-    /// `kill -9` of the broker, the guest's kernel and page cache live on; then the broker again.
+    /// Kills the broker with SIGKILL. The guest's kernel and page cache survive.
     ///
     /// # Errors
-    /// It does not come back.
-    pub fn kill_broker(&mut self, patience: Duration) -> Result<(), String> {
+    /// The guest does not report the broker's exit.
+    pub fn kill_broker(&mut self, time_limit: Duration) -> Result<(), String> {
         self.order("kill")?;
-        self.wait_line(patience, "the broker in the guest was not killed", |line| line == "ended 137")
+        self.wait_line(time_limit, "the broker in the guest was not killed", |line| line == "ended 137")
     }
 
-    /// Starts the broker again.
+    /// Restarts the broker.
     ///
     /// # Errors
-    /// It does not serve.
-    pub fn serve_again(&mut self, patience: Duration) -> Result<(), String> {
+    /// It does not become ready.
+    pub fn serve_again(&mut self, time_limit: Duration) -> Result<(), String> {
         self.started = Instant::now();
         self.order("serve")?;
-        self.wait_ready(patience)
+        self.wait_ready(time_limit)
     }
 
     fn order(&mut self, word: &str) -> Result<(), String> {
         let written = self.orders.as_mut().map_or(Ok(()), |orders| writeln!(orders, "{word}"));
-        written.map_err(|error| format!("the guest takes no orders: {error}"))
+        written.map_err(|error| format!("cannot send a command to the guest: {error}"))
     }
 
-    /// True while nothing has ended by itself.
+    /// True if neither QEMU nor the broker has exited.
     pub fn lives(&mut self) -> bool {
         matches!(self.qemu.try_wait(), Ok(None)) && self.lines.try_recv().is_err()
     }
 
-    /// Waits for a flush at which the power is to go. From then on the drive is silent, and [`Guest::cut`] must follow. False: none came.
-    pub fn fall_silent(&self, aim: Aim, patience: Duration) -> bool {
-        self.trigger.fire(aim, patience)
+    /// Waits for the target flush. The drive then stops replying, and [`Guest::cut`] must follow. Returns false on
+    /// timeout.
+    pub fn fall_silent(&self, aim: Aim, time_limit: Duration) -> bool {
+        self.trigger.fire(aim, time_limit)
     }
 
-    /// Takes the power away. The number of flushes of this boot comes with what the cut did.
+    /// Cuts the power. Returns the effect and the number of flushes in this boot.
     ///
     /// # Errors
-    /// The disk's server failed: the rig is broken.
+    /// The drive's server failed, which is a fault of the rig.
     pub fn cut(mut self, rng: &mut Rng) -> Result<(Cut, u64), String> {
         let mut drive = self.off()?;
         let cut = drive.cut(rng).map_err(|error| format!("the disk: {error}"))?;
@@ -154,7 +156,7 @@ impl Guest {
     }
 
     fn off(&mut self) -> Result<Drive, String> {
-        // In this order: what the guest still sends reaches a server that nobody hears any more.
+        // Kill QEMU first, so that the guest sees no reply after the cut.
         self.qemu.kill().map_err(|error| error.to_string())?;
         self.qemu.wait().map_err(|error| error.to_string())?;
         // A QEMU that ended before it connected leaves the server waiting.
@@ -187,12 +189,13 @@ fn command(plan: &GuestPlan, [kafka, amqp]: [SocketAddr; 2]) -> Command {
     command.args(["--pdeathsig", "KILL", "qemu-system-x86_64", "-nodefaults", "-no-user-config", "-no-reboot"]);
     command.args(["-machine", "pc", "-accel", "tcg", "-cpu", "max", "-smp", "1", "-m", "768", "-display", "none"]);
     command.arg("-kernel").arg(&plan.kernel).arg("-initrd").arg(&plan.initial);
-    // A panic of the guest's kernel ends QEMU, which is seen. Its look at the timer fails on a busy host: not now.
+    // A kernel panic exits QEMU, so the rig notices it. The kernel's timer check is off because it fails on a busy
+    // host.
     let words = "console=ttyS0 quiet panic=-1 no_timer_check random.trust_cpu=on";
     command.args(["-append", &format!("{words}{settings}")]);
     command.args(["-serial", &format!("file:{}", shown(&plan.log))]);
     command.args(["-chardev", "stdio,id=orders,signal=off", "-serial", "chardev:orders"]);
-    // No cache of QEMU's own, flushes passed on; the guest is told that the disk has a cache, as most have.
+    // QEMU does not cache and passes flushes through. The guest sees a disk with a write cache.
     let disk = format!(
         "driver=nbd,node-name=disk,server.type=unix,server.path={},cache.direct=on,cache.no-flush=off",
         shown(&plan.socket)
@@ -205,7 +208,7 @@ fn command(plan: &GuestPlan, [kafka, amqp]: [SocketAddr; 2]) -> Command {
     command
 }
 
-/// A path inside an option of QEMU's, where a comma is written twice.
+/// Escapes a path for a QEMU option by doubling commas.
 fn shown(path: &Path) -> String {
     path.display().to_string().replace(',', ",,")
 }

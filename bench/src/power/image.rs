@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the guest is made of: Debian's kernel for clouds, an initial file system of ours with the broker in it, an empty ext4.
+//! Builds the guest: Debian's cloud kernel, an initramfs that contains the broker, and an empty ext4.
 //!
-//! Owns: getting the packages (installed where a program is needed; the kernel's is unpacked only, so that no boot loader
-//! hears of it), the archive that the kernel starts from. Must not know: what is done with the guest.
+//! Owns: fetching the packages and writing the initramfs. The kernel package is only unpacked, so the host's boot
+//! loader is unaffected.
+//! Must not know: how the guest is used.
 
 use crate::process;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Programs and the packages that bring them.
+/// Required programs and their packages.
 const PROGRAMS: [(&str, &str); 3] =
     [("qemu-system-x86_64", "qemu-system-x86"), ("busybox", "busybox-static"), ("mkfs.ext4", "e2fsprogs")];
 const KERNEL_PACKAGE: &str = "linux-image-cloud-amd64";
-/// In the order in which they need each other.
+/// In dependency order.
 const MODULES: [&str; 9] = [
     "drivers/virtio/virtio_ring.ko",
     "drivers/virtio/virtio.ko",
@@ -25,7 +26,7 @@ const MODULES: [&str; 9] = [
     "drivers/net/net_failover.ko",
     "drivers/net/virtio_net.ko",
 ];
-/// The first program of the guest. The second serial line takes orders and tells what happened.
+/// The guest's init script. It takes commands and reports events on the second serial line.
 const INIT: &str = include_str!("init.sh");
 
 /// Kernel and modules, unpacked.
@@ -34,19 +35,19 @@ pub struct Kernel {
     modules: PathBuf,
 }
 
-/// Gets what is missing. `Err`: why the machine cannot do it.
+/// Installs missing prerequisites. The error explains why this machine cannot run the test.
 pub fn provide(folder: &Path) -> Result<Kernel, String> {
     if !cfg!(target_arch = "x86_64") {
-        return Err("the guest is made for x86-64".to_owned());
+        return Err("the guest requires x86-64".to_owned());
     }
     let missing: Vec<&str> =
         PROGRAMS.iter().filter(|(program, _)| find(program).is_none()).map(|(_, package)| *package).collect();
     if find("apt-get").is_none() || find("setpriv").is_none() {
-        return Err("its packages are Debian's and there is no apt-get, or no setpriv".to_owned());
+        return Err("apt-get or setpriv is missing".to_owned());
     }
     if !missing.is_empty() {
         if !rustix::process::geteuid().is_root() {
-            return Err(format!("{} would have to be installed, and this is not root", missing.join(", ")));
+            return Err(format!("installing {} requires root", missing.join(", ")));
         }
         println!("installing {}", missing.join(" "));
         quiet(Command::new("apt-get").args(["update", "-qq"]))?;
@@ -62,7 +63,7 @@ pub fn provide(folder: &Path) -> Result<Kernel, String> {
     }
 }
 
-/// Also where people who are not root do not look.
+/// Also searches `/usr/sbin`, which ordinary users lack in `PATH`.
 fn find(program: &str) -> Option<PathBuf> {
     let sbin = Path::new("/usr/sbin").join(program);
     process::find_program(program).or_else(|| sbin.is_file().then_some(sbin))
@@ -80,7 +81,7 @@ fn unpacked(folder: &Path) -> Option<Kernel> {
 
 fn unpack(folder: &Path) -> Result<(), String> {
     fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    // The package of that name is empty and depends on the one with the kernel.
+    // This is a metapackage that depends on the real kernel package.
     let depends = quiet(Command::new("apt-cache").args(["depends", KERNEL_PACKAGE]))?;
     let package = depends
         .split_whitespace()
@@ -98,7 +99,7 @@ fn unpack(folder: &Path) -> Result<(), String> {
     fs::remove_file(archive).map_err(|error| error.to_string())
 }
 
-/// Writes the archive that the kernel starts from: busybox, the modules, the broker and the libraries that it is linked with.
+/// Writes the initramfs: busybox, the modules, the broker and its shared libraries.
 pub fn write_initial(kernel: &Kernel, broker: &Path, to: &Path) -> Result<(), String> {
     let mut archive = Archive::default();
     for folder in ["bin", "dev", "proc", "data", "modules"] {
@@ -106,10 +107,10 @@ pub fn write_initial(kernel: &Kernel, broker: &Path, to: &Path) -> Result<(), St
     }
     let read = |path: &Path| fs::read(path).map_err(|error| format!("{}: {error}", path.display()));
     archive.add("init", 0o100_755, INIT.as_bytes());
-    let busybox = find("busybox").ok_or("busybox is not there")?;
+    let busybox = find("busybox").ok_or("busybox is not installed")?;
     archive.add("bin/busybox", 0o100_755, &read(&busybox)?);
     for (index, module) in MODULES.iter().enumerate() {
-        // Names that sort in the order of loading.
+        // The names sort in load order.
         archive.add(&format!("modules/{index}.ko"), 0o100_644, &read(&kernel.modules.join(module))?);
     }
     archive.add("bin/polylog", 0o100_755, &read(broker)?);
@@ -127,15 +128,15 @@ pub fn write_initial(kernel: &Kernel, broker: &Path, to: &Path) -> Result<(), St
     fs::write(to, archive.end()).map_err(|error| format!("{}: {error}", to.display()))
 }
 
-/// Makes an empty file system of that size in a file with holes.
+/// Creates an empty file system in a sparse file.
 pub fn write_disk(to: &Path, bytes: u64) -> Result<(), String> {
     let file = File::create(to).map_err(|error| format!("{}: {error}", to.display()))?;
     file.set_len(bytes).map_err(|error| error.to_string())?;
-    let program = find("mkfs.ext4").ok_or("mkfs.ext4 is not there")?;
+    let program = find("mkfs.ext4").ok_or("mkfs.ext4 is not installed")?;
     quiet(Command::new(program).args(["-q", "-F"]).arg(to)).map(drop)
 }
 
-/// Runs a short program to its end. Its standard output, or what it said was wrong.
+/// Runs a program and returns its standard output, or its error output on failure.
 fn quiet(command: &mut Command) -> Result<String, String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{name}: {error}"))?;

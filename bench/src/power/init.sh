@@ -1,7 +1,7 @@
 #!/bin/busybox sh
 # SPDX-License-Identifier: Apache-2.0
-# The guest's first program: network, disk, broker; then it does what the second serial line says, and tells there what happened.
-# Settings of the broker come from the kernel's command line, whose NAME=VALUE words are this program's environment.
+# The guest's init: sets up the network, disk and broker, then takes commands and reports on the second serial line.
+# Broker settings arrive as NAME=VALUE words on the kernel command line, which become this script's environment.
 export PATH=/bin
 /bin/busybox --install -s /bin
 mount -t devtmpfs dev /dev
@@ -19,7 +19,7 @@ fi
 
 serve() {
     {
-        # The ready line goes to the host as it is. Nobody but the host reaches the address.
+        # The ready line is forwarded unchanged. Only the host can reach this address.
         polylog serve --data-dir /data/polylog --kafka 10.0.2.15:9092 --amqp 10.0.2.15:5672 \
             --insecure-allow-anonymous --http 127.0.0.1:0 --ready-json 3 </dev/null >/dev/console 2>&1 &
         echo $! >/broker

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One piece of damage in a data directory: which file, where, what.
+//! Corrupts one place in a data directory.
 //!
-//! Owns: the choice, and the file's bytes before and after. Must not know: layouts.
+//! Owns: choosing and applying the damage.
+//! Must not know: file layouts.
 
 use checker::rng::Rng;
 use std::fmt;
@@ -9,16 +10,16 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What was done.
+/// A description of the damage.
 pub struct Damage {
-    /// Of the file, for the table.
+    /// The kind of file, for the table.
     pub kind: &'static str,
-    /// Relative to the directory; two of them when they were swapped.
+    /// Paths relative to the data directory. There are two if files were swapped.
     files: Vec<String>,
-    what: What,
+    what: DamageKind,
 }
 
-enum What {
+enum DamageKind {
     Bit { at: u64, bit: u8 },
     Garbage { at: u64, bytes: u64 },
     Truncated { to: u64, of: u64 },
@@ -26,14 +27,14 @@ enum What {
 }
 
 impl Damage {
-    /// A report that says where is one that an operator can act upon.
+    /// True if the report names a damaged file, so that an operator can act on it.
     pub fn is_named_in(&self, report: &str) -> bool {
         self.files.iter().any(|file| report.contains(file.as_str()))
     }
 
-    /// It hits more than one block.
+    /// True if the damage affects more than one block.
     pub fn is_large(&self) -> bool {
-        matches!(self.what, What::Truncated { .. } | What::Swapped)
+        matches!(self.what, DamageKind::Truncated { .. } | DamageKind::Swapped)
     }
 }
 
@@ -41,15 +42,15 @@ impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let files = self.files.join(" and ");
         match self.what {
-            What::Bit { at, bit } => write!(f, "{files}: bit {bit} of byte {at} flipped"),
-            What::Garbage { at, bytes } => write!(f, "{files}: {bytes} bytes at {at} overwritten"),
-            What::Truncated { to, of } => write!(f, "{files}: cut to {to} of {of} bytes"),
-            What::Swapped => write!(f, "{files}: swapped"),
+            DamageKind::Bit { at, bit } => write!(f, "{files}: bit {bit} of byte {at} flipped"),
+            DamageKind::Garbage { at, bytes } => write!(f, "{files}: {bytes} bytes at {at} overwritten"),
+            DamageKind::Truncated { to, of } => write!(f, "{files}: truncated to {to} of {of} bytes"),
+            DamageKind::Swapped => write!(f, "{files}: swapped"),
         }
     }
 }
 
-/// The kind of a file, by its folder; `None`: it holds nothing.
+/// Classifies a file by its directory. `None` if it holds no data.
 fn kind_of(file: &str) -> Option<&'static str> {
     match file.split('/').next()? {
         "identity" => Some("identity"),
@@ -60,7 +61,7 @@ fn kind_of(file: &str) -> Option<&'static str> {
     }
 }
 
-/// Files below `root` with their lengths, by name.
+/// Lists the files under `root` with their sizes, sorted by name.
 fn files(root: &Path) -> io::Result<Vec<(String, u64)>> {
     let mut found = Vec::new();
     let mut folders = vec![PathBuf::new()];
@@ -92,7 +93,7 @@ pub fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Damages one file: every kind as often as every other, so that the small ones get their share.
+/// Damages one file. The kind is chosen first, so that small files are hit as often as large ones.
 pub fn inflict(root: &Path, rng: &mut Rng) -> io::Result<Damage> {
     let all: Vec<(String, u64, &'static str)> = files(root)?
         .into_iter()
@@ -100,7 +101,7 @@ pub fn inflict(root: &Path, rng: &mut Rng) -> io::Result<Damage> {
         .map(|(kind, file, bytes)| (file, bytes, kind))
         .collect();
     let kinds = ["checkpoint", "identity", "log slot", "segment"];
-    // The identity is 64 bytes: a few pieces tell all.
+    // The identity file has only 64 bytes, so a few corruptions cover it.
     let wanted = if rng.once_in(12) { "identity" } else { kinds[[0, 2, 3][rng.below(3) as usize]] };
     let of_kind: Vec<&(String, u64, &'static str)> =
         all.iter().filter(|(_, bytes, kind)| *kind == wanted && *bytes > 0).collect();
@@ -109,7 +110,7 @@ pub fn inflict(root: &Path, rng: &mut Rng) -> io::Result<Damage> {
     };
     let path = root.join(file);
     let mut contents = fs::read(&path)?;
-    // Most of a slot is free; its beginning holds more.
+    // Most of a slot is unused, so favour its beginning.
     let within = if *kind == "log slot" && rng.once_in(2) { (*bytes).min(256 * 1024) } else { *bytes };
     let at = rng.below(within);
     let (files, what) = match rng.below(10) {
@@ -117,7 +118,7 @@ pub fn inflict(root: &Path, rng: &mut Rng) -> io::Result<Damage> {
             let bit = rng.below(8) as u8;
             contents[at as usize] ^= 1 << bit;
             fs::write(&path, contents)?;
-            (vec![file.clone()], What::Bit { at, bit })
+            (vec![file.clone()], DamageKind::Bit { at, bit })
         }
         6..=7 => {
             let count = rng.within(1..513).min(bytes - at);
@@ -125,12 +126,12 @@ pub fn inflict(root: &Path, rng: &mut Rng) -> io::Result<Damage> {
                 *byte = rng.below(256) as u8;
             }
             fs::write(&path, contents)?;
-            (vec![file.clone()], What::Garbage { at, bytes: count })
+            (vec![file.clone()], DamageKind::Garbage { at, bytes: count })
         }
         8 => {
             contents.truncate(at as usize);
             fs::write(&path, contents)?;
-            (vec![file.clone()], What::Truncated { to: at, of: *bytes })
+            (vec![file.clone()], DamageKind::Truncated { to: at, of: *bytes })
         }
         _ => {
             let others: Vec<&String> =
@@ -140,12 +141,12 @@ pub fn inflict(root: &Path, rng: &mut Rng) -> io::Result<Damage> {
                     let second = fs::read(root.join(other))?;
                     fs::write(root.join(other), contents)?;
                     fs::write(&path, second)?;
-                    (vec![file.clone(), (*other).clone()], What::Swapped)
+                    (vec![file.clone(), (*other).clone()], DamageKind::Swapped)
                 }
                 None => {
                     contents[at as usize] ^= 1;
                     fs::write(&path, contents)?;
-                    (vec![file.clone()], What::Bit { at, bit: 0 })
+                    (vec![file.clone()], DamageKind::Bit { at, bit: 0 })
                 }
             }
         }

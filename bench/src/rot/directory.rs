@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The directory that is damaged: made by the real broker under a load that leaves every kind of file, and what stands in it.
+//! Creates the test directory by loading the real broker until every kind of file exists.
 //!
-//! Owns: the load. Must not know: layouts.
-//! At the end the broker is killed, started, and killed again: a start makes what it found durable and proves it, so nothing that
-//! was acknowledged can be taken for the torn end of the last flush.
+//! Owns: the load and the record of what was written.
+//! Must not know: file layouts.
+//!
+//! At the end the broker is killed, started and killed again. A start marks the recovered data as durable, so damage to
+//! it cannot be mistaken for a torn last write.
 
 use crate::broker::{Broker, BrokerPlan, SMALL_SETTINGS};
 use crate::wire::{Code, Connection, now_ms};
@@ -14,15 +16,14 @@ use model::batch::{self, NewRecord, Numbering};
 use std::path::Path;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Acknowledged bytes in all.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Total acknowledged bytes.
 const LOAD_BYTES: u64 = 14 * 1024 * 1024;
 const BATCH_RECORDS_MAX: u64 = 60;
 const RECORD_BYTES_MAX: u64 = 4_000;
-/// The largest batch there is.
 pub const BATCH_BYTES_MAX: u64 = BATCH_RECORDS_MAX * RECORD_BYTES_MAX;
 
-/// One topic, and the numbers of the records of each partition: the record at an offset is the one of that index.
+/// One topic with the records of each partition, indexed by offset.
 pub struct WrittenTopic {
     pub name: String,
     pub partitions: Vec<Vec<Record>>,
@@ -39,7 +40,7 @@ pub struct Written {
     pub topics: Vec<WrittenTopic>,
 }
 
-/// How the broker is started on such a directory.
+/// The broker configuration for a test directory.
 pub fn broker(program: &Path, path: &Path, arguments: &[&str]) -> BrokerPlan {
     let mut plan = BrokerPlan::new(program, path);
     plan.environment = SMALL_SETTINGS.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
@@ -47,16 +48,16 @@ pub fn broker(program: &Path, path: &Path, arguments: &[&str]) -> BrokerPlan {
     plan
 }
 
-/// Makes one.
+/// Creates a test directory.
 pub fn make(program: &Path, path: &Path, shards: u32, mut rng: Rng) -> Result<Written, String> {
     let shards = shards.to_string();
     let plan = broker(program, path, &["--shards", &shards]);
-    let start = || Broker::start(&plan, PATIENCE).map_err(|error| error.to_string());
+    let start = || Broker::start(&plan, TIMEOUT).map_err(|error| error.to_string());
     let mut written = Written { topics: Vec::new() };
     let mut number = 0;
     let mut bytes = 0;
     let mut running = start()?;
-    let mut connection = Connection::open(running.address, PATIENCE).map_err(|error| error.to_string())?;
+    let mut connection = Connection::open(running.address, TIMEOUT).map_err(|error| error.to_string())?;
     for (name, partitions) in [("few-and-large", 2), ("many-and-small", 12), ("one", 1)] {
         connection.create_topic(name, partitions, &[]).map_err(|error| error.to_string())?;
         let partitions = vec![Vec::new(); partitions as usize];
@@ -75,14 +76,14 @@ pub fn make(program: &Path, path: &Path, shards: u32, mut rng: Rng) -> Result<Wr
             .collect();
         bytes += records.iter().map(|record| u64::from(record.bytes)).sum::<u64>();
         publish(&mut connection, topic, partition, &records)?;
-        // Restarts along the way: lives, torn ends, copies forward. A clean stop leaves a checkpoint.
+        // Occasional restarts add incarnations, torn tails and copied-forward records. A clean stop adds a checkpoint.
         if rng.once_in(700) {
             match rng.once_in(2) {
                 true => running.kill().map_err(|error| error.to_string())?,
-                false => drop(running.stop(PATIENCE).map_err(|error| error.to_string())?),
+                false => drop(running.stop(TIMEOUT).map_err(|error| error.to_string())?),
             }
             running = start()?;
-            connection = Connection::open(running.address, PATIENCE).map_err(|error| error.to_string())?;
+            connection = Connection::open(running.address, TIMEOUT).map_err(|error| error.to_string())?;
         }
     }
     running.kill().map_err(|error| error.to_string())?;
@@ -117,6 +118,6 @@ fn publish(
             topic.partitions[partition].extend_from_slice(records);
             Ok(())
         }
-        answer => Err(format!("a batch of {} partition {partition} was answered {answer:?}", topic.name)),
+        answer => Err(format!("unexpected response to a batch for {} partition {partition}: {answer:?}", topic.name)),
     }
 }

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads everything from a broker and holds it against what was written.
+//! Reads everything from a broker and compares it with what was written.
 //!
-//! Owns: what is right, refused, missing and wrong. Must not know: where the damage is.
+//! Owns: classifying records as correct, refused, missing or wrong.
+//! Must not know: where the damage is.
 
 use super::directory::{Record, Written};
 use crate::wire::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError};
@@ -9,24 +10,24 @@ use checker::value;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Sentences about one directory: what is wrong once is wrong many times.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum failure messages per directory, since one fault usually causes many.
 const WRONG_MAX: usize = 5;
 
-/// What a full reading showed.
+/// The result of a full read.
 #[derive(Default)]
-pub struct Seen {
+pub struct ReadResult {
     /// Records that the broker refuses to read because they are damaged, and their bytes.
     pub refused_records: u64,
     pub refused_bytes: u64,
-    /// Records that are not there (allowed after a salvage that says so).
+    /// Missing records. They are allowed only if salvage reported them.
     pub missing_records: u64,
-    /// Partitions that do not exist (the same).
+    /// Missing partitions. They are allowed only if salvage reported them.
     pub absent: Vec<String>,
     pub wrong: Vec<String>,
 }
 
-impl Seen {
+impl ReadResult {
     fn wrong(&mut self, sentence: String) {
         if self.wrong.len() < WRONG_MAX {
             self.wrong.push(sentence);
@@ -34,8 +35,8 @@ impl Seen {
     }
 }
 
-/// From a damaged directory: every record is served, or refused as damaged.
-pub fn all(address: SocketAddr, written: &Written) -> Result<Seen, String> {
+/// Reads a damaged directory. Every record must be served or refused as corrupt.
+pub fn all(address: SocketAddr, written: &Written) -> Result<ReadResult, String> {
     let mut seen = read(address, written)?;
     if let Some(name) = seen.absent.first() {
         let sentence = format!("{name} does not exist");
@@ -43,13 +44,13 @@ pub fn all(address: SocketAddr, written: &Written) -> Result<Seen, String> {
     }
     if seen.missing_records > 0 {
         let missing = seen.missing_records;
-        seen.wrong(format!("{missing} records are not there, and no error says so"));
+        seen.wrong(format!("{missing} records are missing without an error"));
     }
     Ok(seen)
 }
 
-/// From a salvaged directory: every record is served, or not there.
-pub fn salvaged(address: SocketAddr, written: &Written) -> Result<Seen, String> {
+/// Reads a salvaged directory. Every record must be served or absent.
+pub fn salvaged(address: SocketAddr, written: &Written) -> Result<ReadResult, String> {
     let mut seen = read(address, written)?;
     if seen.refused_records > 0 {
         let refused = seen.refused_records;
@@ -58,9 +59,9 @@ pub fn salvaged(address: SocketAddr, written: &Written) -> Result<Seen, String> 
     Ok(seen)
 }
 
-fn read(address: SocketAddr, written: &Written) -> Result<Seen, String> {
-    let mut seen = Seen::default();
-    let mut connection = Connection::open(address, PATIENCE).map_err(|error| error.to_string())?;
+fn read(address: SocketAddr, written: &Written) -> Result<ReadResult, String> {
+    let mut seen = ReadResult::default();
+    let mut connection = Connection::open(address, TIMEOUT).map_err(|error| error.to_string())?;
     for topic in &written.topics {
         for (partition, records) in topic.partitions.iter().enumerate() {
             let name = format!("{} partition {partition}", topic.name);
@@ -94,7 +95,7 @@ fn partition_records(
     partition: i32,
     (start, end): (i64, i64),
     records: &[Record],
-    seen: &mut Seen,
+    seen: &mut ReadResult,
 ) -> Result<(), WireError> {
     let bounds = FetchBounds { wait_ms_max: 0, bytes_min: 0, ..FetchBounds::default() };
     let mut next = start;
@@ -106,7 +107,7 @@ fn partition_records(
         match part.error {
             Code::NONE => {
                 let walked = wire::records(part.records, from, |offset, bytes| {
-                    // What lies between was left out.
+                    // The records in between were skipped.
                     seen.missing_records += (offset - next).max(0) as u64;
                     let number = bytes.and_then(value::number_of);
                     let expected = usize::try_from(offset).ok().and_then(|offset| records.get(offset));
@@ -116,7 +117,7 @@ fn partition_records(
                     next = offset + 1;
                 });
                 match walked {
-                    // Nothing more although the end is further on.
+                    // No progress, although the end offset is higher.
                     Ok(after) if after <= from => {
                         seen.missing_records += (end - from) as u64;
                         return Ok(());
@@ -134,7 +135,7 @@ fn partition_records(
                 next = from + 1;
             }
             code => {
-                seen.wrong(format!("{topic} partition {partition}: offset {from} is answered {code}"));
+                seen.wrong(format!("{topic} partition {partition}: fetching offset {from} returned {code}"));
                 return Ok(());
             }
         }

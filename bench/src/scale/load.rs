@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Load over many partitions: topics made in bulk, records spread over all of them, and what another connection feels meanwhile.
+//! Load over many partitions: bulk topic creation, writes to all partitions, and a latency probe.
 //!
-//! Owns: how much stands in one request. Must not know: which figures are wanted.
+//! Owns: request sizes.
+//! Must not know: which figures are recorded.
 
-use super::{PATIENCE, Shape, connect};
+use super::{Shape, TIMEOUT, connect};
 use crate::broker::Broker;
 use crate::kafka::generator::Template;
 use crate::outcome::histogram;
@@ -18,19 +19,19 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 pub const RECORD_BYTES: usize = 1_000;
-/// Most partitions made by one request, so that each is answered well within a client's patience.
-const PARTITIONS_A_REQUEST: u32 = 10_000;
-/// Partitions that one Produce request has a batch for.
-const BATCHES_A_REQUEST: i32 = 100;
+/// Maximum partitions created per request, to stay well within the client timeout.
+const PARTITIONS_PER_REQUEST: u32 = 10_000;
+/// Partitions per Produce request.
+const BATCHES_PER_REQUEST: i32 = 100;
 const CONNECTIONS: u32 = 2;
 const IN_FLIGHT_MAX: usize = 5;
-/// Between two looks of the other connection.
+/// Interval of the latency probe.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Makes all topics of a shape.
+/// Creates all topics of a shape.
 pub fn create(connection: &mut Connection, name: impl Fn(u32) -> String, shape: Shape) -> Result<(), String> {
     let names: Vec<String> = (0..shape.topics).map(name).collect();
-    let at_once = (PARTITIONS_A_REQUEST / shape.partitions.unsigned_abs()).max(1);
+    let at_once = (PARTITIONS_PER_REQUEST / shape.partitions.unsigned_abs()).max(1);
     for names in names.chunks(at_once as usize) {
         let topics: Vec<(&str, i32)> = names.iter().map(|name| (name.as_str(), shape.partitions)).collect();
         connection.create_topics(&topics).map_err(|error| error.to_string())?;
@@ -38,7 +39,7 @@ pub fn create(connection: &mut Connection, name: impl Fn(u32) -> String, shape: 
     Ok(())
 }
 
-/// One record into each of the first partitions of each topic, `each` of them in one request. How many records.
+/// Writes one record to each of the first `partitions` of every topic, `each` per request. Returns the record count.
 pub fn spread(broker: &Broker, topics: &[String], partitions: i32, each: i32) -> Result<u64, String> {
     let mut connection = connect(broker)?;
     let template = Template::new(1, RECORD_BYTES);
@@ -60,19 +61,19 @@ fn refused(produced: &[wire::Produced]) -> Option<WireError> {
     Some(WireError::Refused { api: wire::Api::Produce, code: part.error })
 }
 
-/// A connection that asks for one partition's end, again and again: what others feel of the load.
-pub struct Others {
+/// A latency probe: a connection that repeatedly queries one partition's end offset.
+pub struct LatencyProbe {
     ended: Arc<AtomicBool>,
     thread: JoinHandle<Result<Histogram<u64>, WireError>>,
 }
 
-impl Others {
-    pub fn start(address: SocketAddr, topic: &str) -> Others {
+impl LatencyProbe {
+    pub fn start(address: SocketAddr, topic: &str) -> LatencyProbe {
         let ended = Arc::new(AtomicBool::new(false));
         let (until, topic) = (ended.clone(), topic.to_owned());
         let thread = thread::spawn(move || {
             let mut times = histogram();
-            let mut connection = Connection::open(address, PATIENCE)?;
+            let mut connection = Connection::open(address, TIMEOUT)?;
             while !until.load(Ordering::Relaxed) {
                 let begin = Instant::now();
                 connection.list_offset(&topic, 0, LATEST)?;
@@ -81,10 +82,10 @@ impl Others {
             }
             Ok(times)
         });
-        Others { ended, thread }
+        LatencyProbe { ended, thread }
     }
 
-    /// Microseconds of each answer.
+    /// Returns the response times in microseconds.
     pub fn stop(self) -> Result<Histogram<u64>, String> {
         self.ended.store(true, Ordering::Relaxed);
         let times = self.thread.join().map_err(|_| "the other connection's thread panicked".to_owned())?;
@@ -92,17 +93,17 @@ impl Others {
     }
 }
 
-/// Writers that go on until the broker is gone.
-pub struct Writing {
+/// Writers that run until the broker dies.
+pub struct Writers {
     bytes: Arc<AtomicU64>,
     threads: Vec<JoinHandle<Result<Acked, WireError>>>,
 }
 
-/// The end that was acknowledged, by topic and partition.
+/// Acknowledged end offsets, by topic and partition.
 pub type Acked = Vec<Vec<u64>>;
 
-impl Writing {
-    pub fn start(address: SocketAddr, topics: &[String], partitions: i32) -> Writing {
+impl Writers {
+    pub fn start(address: SocketAddr, topics: &[String], partitions: i32) -> Writers {
         let bytes = Arc::new(AtomicU64::new(0));
         let threads = (0..CONNECTIONS)
             .map(|index| {
@@ -110,7 +111,7 @@ impl Writing {
                 thread::spawn(move || write(address, index, &topics, partitions, &bytes))
             })
             .collect();
-        Writing { bytes, threads }
+        Writers { bytes, threads }
     }
 
     /// Bytes of records acknowledged so far.
@@ -118,12 +119,12 @@ impl Writing {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// A writer that ended while the broker is there.
+    /// Reports a writer that stopped while the broker was running.
     pub fn failure(&self) -> Option<&'static str> {
         self.threads.iter().any(JoinHandle::is_finished).then_some("a writer's connection failed, or it was refused")
     }
 
-    /// After the broker has gone: what it had acknowledged.
+    /// Returns the acknowledged offsets after the broker has died.
     pub fn join(self) -> Result<Acked, String> {
         let mut all: Acked = Vec::new();
         for thread in self.threads {
@@ -141,7 +142,7 @@ impl Writing {
     }
 }
 
-/// Goes round all partitions of all topics with a batch of one record each, numbered, until the connection breaks.
+/// Writes single-record batches round-robin to all partitions until the connection breaks.
 fn write(
     address: SocketAddr,
     index: u32,
@@ -149,18 +150,18 @@ fn write(
     partitions: i32,
     bytes: &AtomicU64,
 ) -> Result<Acked, WireError> {
-    let mut connection = Connection::open(address, PATIENCE)?;
+    let mut connection = Connection::open(address, TIMEOUT)?;
     let producer = connection.init_producer_id()?;
-    let mut templates: Vec<Template> = (0..BATCHES_A_REQUEST).map(|_| Template::new(1, RECORD_BYTES)).collect();
+    let mut templates: Vec<Template> = (0..BATCHES_PER_REQUEST).map(|_| Template::new(1, RECORD_BYTES)).collect();
     let mut sequences = vec![vec![0i32; partitions as usize]; topics.len()];
     let mut acked = vec![vec![0u64; partitions as usize]; topics.len()];
-    let mut under_way: VecDeque<usize> = VecDeque::new();
+    let mut in_flight: VecDeque<usize> = VecDeque::new();
     let mut produced = Vec::new();
-    let requests_a_topic = partitions.unsigned_abs().div_ceil(BATCHES_A_REQUEST.unsigned_abs());
+    let requests_a_topic = partitions.unsigned_abs().div_ceil(BATCHES_PER_REQUEST.unsigned_abs());
     // Connections start at different topics.
     for number in (topics.len() as u64 * u64::from(index) / u64::from(CONNECTIONS)).. {
         let topic = (number % topics.len() as u64) as usize;
-        let first = ((number / topics.len() as u64) % u64::from(requests_a_topic)) as i32 * BATCHES_A_REQUEST;
+        let first = ((number / topics.len() as u64) % u64::from(requests_a_topic)) as i32 * BATCHES_PER_REQUEST;
         let mut batches = Vec::with_capacity(templates.len());
         for (partition, template) in (first..partitions).zip(&mut templates) {
             let sequence = &mut sequences[topic][partition as usize];
@@ -170,8 +171,8 @@ fn write(
         if connection.send_produce(&topics[topic], -1, &batches).is_err() {
             return Ok(acked);
         }
-        under_way.push_back(topic);
-        if under_way.len() < IN_FLIGHT_MAX {
+        in_flight.push_back(topic);
+        if in_flight.len() < IN_FLIGHT_MAX {
             continue;
         }
         match connection.receive_produce(&mut produced) {
@@ -182,7 +183,7 @@ fn write(
         if let Some(error) = refused(&produced) {
             return Err(error);
         }
-        let Some(topic) = under_way.pop_front() else { continue };
+        let Some(topic) = in_flight.pop_front() else { continue };
         for part in &produced {
             let end = &mut acked[topic][part.partition as usize];
             *end = (*end).max(part.base_offset as u64 + 1);
@@ -192,7 +193,7 @@ fn write(
     Ok(acked)
 }
 
-/// Records that were acknowledged and are not there any more.
+/// Counts acknowledged records that are missing.
 pub fn lost(broker: &Broker, topics: &[String], acked: &Acked) -> Result<u64, String> {
     let mut connection = connect(broker)?;
     let mut lost = 0;

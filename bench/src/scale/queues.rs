@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What AMQP's clients may pile up: queues, messages that wait in one, messages whose time has not come.
+//! AMQP at scale: many queues, long backlogs and many delayed messages.
 //!
-//! Owns: how it is piled up and taken away again. Must not know: how a bound is recorded.
+//! Owns: creating and draining them.
+//! Must not know: how results are recorded.
 
-use super::{Bench, PATIENCE, stop};
+use super::{Bench, TIMEOUT, stop};
 use crate::amqp::connection::{Connection, LinkError, Sockets};
 use crate::amqp::drain::{Drain, DrainLoad};
 use crate::amqp::frames::{self, Arguments, Frame, Properties};
@@ -20,20 +21,20 @@ const QUEUES: u64 = 1_000_000;
 const QUEUES_MB_MAX: f64 = 1.2 * 1024.0 * 1.048_576;
 
 const BODY_BYTES: usize = 100;
-/// What is taken of a queue with little in it, and of one with much.
+/// Messages consumed from the short queue and from the long one.
 const TAKEN: u64 = 100_000;
-/// As slow as a queue with much in it may be, against one with little: seven tenths of its speed.
+/// A long queue must deliver at least 70% as fast as a short one.
 const SLOWER_MAX: f64 = 1.43;
 
-/// Messages that a publisher has under way.
+/// In-flight messages per publisher.
 const WINDOW: u64 = 20_000;
 const PIECE: u64 = 500;
-/// After the last is published, the first comes due; then all within this.
+/// The first message is due this long after publishing ends. All are due within `DUE_WITHIN` after that.
 const DUE_AFTER: Duration = Duration::from_secs(20);
 const DUE_WITHIN: Duration = Duration::from_secs(60);
-/// Published so many a second at least, or the first come due too early.
-const PUBLISHED_A_SECOND_MIN: u64 = 100_000;
-/// Longer than until the first is due. Who has not come by then does not come.
+/// Assumed minimum publish rate. Below it, messages become due too early.
+const PUBLISH_RATE_MIN: u64 = 100_000;
+/// Consumer timeout. It exceeds the time until the first message is due.
 const SILENCE_MAX: Duration = Duration::from_secs(240);
 const SLOW: &str = "slow";
 
@@ -67,7 +68,7 @@ impl Bench {
         Ok(())
     }
 
-    /// What takes long and 20 GB.
+    /// The long 20 GB case.
     pub(super) fn large(&mut self, folder: &Path) -> Result<(), String> {
         if self.begin(&format!("100,000,000 messages of {BODY_BYTES} B in one queue")) {
             self.many_ready(folder, 100_000_000)?;
@@ -75,9 +76,9 @@ impl Bench {
         Ok(())
     }
 
-    /// After a kill, to the first answer about that queue. What is in it then is told.
+    /// Restarts after a kill and times the first response about the queue. Also returns its message count.
     fn queue_again(&mut self, plan: &BrokerPlan, name: &str) -> Result<(Broker, u32), String> {
-        let broker = Broker::start(plan, PATIENCE).map_err(words)?;
+        let broker = Broker::start(plan, TIMEOUT).map_err(words)?;
         let count = ready(&mut Connection::open(amqp(&broker)?).map_err(words)?, name).map_err(words)?;
         self.figure("restart, after kill -9, to first answer", broker.started.elapsed().as_secs_f64(), "s")?;
         self.memory("memory then", &broker)?;
@@ -90,7 +91,7 @@ impl Bench {
 
     fn many_queues(&mut self, folder: &Path) -> Result<(), String> {
         let plan = self.fresh(folder, "queues").with_amqp();
-        let broker = Broker::start(&plan, PATIENCE).map_err(words)?;
+        let broker = Broker::start(&plan, TIMEOUT).map_err(words)?;
         let mut connection = Connection::open(amqp(&broker)?).map_err(words)?;
         let declared = queue::declare_at_once(&mut connection, "many", QUEUES).map_err(words)?;
         self.figure("declared", declared.seconds, "s")?;
@@ -104,7 +105,7 @@ impl Bench {
 
     fn many_ready(&mut self, folder: &Path, waiting: u64) -> Result<(), String> {
         let plan = self.fresh(folder, "ready").with_amqp();
-        let broker = Broker::start(&plan, PATIENCE).map_err(words)?;
+        let broker = Broker::start(&plan, TIMEOUT).map_err(words)?;
         let address = amqp(&broker)?;
         let little = DrainLoad { waiting: TAKEN, taken: TAKEN, body_bytes: BODY_BYTES };
         let mut drain = Drain::open(address, "little", little).map_err(words)?;
@@ -122,22 +123,22 @@ impl Bench {
         self.figure("consumed, with all waiting", rate(&much), "messages/s")?;
         let slower = rate(&little) / rate(&much);
         match self.plan.large {
-            // A hundred million are to fit; how fast they are taken is asked of ten.
-            true => self.figure("how much slower", slower, "times")?,
-            false => self.bound("how much slower", slower, "times", SLOWER_MAX)?,
+            // The speed limit applies to ten million messages. A hundred million only have to fit.
+            true => self.figure("slowdown", slower, "times")?,
+            false => self.bound("slowdown", slower, "times", SLOWER_MAX)?,
         }
         broker.kill().map_err(words)?;
         let (broker, count) = self.queue_again(&plan, "much")?;
-        // A few more were taken than were asked for: all that came at once.
+        // Slightly more than requested were consumed, because deliveries arrive in bursts.
         let lost = (waiting - much.records).saturating_sub(u64::from(count));
-        self.bound("messages that are gone", lost as f64, "", 0.0)?;
+        self.bound("messages lost", lost as f64, "", 0.0)?;
         stop(broker)?;
         self.remove(&plan)
     }
 
     fn many_delayed(&mut self, folder: &Path, count: u64) -> Result<(), String> {
         let plan = self.fresh(folder, "delayed").with_amqp();
-        let broker = Broker::start(&plan, PATIENCE).map_err(words)?;
+        let broker = Broker::start(&plan, TIMEOUT).map_err(words)?;
         let mut connection = Connection::open(amqp(&broker)?).map_err(words)?;
         Queue::Classic.declare(&mut connection, SLOW).map_err(words)?;
         let kind = Arguments::default().u16(0).short(SLOW).short("x-delayed-message").u8(2);
@@ -147,25 +148,25 @@ impl Bench {
         connection.call(frames::QUEUE_BIND, &binding, frames::QUEUE_BIND_OK).map_err(words)?;
 
         let begin = Instant::now();
-        let first_ms = now_ms() + ((count / PUBLISHED_A_SECOND_MIN) * 1_000) as i64 + DUE_AFTER.as_millis() as i64;
+        let first_ms = now_ms() + ((count / PUBLISH_RATE_MIN) * 1_000) as i64 + DUE_AFTER.as_millis() as i64;
         publish_delayed(connection, count, first_ms).map_err(words)?;
         self.figure("published and confirmed", count as f64 / begin.elapsed().as_secs_f64(), "messages/s")?;
         self.memory("memory then", &broker)?;
         broker.kill().map_err(words)?;
         let (broker, early) = self.queue_again(&plan, SLOW)?;
         let came = take_delayed(amqp(&broker)?, count).map_err(words)?;
-        self.bound("came too early", (came.early + u64::from(early)) as f64, "", 0.0)?;
+        self.bound("delivered early", (came.early + u64::from(early)) as f64, "", 0.0)?;
         self.bound("came twice", came.twice as f64, "", 0.0)?;
         self.bound("never came", came.missing as f64, "", 0.0)?;
-        self.figure("the latest came so much late", came.late_ms_max as f64 / 1e3, "s")?;
-        self.figure("half of them at most", came.late_ms_median as f64 / 1e3, "s")?;
-        self.memory("memory after all came", &broker)?;
+        self.figure("maximum lateness", came.late_ms_max as f64 / 1e3, "s")?;
+        self.figure("median lateness", came.late_ms_median as f64 / 1e3, "s")?;
+        self.memory("memory after all were delivered", &broker)?;
         stop(broker)?;
         self.remove(&plan)
     }
 }
 
-/// Each says in its body which it is, and when it is due: all over the time in which they are, not in the order in which they are sent.
+/// Each body holds the message's number and due time. Due times are spread out and differ from the publish order.
 fn publish_delayed(mut publisher: Connection, count: u64, first_ms: i64) -> Result<(), LinkError> {
     publisher.call(frames::CONFIRM_SELECT, &Arguments::default().u8(0), frames::CONFIRM_SELECT_OK)?;
     let mut sockets = Sockets::new(vec![publisher])?;
@@ -198,7 +199,7 @@ fn publish_delayed(mut publisher: Connection, count: u64, first_ms: i64) -> Resu
 }
 
 #[derive(Default)]
-struct Came {
+struct Arrivals {
     early: u64,
     twice: u64,
     missing: u64,
@@ -206,14 +207,14 @@ struct Came {
     late_ms_median: u64,
 }
 
-/// Takes them as they come, until all are there or none has come for long enough.
-fn take_delayed(address: SocketAddr, count: u64) -> Result<Came, LinkError> {
+/// Consumes until all messages have arrived or the timeout expires.
+fn take_delayed(address: SocketAddr, count: u64) -> Result<Arrivals, LinkError> {
     let mut consumer = Connection::open(address)?;
-    // Settled as they are sent.
+    // Consume with no-ack.
     let consume = Arguments::default().u16(0).short(SLOW).short("").u8(2).table(&[]);
     consumer.call(frames::BASIC_CONSUME, &consume, frames::BASIC_CONSUME_OK)?;
     let mut sockets = Sockets::new(vec![consumer])?;
-    let (mut came, mut seen, mut there) = (Came::default(), vec![false; count as usize], 0);
+    let (mut came, mut seen, mut there) = (Arrivals::default(), vec![false; count as usize], 0);
     let mut late_ms = crate::outcome::histogram();
     let mut last_came = Instant::now();
     while there < count && last_came.elapsed() < SILENCE_MAX {
@@ -223,7 +224,7 @@ fn take_delayed(address: SocketAddr, count: u64) -> Result<Came, LinkError> {
                 let Frame::Body(body) = frame else { return Ok(()) };
                 let field = |at| body.get(at..at + 8).and_then(|field| field.try_into().ok()).map(u64::from_be_bytes);
                 let (Some(number), Some(due_ms)) = (field(0), field(8)) else {
-                    return Err(LinkError::Unexpected("a body that nobody sent"));
+                    return Err(LinkError::Unexpected("a delivered body was never sent"));
                 };
                 last_came = Instant::now();
                 let late = now_ms() - due_ms as i64;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The broker's own metrics: how long the shard was held.
+//! Reads from the broker's metrics how long a shard was held.
 //!
-//! Owns: one HTTP request and the lines wanted of its answer. Must not know: bounds.
+//! Owns: the HTTP request and its parsing.
+//! Must not know: limits.
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use crate::broker::Broker;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -11,22 +12,22 @@ use std::time::Instant;
 
 const DRAINS: &str = "polylog_shard_drain_seconds_bucket{le=\"";
 
-/// One look at `/metrics`.
+/// One scrape of `/metrics`.
 pub struct Scrape {
-    /// Upper bound in seconds, and how many drains took no longer.
+    /// Histogram buckets: the upper bound in seconds and the cumulative count.
     drains: Vec<(f64, u64)>,
     pub bytes: usize,
     pub seconds: f64,
 }
 
 /// # Errors
-/// No answer, or not what was asked for.
+/// The request failed, or the response is malformed.
 pub fn look(broker: &Broker) -> Result<Scrape, String> {
     let said = |error: std::io::Error| format!("/metrics: {error}");
     let address = broker.http.ok_or("the broker has no HTTP listener")?;
     let begin = Instant::now();
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE).map_err(said)?;
-    stream.set_read_timeout(Some(PATIENCE)).map_err(said)?;
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).map_err(said)?;
+    stream.set_read_timeout(Some(TIMEOUT)).map_err(said)?;
     let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n");
     stream.write_all(request.as_bytes()).map_err(said)?;
     let mut text = String::new();
@@ -34,7 +35,7 @@ pub fn look(broker: &Broker) -> Result<Scrape, String> {
     let seconds = begin.elapsed().as_secs_f64();
     let drains: Vec<(f64, u64)> = text.lines().filter_map(bucket).collect();
     if drains.is_empty() {
-        return Err("/metrics: no figures of drains".to_owned());
+        return Err("/metrics has no drain histogram".to_owned());
     }
     Ok(Scrape { drains, bytes: text.len(), seconds })
 }

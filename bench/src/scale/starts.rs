@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A start on a directory with something in it: how long to the first answer, and where the time went.
+//! Times a start on existing data, with a breakdown by recovery phase.
 //!
-//! Owns: what counts as an answer, the parts that the broker's own log names, the page cache. Must not know: bounds.
+//! Owns: the definition of the first response, parsing the recovery log line, and page cache eviction.
+//! Must not know: limits.
 
-use super::{PATIENCE, connect, load};
+use super::{TIMEOUT, connect, load};
 use crate::broker::{Broker, BrokerPlan};
 use crate::process;
 use crate::wire::{FetchBounds, LATEST};
@@ -12,33 +13,33 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// A broker that serves again.
+/// A restarted broker and its timings.
 pub struct Restarted {
     pub broker: Broker,
-    /// From the start of the process to the first answer about data.
+    /// Time from process start to the first data response.
     pub answer_s: f64,
-    /// And to a record put into some partitions and read back.
+    /// Time until a record has been written to some partitions and read back.
     pub records_s: f64,
-    /// What the broker says of its recovery.
+    /// The broker's own recovery figures.
     pub parts: Vec<(String, f64, &'static str)>,
 }
 
-/// Fields of the broker's line about its recovery, and how they are called here.
+/// Fields of the recovery log line, with their labels and units.
 const PARTS: [(&str, &str, &str); 7] = [
-    ("checkpoint_ms", "of it, checkpoint and segments read", "ms"),
-    ("log_ms", "log read and made safe", "ms"),
-    ("fold_ms", "state loaded, log folded", "ms"),
-    ("log_bytes", "bytes of log folded", ""),
-    ("frames", "frames of log folded", ""),
-    ("objects", "objects of state", ""),
-    ("runs", "runs of segments", ""),
+    ("checkpoint_ms", "of which reading the checkpoint and segments", "ms"),
+    ("log_ms", "reading and syncing the WAL", "ms"),
+    ("fold_ms", "loading state and replaying the WAL", "ms"),
+    ("log_bytes", "WAL bytes replayed", ""),
+    ("frames", "WAL frames replayed", ""),
+    ("objects", "state objects", ""),
+    ("runs", "segment runs", ""),
 ];
 
 /// # Errors
-/// It did not start, or did not answer as it should.
+/// The broker did not start or responded incorrectly.
 pub fn restart(plan: &BrokerPlan, topics: &[String], partitions: i32) -> Result<Restarted, String> {
     let log_begin = fs::metadata(&plan.log).map_or(0, |meta| meta.len()) as usize;
-    let broker = Broker::start(plan, PATIENCE).map_err(|error| error.to_string())?;
+    let broker = Broker::start(plan, TIMEOUT).map_err(|error| error.to_string())?;
     let mut connection = connect(&broker)?;
     let topic = topics.first().ok_or("there are no topics")?;
     let mut ends = Vec::new();
@@ -49,7 +50,7 @@ pub fn restart(plan: &BrokerPlan, topics: &[String], partitions: i32) -> Result<
     }
     load::spread(&broker, topics, partitions, 1)?;
     for (topic, end) in topics.iter().zip(ends) {
-        // From the record before, so that what was stored is read as well.
+        // Start one record earlier, so that stored data is read too.
         let from = (end - 1).max(0);
         connection.send_fetch(topic, &[(0, from)], FetchBounds::default()).map_err(|error| error.to_string())?;
         let fetched = connection.receive_fetch().map_err(|error| error.to_string())?;
@@ -97,13 +98,13 @@ pub fn stored_files(folder: &Path) -> io::Result<usize> {
     Ok(files(folder)?.len())
 }
 
-/// Empties the page cache of a stopped directory, and reads the largest file from the device: its rate in bytes a second. What was read is
-/// forgotten again.
-pub fn forget_pages(folder: &Path) -> io::Result<f64> {
+/// Evicts a stopped data directory from the page cache. Returns the device's read rate in bytes per second, measured on
+/// the largest file, which is then evicted again.
+pub fn evict_pages(folder: &Path) -> io::Result<f64> {
     const READ_BYTES_MAX: u64 = 512 << 20;
     let files = files(folder)?;
     for (path, _) in &files {
-        process::forget_pages(path)?;
+        process::evict_pages(path)?;
     }
     let Some((largest, bytes)) = files.iter().max_by_key(|(_, bytes)| *bytes) else { return Ok(0.0) };
     let mut buffer = vec![0; 1 << 20];
@@ -111,7 +112,7 @@ pub fn forget_pages(folder: &Path) -> io::Result<f64> {
     let mut file = File::open(largest)?.take(READ_BYTES_MAX);
     while file.read(&mut buffer)? > 0 {}
     let rate = (*bytes).min(READ_BYTES_MAX) as f64 / begin.elapsed().as_secs_f64();
-    process::forget_pages(largest)?;
+    process::evict_pages(largest)?;
     Ok(rate)
 }
 

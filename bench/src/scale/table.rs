@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The table of the engine's bounds in `docs/benchmarks.md`, made from the raw results.
+//! Generates the scale table in `docs/benchmarks.md` from the raw results.
 //!
-//! Owns: its layout. The page around it is written by hand.
+//! Owns: the table's layout.
 
 use crate::page;
 use crate::results::{self, BoundFigure, Line};
 use std::fmt::Write;
 use std::path::Path;
 
-/// What makes the table; the marks on the page name it.
+/// The command named in the page's markers.
 const COMMAND: &str = "cargo xtask bench scale";
 
-/// Puts the table of the newest results, full or quick, into the page.
+/// Writes the table of the newest results, full or quick, to the page.
 ///
 /// # Errors
-/// A sentence: no results, or the page has lost its marks.
+/// There are no results, or the page's markers are missing.
 pub fn write(root: &Path) -> Result<(), String> {
     page::write(root, COMMAND, &newest(root)?)
 }
@@ -53,13 +53,13 @@ fn tables(lines: &[Line]) -> String {
         if let Line::Machine(machine) = line {
             let _ = writeln!(
                 out,
-                "Run `{}` of {} at commit `{}` on {}; load average before it {}.",
+                "Run `{}` of {} at commit `{}` on {}; initial load average {}.",
                 machine.bench, machine.date, machine.commit, machine.machine, machine.load
             );
         }
     }
     for group in figures.chunk_by(|a, b| a.group == b.group) {
-        let _ = writeln!(out, "\n| {} | figure | bound | kept |\n|---|---|---|---|", group[0].group);
+        let _ = writeln!(out, "\n| {} | value | limit | met |\n|---|---|---|---|", group[0].group);
         for figure in group {
             let bound =
                 figure.max.map_or(String::new(), |max| format!("<= {max} {}", figure.unit).trim_end().to_owned());
@@ -69,7 +69,7 @@ fn tables(lines: &[Line]) -> String {
     }
     for line in lines {
         if let Line::Floors(floors) = line {
-            out.push_str("\n| the machine itself, in the same run | |\n|---|---|\n");
+            out.push_str("\n| machine limits in the same run | |\n|---|---|\n");
             for (name, figure) in floors.rows() {
                 let _ = writeln!(out, "| {name} | {figure} |");
             }
@@ -83,13 +83,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_shows_what_the_recorded_results_make() {
+    fn the_page_matches_the_results() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         page::assert_shown(root, COMMAND, &newest(root).unwrap());
     }
 
     #[test]
-    fn a_bound_that_is_missed_is_told_so() {
+    fn a_missed_limit_is_marked() {
         let figure = |what: &str, value, max| {
             let (group, what, unit) = ("starts".to_owned(), what.to_owned(), "s".to_owned());
             Line::Bound(BoundFigure { group, what, value, unit, max })

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A way to the broker that is cut now and then: connections to one address are carried on to wherever the broker is, and some end
-//! in the middle of whatever was under way.
+//! A TCP proxy to the current broker that drops some connections mid-stream.
 //!
-//! Owns: the address, when a connection is cut. Must not know: what is said over it.
+//! Owns: the listening address, and when a connection is dropped.
+//! Must not know: the protocol.
 //!
-//! Each connection has two threads, one a direction; both end with it. At most [`CONNECTIONS_MAX`] at once: more are closed at once.
+//! Each connection has one thread per direction. Connections beyond [`CONNECTIONS_MAX`] are closed immediately.
 
 use checker::rng::Rng;
 use std::io::{Read, Write};
@@ -16,10 +16,10 @@ use std::time::Duration;
 
 const CONNECTIONS_MAX: u64 = 200;
 const PIECE_BYTES: usize = 64 * 1024;
-/// One connection in so many is cut, after so many bytes of one direction.
+/// One connection in this many is dropped, after `CUT_BYTES` in one direction.
 const CUT_ONE_IN: u64 = 3;
 const CUT_BYTES: std::ops::Range<u64> = 1_000..20_000_000;
-/// Nobody waits for a connection that says nothing.
+/// Idle timeout.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
@@ -30,7 +30,7 @@ struct State {
     ending: AtomicBool,
 }
 
-/// See the module. Dropping it ends it.
+/// The proxy. Dropping it stops it.
 pub struct Cuts {
     address: SocketAddr,
     state: Arc<State>,
@@ -51,7 +51,7 @@ impl Cuts {
                     }
                     let cut_after = rng.once_in(CUT_ONE_IN).then(|| rng.within(CUT_BYTES));
                     if let Ok(stream) = stream {
-                        // A connection that cannot be carried on is one that is closed.
+                        // A connection that cannot be forwarded is simply closed.
                         let _ = carry(stream, &state, cut_after);
                     }
                 }
@@ -60,17 +60,17 @@ impl Cuts {
         Ok(Cuts { address, state, accepting: Some(accepting) })
     }
 
-    /// Where clients connect.
+    /// The address for clients.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where connections go from now on; `None`: nowhere.
+    /// Sets the target for new connections.
     pub fn serve(&self, to: Option<SocketAddr>) {
         *self.state.to.lock().unwrap_or_else(PoisonError::into_inner) = to;
     }
 
-    /// Connections that were cut.
+    /// Number of dropped connections.
     pub fn count(&self) -> u64 {
         self.state.cuts.load(Ordering::Relaxed)
     }
@@ -79,7 +79,7 @@ impl Cuts {
 impl Drop for Cuts {
     fn drop(&mut self) {
         self.state.ending.store(true, Ordering::Relaxed);
-        // So that it looks.
+        // Wake the accept loop.
         let _ = TcpStream::connect(self.address);
         if let Some(accepting) = self.accepting.take() {
             let _ = accepting.join();
@@ -111,7 +111,7 @@ fn carry(client: TcpStream, state: &Arc<State>, cut_after: Option<u64>) -> std::
     Ok(())
 }
 
-/// Until an end closes, or the cut. True: it was cut.
+/// Copies bytes until either side closes or the limit is reached. Returns true at the limit.
 fn pass_on(mut from: TcpStream, mut to: TcpStream, cut_after: Option<u64>) -> bool {
     let mut piece = vec![0; PIECE_BYTES];
     let mut left = cut_after.unwrap_or(u64::MAX);

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The rest of the load of a soak: large batches under retention and who reads their oldest, a compacted topic, topics and members
-//! that come and go. Each is a thread that lives on through kills and cuts.
+//! Background load of the soak test: bulk writes under retention, a reader of old data, a compacted topic, and topic
+//! and member churn. Each part is a thread that survives kills and dropped connections.
 //!
-//! Owns: what each does, what must be true of it at the end. Must not know: when the broker is killed.
+//! Owns: these workloads and their final checks.
+//! Must not know: when the broker is killed.
 //!
-//! The compacted topic has one writer, which writes a growing number to each key and knows the last that was acknowledged: at
-//! the end each key's last value is that one or a later one. Of the topic under retention the oldest records must be gone.
+//! One writer writes increasing numbers to the compacted topic. At the end each key must have its last acknowledged
+//! value or a later one. The oldest records of the bulk topic must be gone.
 
-use super::{PATIENCE, words};
+use super::{TIMEOUT, words};
 use crate::wire::groups::Membership;
 use crate::wire::{self, Code, Connection, EARLIEST, FetchBounds, LATEST, WireError, now_ms};
 use bytes::Bytes;
@@ -28,13 +29,13 @@ const COMPACTED_SETTINGS: &[(&str, &str)] = &[("cleanup.policy", "compact"), ("m
 const KEYS: u64 = 500;
 const BULK_PAUSE: Duration = Duration::from_millis(40);
 const SMALL_PAUSE: Duration = Duration::from_millis(5);
-/// Between two topics that are made and deleted, and two members that join.
+/// Interval of topic and member churn.
 const CHURN_PAUSE: Duration = Duration::from_millis(100);
-/// After a connection broke.
-const AGAIN_PAUSE: Duration = Duration::from_millis(100);
+/// Backoff before reconnecting.
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 const SESSION_MS: i32 = 6_000;
 
-/// What they share.
+/// State shared by the threads.
 #[derive(Default)]
 pub struct Mixed {
     ending: AtomicBool,
@@ -43,29 +44,29 @@ pub struct Mixed {
     written: AtomicU64,
     topics: AtomicU64,
     members: AtomicU64,
-    /// Of each key the last number that was acknowledged.
+    /// The last acknowledged number of each key.
     last: Mutex<BTreeMap<u64, u64>>,
-    /// Answers that no correct broker gives.
+    /// Responses that a correct broker never gives.
     wrong: Mutex<Vec<String>>,
 }
 
-/// Makes their topics.
+/// Creates the topics.
 pub fn prepare(address: SocketAddr) -> Result<(), String> {
-    let mut connection = Connection::open(address, PATIENCE).map_err(words)?;
+    let mut connection = Connection::open(address, TIMEOUT).map_err(words)?;
     connection.create_topic(BULK, 1, BULK_SETTINGS).map_err(words)?;
     connection.create_topic(COMPACTED, 1, COMPACTED_SETTINGS).map_err(words)
 }
 
 type Part = fn(&Mixed, &mut Connection, &mut Rng) -> Result<(), WireError>;
 
-/// Starts them; they end with [`Mixed::end`].
+/// Starts the threads, which run until [`Mixed::end`].
 pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, mixed: &'scope Mixed, address: SocketAddr, seed: u64) {
     let parts: [Part; 5] = [bulk, cold, compacted, topics, members];
     for (number, part) in (0..).zip(parts) {
         scope.spawn(move || {
             let mut rng = Rng::of(seed, number);
             while !mixed.ending() {
-                let outcome = Connection::open(address, PATIENCE)
+                let outcome = Connection::open(address, TIMEOUT)
                     .map_err(WireError::Io)
                     .and_then(|mut connection| part(mixed, &mut connection, &mut rng));
                 match outcome {
@@ -74,7 +75,7 @@ pub fn start<'scope>(scope: &'scope Scope<'scope, '_>, mixed: &'scope Mixed, add
                     Err(WireError::Refused { code, .. }) if code.coordinator_busy() => {}
                     Err(error) => mixed.wrong.lock().unwrap_or_else(PoisonError::into_inner).push(error.to_string()),
                 }
-                std::thread::sleep(AGAIN_PAUSE);
+                std::thread::sleep(RECONNECT_BACKOFF);
             }
         });
     }
@@ -92,7 +93,8 @@ impl Mixed {
     pub fn said(&self) -> String {
         let of = |figure: &AtomicU64| figure.load(Ordering::Relaxed);
         format!(
-            "  beside it: {} MB under retention, {} MB of cold reads, {} records to {KEYS} keys, {} topics made and deleted, {} members",
+            "  background: {} MB under retention, {} MB of cold reads, {} records to {KEYS} keys, {} topics created \
+             and deleted, {} members",
             of(&self.bulk_bytes) / 1_000_000,
             of(&self.cold_bytes) / 1_000_000,
             of(&self.written),
@@ -101,14 +103,14 @@ impl Mixed {
         )
     }
 
-    /// What is not as it must be.
+    /// Runs the final checks and appends violations to `wrong`.
     pub fn judge(&self, address: SocketAddr, wrong: &mut Vec<String>) -> Result<(), String> {
         wrong.append(&mut self.wrong.lock().unwrap_or_else(PoisonError::into_inner));
-        let mut connection = Connection::open(address, PATIENCE).map_err(words)?;
+        let mut connection = Connection::open(address, TIMEOUT).map_err(words)?;
         let (begin, _) = connection.list_offset(BULK, 0, EARLIEST).map_err(words)?;
         let kept = u64::from(connection.list_offset(BULK, 0, LATEST).map_err(words)?.0.abs_diff(begin) > 0);
         if begin == 0 && self.bulk_bytes.load(Ordering::Relaxed) > 200_000_000 {
-            wrong.push(format!("retention has removed nothing of {BULK} ({kept})"));
+            wrong.push(format!("retention removed nothing from {BULK} ({kept})"));
         }
         let mut found: BTreeMap<u64, u64> = BTreeMap::new();
         let (mut next, _) = connection.list_offset(COMPACTED, 0, EARLIEST).map_err(words)?;
@@ -130,14 +132,14 @@ impl Mixed {
         }
         for (key, last) in &*self.last.lock().unwrap_or_else(PoisonError::into_inner) {
             if found.get(key).is_none_or(|number| number < last) {
-                wrong.push(format!("key {key} of {COMPACTED}: {last} was acknowledged, {:?} is there", found.get(key)));
+                wrong.push(format!("key {key} of {COMPACTED}: {last} was acknowledged, found {:?}", found.get(key)));
             }
         }
         Ok(())
     }
 }
 
-/// The key in it, because a reader of ours is shown values.
+/// The value repeats the key, because the reader only sees values.
 fn value_of(key: u64, number: u64) -> Vec<u8> {
     [key.to_be_bytes(), number.to_be_bytes()].concat()
 }
@@ -147,7 +149,7 @@ fn read_value(bytes: &[u8]) -> Option<(u64, u64)> {
     Some((u64::from_be_bytes(*key), u64::from_be_bytes(*rest.first_chunk()?)))
 }
 
-/// Sends one batch. Ok(false): not now.
+/// Sends one batch. Returns `Ok(false)` on a retriable error.
 fn send(connection: &mut Connection, topic: &str, records: &[NewRecord]) -> Result<bool, WireError> {
     let mut produced = Vec::new();
     connection.send_produce(topic, -1, &[(0, batch::build(records, Numbering::NONE).bytes())])?;
@@ -160,7 +162,7 @@ fn send(connection: &mut Connection, topic: &str, records: &[NewRecord]) -> Resu
     }
 }
 
-/// Large batches that nothing makes smaller.
+/// Writes large incompressible batches.
 fn bulk(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<(), WireError> {
     while !mixed.ending() {
         let value: Vec<u8> = (0..BULK_BATCH_BYTES / 8).flat_map(|_| rng.bits().to_le_bytes()).collect();
@@ -173,7 +175,7 @@ fn bulk(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<(),
     Ok(())
 }
 
-/// Reads what is oldest, again and again.
+/// Repeatedly reads the oldest records.
 fn cold(mixed: &Mixed, connection: &mut Connection, _: &mut Rng) -> Result<(), WireError> {
     while !mixed.ending() {
         let (mut next, _) = connection.list_offset(BULK, 0, EARLIEST)?;
@@ -198,7 +200,7 @@ fn cold(mixed: &Mixed, connection: &mut Connection, _: &mut Rng) -> Result<(), W
 fn compacted(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<(), WireError> {
     while !mixed.ending() {
         let key = rng.below(KEYS);
-        // Grows over all connections: one that broke may have left its number there.
+        // The counter spans connections, because a broken one may have written its number.
         let number = mixed.written.fetch_add(1, Ordering::Relaxed) + 1;
         let record = NewRecord {
             key: Some(Bytes::copy_from_slice(&key.to_be_bytes())),
@@ -226,7 +228,7 @@ fn topics(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<(
     Ok(())
 }
 
-/// Members of small groups; half leave by silence, with their connection.
+/// Joins small groups. Half of the members disconnect without leaving.
 fn members(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<(), WireError> {
     while !mixed.ending() {
         let mut who = Membership::none(&format!("soak-group-{}", rng.below(50)));
@@ -242,7 +244,7 @@ fn members(mixed: &Mixed, connection: &mut Connection, rng: &mut Rng) -> Result<
                     Err(error) => return Err(error),
                 }
             }
-            // Others of the group have moved on, or are waited for.
+            // The group is rebalancing or has a newer generation.
             Err(WireError::Refused { .. }) => {}
             Err(error) => return Err(error),
         }

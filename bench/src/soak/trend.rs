@@ -1,33 +1,34 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What grows in a long life: samples, the line through them, and the rule.
+//! Leak detection for a long run.
 //!
-//! Owns: the rule. Must not know: what the process does.
+//! Owns: the growth rule.
+//! Must not know: what the process does.
 //!
-//! The rule: of the samples after the first quarter (caches fill, the allocator finds its size) a line is fitted by least squares; over
-//! the time that they span it may not rise by more than [`GROWN_BYTES_MAX`]. A leak that is slower than this needs a longer run.
+//! The first quarter of the samples is discarded as warm-up. A least-squares line through the rest may rise by at most
+//! [`GROWN_BYTES_MAX`]. Slower leaks need a longer run.
 
 use std::fmt::Write as _;
 use std::time::Instant;
 
-/// See the module.
+/// Maximum memory growth after warm-up.
 pub const GROWN_BYTES_MAX: f64 = 64.0 * 1024.0 * 1024.0;
-/// Fewer samples say nothing.
+/// Fewer samples give no meaningful trend.
 const SAMPLES_MIN: usize = 20;
 const TABLE_ROWS: usize = 20;
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// One look.
+/// Resource usage at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
     pub at: Instant,
     pub resident_bytes: u64,
-    /// Open ones, beyond as many as the data has.
+    /// Open files, excluding data files.
     pub files: u64,
     pub threads: u64,
     pub disk_bytes: u64,
 }
 
-/// See the module.
+/// The samples of one run.
 #[derive(Default)]
 pub struct Trend {
     samples: Vec<Sample>,
@@ -42,7 +43,7 @@ impl Trend {
         &self.samples[self.samples.len() / 4..]
     }
 
-    /// (seconds, bytes) that the line through the settled samples spans and rises.
+    /// The span in seconds and the rise in bytes of the fitted line.
     fn grown(&self) -> Option<(f64, f64)> {
         let settled = self.settled();
         let first = settled.first().filter(|_| settled.len() >= SAMPLES_MIN)?;
@@ -54,7 +55,7 @@ impl Trend {
         Some((span_s, slope(&points)? * span_s))
     }
 
-    /// What breaks the rule.
+    /// Lists the violations.
     pub fn wrong(&self, files_more_max: u64, threads_more_max: u64) -> Vec<String> {
         let mut wrong = Vec::new();
         match self.grown() {
@@ -62,7 +63,7 @@ impl Trend {
                 wrong.push(format!("memory has grown by {:.0} MiB in {span_s:.0} s", bytes / MIB))
             }
             Some(_) => {}
-            None => wrong.push("the long life was too short to say whether memory grows".to_owned()),
+            None => wrong.push("the run was too short to measure memory growth".to_owned()),
         }
         let (Some(first), Some(last)) = (self.settled().first(), self.samples.last()) else { return wrong };
         for (what, first, last, more_max) in [
@@ -70,7 +71,7 @@ impl Trend {
             ("threads", first.threads, last.threads, threads_more_max),
         ] {
             if last > first + more_max {
-                wrong.push(format!("{last} {what} (of files: beside the data's) at the end, {first} before"));
+                wrong.push(format!("{last} {what} at the end, {first} before (data files are excluded)"));
             }
         }
         wrong
@@ -80,12 +81,12 @@ impl Trend {
         match self.grown() {
             Some((span_s, bytes)) => {
                 format!(
-                    "memory {:+.1} MiB in {span_s:.0} s of one life ({:+.0} MiB/h)",
+                    "memory {:+.1} MiB in {span_s:.0} s of uptime ({:+.0} MiB/h)",
                     bytes / MIB,
                     bytes / MIB * 3600.0 / span_s
                 )
             }
-            None => "one life was too short for a trend".to_owned(),
+            None => "the run was too short for a trend".to_owned(),
         }
     }
 
@@ -95,7 +96,7 @@ impl Trend {
     }
 
     pub fn table(&self) -> String {
-        let mut text = "| s | MiB | files beside the data's | threads | disk MB |\n|---|---|---|---|---|\n".to_owned();
+        let mut text = "| s | MiB | non-data files | threads | disk MB |\n|---|---|---|---|---|\n".to_owned();
         let Some(first) = self.samples.first() else { return text };
         for sample in self.samples.iter().step_by(self.samples.len().div_ceil(TABLE_ROWS)) {
             let _ = writeln!(
@@ -112,7 +113,7 @@ impl Trend {
     }
 }
 
-/// Least squares; nothing where all points have one place.
+/// The least-squares slope. `None` if all points have the same x.
 fn slope(points: &[(f64, f64)]) -> Option<f64> {
     let count = points.len() as f64;
     let (mean_x, mean_y) = points.iter().fold((0.0, 0.0), |(x, y), point| (x + point.0 / count, y + point.1 / count));
@@ -147,12 +148,12 @@ mod tests {
         assert!(trend(ups_and_downs, |_| 30).wrong(64, 8).is_empty());
         let leaking = |second: u64| ups_and_downs(second) + (second << 20) / 5;
         assert_eq!(trend(leaking, |_| 30).wrong(64, 8).len(), 1);
-        // What fills in the first quarter is not a leak.
+        // Growth in the first quarter is not a leak.
         assert!(trend(|second| second.min(100) << 20, |_| 30).wrong(64, 8).is_empty());
     }
 
     #[test]
-    fn files_that_are_not_closed_are_seen_and_a_short_life_is_told() {
+    fn file_leaks_and_short_runs_are_reported() {
         assert_eq!(trend(|_| 0, |second| second).wrong(64, 8).len(), 1);
         assert_eq!(Trend::default().wrong(64, 8).len(), 1);
     }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Topics, settings, and what a broker says about itself and about its partitions.
+//! Admin requests for topics, settings, partitions and the cluster.
 //!
-//! Each request at the last version before the flexible ones, where it has one.
+//! Each request uses its last non-flexible version, if it has one.
 
 use super::codec::{Decoder, Malformed};
 use super::{Api, Code, Connection, TopicUuid, WireError, first_error};
 use std::collections::BTreeMap;
 
-/// What has settings.
+/// A config resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum Resource {
@@ -17,7 +17,7 @@ pub enum Resource {
 }
 
 impl Resource {
-    /// The source of the settings that were given to it by itself. For the broker that is: to all brokers.
+    /// The config source of settings set directly on this resource. For brokers this is the cluster-wide default.
     fn own_source(self) -> i8 {
         match self {
             Resource::Topic => 1,
@@ -34,7 +34,7 @@ pub enum Change<'a> {
     Delete,
 }
 
-/// What a partition knows of a producer.
+/// A partition's state for one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DescribedProducer {
     pub id: i64,
@@ -42,7 +42,7 @@ pub struct DescribedProducer {
     pub last_sequence: i32,
 }
 
-/// Who serves.
+/// A DescribeCluster response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedCluster {
     pub id: String,
@@ -54,7 +54,7 @@ fn told<T>(code: Code, value: T) -> Result<Result<T, Code>, Malformed> {
     Ok(if code == Code::NONE { Ok(value) } else { Err(code) })
 }
 
-/// Reads an array of (topic, array of (partition, code)) and answers the first code that is not `NONE`.
+/// Reads an array of (topic, array of (partition, code)) and returns the first error.
 fn first_of_partitions(answer: &mut Decoder<'_>) -> Result<Result<(), Code>, Malformed> {
     let mut first = Code::NONE;
     for _ in 0..answer.count()? {
@@ -70,7 +70,7 @@ fn first_of_partitions(answer: &mut Decoder<'_>) -> Result<Result<(), Code>, Mal
     told(first, ())
 }
 
-/// Reads an array of (code, message, type, name) and answers the first code that is not `NONE`.
+/// Reads an array of (code, message, type, name) and returns the first error.
 fn first_of_resources(answer: &mut Decoder<'_>) -> Result<Result<(), Code>, Malformed> {
     answer.i32()?;
     let mut first = Code::NONE;
@@ -87,7 +87,7 @@ fn first_of_resources(answer: &mut Decoder<'_>) -> Result<Result<(), Code>, Malf
 }
 
 impl Connection {
-    /// A topic is to have `count` partitions.
+    /// Increases a topic's partition count to `count`.
     pub fn create_partitions(&mut self, topic: &str, count: i32) -> Result<(), WireError> {
         self.begin(Api::CreatePartitions).count(1).string(topic).i32(count).i32(-1).i32(30_000).bool(false);
         self.ask(Api::CreatePartitions, |answer| {
@@ -96,14 +96,14 @@ impl Connection {
         })
     }
 
-    /// Records before `offset` (-1: all) go. Answers where the partition starts now.
+    /// Deletes the records before `offset`, or all for -1. Returns the new start offset.
     pub fn delete_records(&mut self, topic: &str, partition: i32, offset: i64) -> Result<i64, WireError> {
         let request = self.begin(Api::DeleteRecords);
         request.count(1).string(topic).count(1).i32(partition).i64(offset).i32(30_000);
         self.ask(Api::DeleteRecords, |answer| {
             answer.i32()?;
             if answer.count()? != 1 || answer.string()?.is_none() || answer.count()? != 1 {
-                return Err(Malformed("one partition was asked for"));
+                return Err(Malformed("expected exactly one partition"));
             }
             answer.i32()?;
             let start = answer.i64()?;
@@ -111,13 +111,13 @@ impl Connection {
         })
     }
 
-    /// The settings that were given to a resource itself.
+    /// The settings set directly on a resource.
     pub fn given_settings(&mut self, kind: Resource, name: &str) -> Result<BTreeMap<String, String>, WireError> {
         self.begin(Api::DescribeConfigs).count(1).i8(kind as i8).string(name).i32(-1).bool(false);
         self.ask(Api::DescribeConfigs, |answer| {
             answer.i32()?;
             if answer.count()? != 1 {
-                return Err(Malformed("one resource was asked for"));
+                return Err(Malformed("expected exactly one resource"));
             }
             let code = Code(answer.i16()?);
             answer.string()?;
@@ -143,7 +143,7 @@ impl Connection {
         })
     }
 
-    /// A resource has these settings from now on and no others.
+    /// Replaces all settings of a resource.
     pub fn alter_settings(
         &mut self,
         kind: Resource,
@@ -158,7 +158,7 @@ impl Connection {
         self.ask(Api::AlterConfigs, first_of_resources)
     }
 
-    /// One setting of a resource changes.
+    /// Changes one setting of a resource.
     pub fn change_setting(
         &mut self,
         kind: Resource,
@@ -176,14 +176,14 @@ impl Connection {
         self.ask(Api::IncrementalAlterConfigs, first_of_resources)
     }
 
-    /// Where the records of a leader epoch end.
+    /// The end offset of a leader epoch.
     pub fn epoch_end(&mut self, topic: &str, partition: i32, epoch: i32) -> Result<i64, WireError> {
         let request = self.begin(Api::OffsetForLeaderEpoch);
         request.i32(-1).count(1).string(topic).count(1).i32(partition).i32(-1).i32(epoch);
         self.ask(Api::OffsetForLeaderEpoch, |answer| {
             answer.i32()?;
             if answer.count()? != 1 || answer.string()?.is_none() || answer.count()? != 1 {
-                return Err(Malformed("one partition was asked for"));
+                return Err(Malformed("expected exactly one partition"));
             }
             let code = Code(answer.i16()?);
             answer.i32()?;
@@ -192,14 +192,14 @@ impl Connection {
         })
     }
 
-    /// Who has written to a partition.
+    /// Lists a partition's producers.
     pub fn describe_producers(&mut self, topic: &str, partition: i32) -> Result<Vec<DescribedProducer>, WireError> {
         let request = self.begin(Api::DescribeProducers).compact_count(1).compact_string(topic);
         request.compact_count(1).i32(partition).tags().tags();
         self.ask(Api::DescribeProducers, |answer| {
             answer.i32()?;
             if answer.compact_count()? != 1 || answer.compact_string()?.is_none() || answer.compact_count()? != 1 {
-                return Err(Malformed("one partition was asked for"));
+                return Err(Malformed("expected exactly one partition"));
             }
             answer.i32()?;
             let code = Code(answer.i16()?);
@@ -217,7 +217,7 @@ impl Connection {
         })
     }
 
-    /// A topic's id and how many partitions it has, as told in pages.
+    /// Returns a topic's id and partition count.
     pub fn describe_topic_partitions(&mut self, topic: &str) -> Result<(TopicUuid, usize), WireError> {
         let request = self.begin(Api::DescribeTopicPartitions).compact_count(1).compact_string(topic).tags();
         // No cursor.
@@ -225,7 +225,7 @@ impl Connection {
         self.ask(Api::DescribeTopicPartitions, |answer| {
             answer.i32()?;
             if answer.compact_count()? != 1 {
-                return Err(Malformed("one topic was asked for"));
+                return Err(Malformed("expected exactly one topic"));
             }
             let code = Code(answer.i16()?);
             answer.compact_string()?;
@@ -235,7 +235,7 @@ impl Connection {
         })
     }
 
-    /// Who serves.
+    /// Returns the cluster id, the controller and the brokers.
     pub fn describe_cluster(&mut self) -> Result<DescribedCluster, WireError> {
         self.begin(Api::DescribeCluster).bool(false).tags();
         self.ask(Api::DescribeCluster, |answer| {
@@ -256,7 +256,7 @@ impl Connection {
         })
     }
 
-    /// How many topics have something in the log directories.
+    /// Counts the topics in the log directories.
     pub fn describe_log_dirs(&mut self) -> Result<usize, WireError> {
         self.begin(Api::DescribeLogDirs).i32(-1);
         self.ask(Api::DescribeLogDirs, |answer| {
@@ -283,14 +283,14 @@ impl Connection {
         })
     }
 
-    /// Who leads the quorum of the cluster's metadata.
+    /// Returns the leader of the metadata quorum.
     pub fn describe_quorum(&mut self) -> Result<i32, WireError> {
         let request = self.begin(Api::DescribeQuorum).compact_count(1).compact_string("__cluster_metadata");
         request.compact_count(1).i32(0).tags().tags().tags();
         self.ask(Api::DescribeQuorum, |answer| {
             let code = Code(answer.i16()?);
             if answer.compact_count()? != 1 || answer.compact_string()?.is_none() || answer.compact_count()? != 1 {
-                return Err(Malformed("one partition was asked for"));
+                return Err(Malformed("expected exactly one partition"));
             }
             answer.i32()?;
             let of_partition = Code(answer.i16()?);
@@ -298,7 +298,7 @@ impl Connection {
         })
     }
 
-    /// Resources of clients' metrics.
+    /// Counts the client metrics resources.
     pub fn list_config_resources(&mut self) -> Result<usize, WireError> {
         self.begin(Api::ListConfigResources).tags();
         self.ask(Api::ListConfigResources, |answer| {
@@ -308,7 +308,7 @@ impl Connection {
         })
     }
 
-    /// Partitions that are being moved.
+    /// Counts the reassignments in progress.
     pub fn list_partition_reassignments(&mut self) -> Result<usize, WireError> {
         self.begin(Api::ListPartitionReassignments).i32(30_000).compact_null().tags();
         self.ask(Api::ListPartitionReassignments, |answer| {
@@ -319,7 +319,7 @@ impl Connection {
         })
     }
 
-    /// A partition is to be on that broker alone.
+    /// Reassigns a partition to one broker.
     pub fn move_partition(&mut self, topic: &str, partition: i32, broker: i32) -> Result<(), WireError> {
         let request = self.begin(Api::AlterPartitionReassignments);
         request.i32(30_000).compact_count(1).compact_string(topic).compact_count(1).i32(partition);
@@ -329,7 +329,7 @@ impl Connection {
             let code = Code(answer.i16()?);
             answer.compact_string()?;
             if answer.compact_count()? != 1 || answer.compact_string()?.is_none() || answer.compact_count()? != 1 {
-                return Err(Malformed("one partition was asked for"));
+                return Err(Malformed("expected exactly one partition"));
             }
             answer.i32()?;
             let of_partition = Code(answer.i16()?);
@@ -337,7 +337,7 @@ impl Connection {
         })
     }
 
-    /// A partition is to lie in that directory.
+    /// Moves a partition to a log directory.
     pub fn move_log_dir(&mut self, folder: &str, topic: &str, partition: i32) -> Result<(), WireError> {
         let request = self.begin(Api::AlterReplicaLogDirs);
         request.count(1).string(folder).count(1).string(topic).count(1).i32(partition);
@@ -347,7 +347,7 @@ impl Connection {
         })
     }
 
-    /// The preferred leader of a partition is to lead it.
+    /// Elects a partition's preferred leader.
     pub fn elect_leader(&mut self, topic: &str, partition: i32) -> Result<(), WireError> {
         let request = self.begin(Api::ElectLeaders).i8(0);
         request.count(1).string(topic).count(1).i32(partition).i32(30_000);

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The primitive types of Kafka's protocol, written and read: big-endian integers, strings with a 16-bit length, arrays and
-//! byte strings with a 32-bit one; and those of the "flexible" versions, which some requests have only: lengths as varints that
-//! are one more than the length (0 is null), ids of 16 bytes, and tagged fields, which are never written here and skipped when read.
+//! Encodes and decodes the primitive types of the Kafka protocol.
 //!
-//! Reading trusts no length: a count larger than the bytes that are left is malformed.
+//! Classic versions use big-endian integers, 16-bit string lengths and 32-bit array lengths. Flexible versions use
+//! varints of the length plus one (0 is null), 16-byte ids and tagged fields. Tagged fields are never written and are
+//! skipped when read.
+//!
+//! The decoder rejects any count that exceeds the remaining bytes.
 
-/// The bytes are not what the protocol says.
+/// The bytes violate the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed(pub &'static str);
 
@@ -40,10 +42,10 @@ impl Encoder {
         self
     }
 
-    /// An array's or a byte string's length.
+    /// Writes the length of an array or byte string.
     ///
     /// # Panics
-    /// When it does not fit the protocol's 32 bits: the caller built something absurd.
+    /// If it does not fit in 32 bits.
     pub fn count(&mut self, count: usize) -> &mut Encoder {
         self.i32(i32::try_from(count).expect("a count of a request fits 32 bits"))
     }
@@ -86,7 +88,7 @@ impl Encoder {
         self
     }
 
-    /// No string or no array, in a flexible version.
+    /// A null string or array, in a flexible version.
     pub fn compact_null(&mut self) -> &mut Encoder {
         self.i8(0)
     }
@@ -96,13 +98,13 @@ impl Encoder {
         self
     }
 
-    /// No tagged fields: what a structure of a flexible version ends with.
+    /// The empty tagged fields that end a structure in a flexible version.
     pub fn tags(&mut self) -> &mut Encoder {
         self.i8(0)
     }
 }
 
-/// Takes values off the front of an answer.
+/// Reads values from a response.
 pub struct Decoder<'a> {
     rest: &'a [u8],
 }
@@ -113,13 +115,13 @@ impl<'a> Decoder<'a> {
     }
 
     fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
-        let (piece, rest) = self.rest.split_at_checked(count).ok_or(Malformed("the answer ends early"))?;
+        let (piece, rest) = self.rest.split_at_checked(count).ok_or(Malformed("the response is truncated"))?;
         self.rest = rest;
         Ok(piece)
     }
 
     fn fixed<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        let (piece, rest) = self.rest.split_first_chunk::<N>().ok_or(Malformed("the answer ends early"))?;
+        let (piece, rest) = self.rest.split_first_chunk::<N>().ok_or(Malformed("the response is truncated"))?;
         self.rest = rest;
         Ok(*piece)
     }
@@ -146,7 +148,7 @@ impl<'a> Decoder<'a> {
             -1 => Ok(0),
             count => match usize::try_from(count) {
                 Ok(count) if count <= self.rest.len() => Ok(count),
-                _ => Err(Malformed("an array is longer than the answer")),
+                _ => Err(Malformed("an array is longer than the response")),
             },
         }
     }
@@ -178,7 +180,7 @@ impl<'a> Decoder<'a> {
     pub fn compact_count(&mut self) -> Result<usize, Malformed> {
         match usize::try_from(self.unsigned_varint()?.saturating_sub(1)) {
             Ok(count) if count <= self.rest.len() => Ok(count),
-            _ => Err(Malformed("an array is longer than the answer")),
+            _ => Err(Malformed("an array is longer than the response")),
         }
     }
 
@@ -221,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn values_round_trip() {
         let mut out = Encoder::default();
         out.i8(-1).bool(true).i16(-2).i32(3).i64(-4).string("naïve").nullable_string(None).byte_string(b"xyz").count(0);
         let mut bytes = Decoder::of(&out.bytes);
@@ -232,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_in_a_flexible_version_is_read_back() {
+    fn flexible_values_round_trip() {
         let mut out = Encoder::default();
         let long = "x".repeat(300);
         out.compact_count(2).compact_string("naïve").compact_string(&long).compact_null().uuid(&[7; 16]).tags().i8(5);

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Groups: membership, committed offsets, and what is said about groups, each at the last version before the flexible ones.
+//! Group requests: membership, offsets and administration. Each uses its last non-flexible version.
 
 use super::codec::{Decoder, Malformed};
 use super::{Api, Code, Connection, WireError, first_error};
 
-/// Who a member is, once it joined.
+/// The identity of a group member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     pub group: String,
@@ -20,28 +20,28 @@ impl Membership {
     }
 }
 
-/// What a join was answered.
+/// A JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     pub generation: i32,
     pub member_id: String,
-    /// All member ids, for the leader; nothing for the others.
+    /// All member ids. Only the leader receives them.
     pub members: Vec<String>,
 }
 
-/// What is said about a group.
+/// One group of a DescribeGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedGroup {
-    /// `Dead` where there is none.
+    /// `Dead` if the group does not exist.
     pub state: String,
     pub member_ids: Vec<String>,
 }
 
-/// What is committed for one partition.
+/// The committed offset of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     pub partition: i32,
-    /// -1: nothing is.
+    /// -1 if none is committed.
     pub offset: i64,
     pub metadata: String,
     pub error: Code,
@@ -52,8 +52,8 @@ fn text(answer: &mut Decoder<'_>) -> Result<String, Malformed> {
 }
 
 impl Connection {
-    /// Joins with one protocol, `range`, and no subscription worth the name. Generation -1: it has a member id now and must ask once
-    /// more under it.
+    /// Joins with the `range` protocol and a dummy subscription. Generation -1 means that the caller must rejoin with
+    /// the returned member id.
     pub fn join_group(&mut self, who: &Membership, session_ms: i32, rebalance_ms: i32) -> Result<Joined, WireError> {
         let request = self.begin(Api::JoinGroup);
         request.string(&who.group).i32(session_ms).i32(rebalance_ms).string(&who.member_id);
@@ -80,7 +80,7 @@ impl Connection {
         })
     }
 
-    /// Waits for its assignment; a leader brings everybody's.
+    /// Waits for the member's assignment. The leader passes all assignments.
     pub fn sync_group(&mut self, who: &Membership, assignments: &[(&str, &[u8])]) -> Result<Vec<u8>, WireError> {
         let request = self.begin(Api::SyncGroup);
         request.string(&who.group).i32(who.generation).string(&who.member_id);
@@ -96,7 +96,7 @@ impl Connection {
         })
     }
 
-    /// Says that the member is alive.
+    /// Sends a heartbeat.
     pub fn heartbeat(&mut self, who: &Membership) -> Result<(), WireError> {
         let request = self.begin(Api::Heartbeat);
         request.string(&who.group).i32(who.generation).string(&who.member_id);
@@ -108,7 +108,7 @@ impl Connection {
         })
     }
 
-    /// Commits (partition, offset, metadata) and answers a code for each.
+    /// Commits (partition, offset, metadata) and returns a code for each.
     pub fn commit_offsets(
         &mut self,
         who: &Membership,
@@ -134,7 +134,7 @@ impl Connection {
         })
     }
 
-    /// What a group has committed for these partitions of a topic.
+    /// Fetches a group's committed offsets for these partitions.
     pub fn committed_offsets(
         &mut self,
         group: &str,
@@ -163,7 +163,7 @@ impl Connection {
         })
     }
 
-    /// A member goes.
+    /// Leaves the group.
     pub fn leave_group(&mut self, who: &Membership) -> Result<(), WireError> {
         let request = self.begin(Api::LeaveGroup);
         request.string(&who.group).count(1).string(&who.member_id).nullable_string(who.instance.as_deref());
@@ -182,13 +182,13 @@ impl Connection {
         })
     }
 
-    /// What there is to say about a group.
+    /// Returns a group's state and members.
     pub fn describe_group(&mut self, group: &str) -> Result<DescribedGroup, WireError> {
         self.begin(Api::DescribeGroups).count(1).string(group).bool(false);
         self.ask(Api::DescribeGroups, |answer| {
             answer.i32()?;
             if answer.count()? != 1 {
-                return Err(Malformed("one group was asked for"));
+                return Err(Malformed("expected exactly one group"));
             }
             let code = Code(answer.i16()?);
             answer.string()?;
@@ -223,7 +223,7 @@ impl Connection {
         })
     }
 
-    /// A group without members goes, with all that it has committed.
+    /// Deletes an empty group and its offsets.
     pub fn delete_group(&mut self, group: &str) -> Result<(), WireError> {
         self.begin(Api::DeleteGroups).count(1).string(group);
         self.ask(Api::DeleteGroups, |answer| {
@@ -232,7 +232,7 @@ impl Connection {
         })
     }
 
-    /// What a group has committed for one partition is forgotten.
+    /// Deletes a group's committed offset for one partition.
     pub fn delete_offset(&mut self, group: &str, topic: &str, partition: i32) -> Result<(), WireError> {
         self.begin(Api::OffsetDelete).string(group).count(1).string(topic).count(1).i32(partition);
         self.ask(Api::OffsetDelete, |answer| {
@@ -252,7 +252,7 @@ impl Connection {
         })
     }
 
-    /// Which broker coordinates a group.
+    /// Returns the id of a group's coordinator.
     pub fn find_coordinator(&mut self, group: &str) -> Result<i32, WireError> {
         self.begin(Api::FindCoordinator).string(group).i8(0);
         self.ask(Api::FindCoordinator, |answer| {

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What stands in `deploy/`, looked at by the tools that will use it.
+//! Checks the files in `deploy/` with the tools that consume them.
 //!
-//! The unit: `systemd-analyze verify` with the built broker in the place of the installed one; any word of it is a failure, because
-//! an option that it does not know is only a warning to it. The container: built by whatever builder works here, then asked for its
-//! version; that it is built with the repository's own toolchain is checked in any case. The dashboard is checked by the tests of `ops`, which know the names of all figures.
+//! - The unit is checked by `systemd-analyze verify`. Any output is a failure, because unknown options are only
+//!   warnings.
+//! - The container is built with any available builder and asked for its version. Its toolchain version is always
+//!   checked.
+//! - The dashboard is checked by the tests of `ops`, which know all metric names.
 
 use crate::process;
 use crate::programs;
@@ -18,7 +20,7 @@ const CONTAINERFILE: &str = "deploy/Containerfile";
 const TOOLCHAIN: &str = "rust-toolchain.toml";
 /// Name of the image that the step makes.
 const IMAGE: &str = "polylog-xtask-deploy";
-/// Programs that build a Containerfile, first choice first, and a command that fails where they cannot.
+/// Container builders in order of preference, each with a command that tests whether it works.
 const BUILDERS: [(&str, &[&str]); 3] = [("podman", &["info"]), ("docker", &["info"]), ("buildah", &["info"])];
 
 /// The step of `cargo xtask test`.
@@ -60,7 +62,7 @@ fn with_broker(unit: &str, broker: &Path) -> Result<String, String> {
     Ok(unit.replace(INSTALLED, &broker.display().to_string()))
 }
 
-/// The image that builds is of the version that the repository names.
+/// Checks that the build image matches the repository's toolchain version.
 fn toolchain(workspace: &Workspace) -> Result<(), String> {
     let read = |file: &str| std::fs::read_to_string(workspace.root.join(file)).map_err(|why| format!("{file}: {why}"));
     builds_with(&read(CONTAINERFILE)?, &read(TOOLCHAIN)?)
@@ -92,7 +94,7 @@ fn container(workspace: &Workspace, report: &mut Report) {
     }
     report.pass(1);
     if builder == "buildah" {
-        return report.skip("container version", "buildah builds images and runs none");
+        return report.skip("container version", "buildah cannot run images");
     }
     let mut run = Command::new(builder);
     run.args(["run", "--rm", IMAGE, "version"]);
@@ -103,7 +105,7 @@ fn container(workspace: &Workspace, report: &mut Report) {
     report.check("container version", answered);
 }
 
-/// The first builder that is there and answers.
+/// The first builder that is installed and works.
 fn builder() -> Result<&'static str, String> {
     let mut reasons = Vec::new();
     for (program, works) in BUILDERS {
@@ -122,7 +124,7 @@ fn builder() -> Result<&'static str, String> {
 }
 
 fn last_line(text: &str) -> &str {
-    text.lines().rev().map(str::trim).find(|line| !line.is_empty()).unwrap_or("it gives no reason")
+    text.lines().rev().map(str::trim).find(|line| !line.is_empty()).unwrap_or("no reason given")
 }
 
 #[cfg(test)]
@@ -147,6 +149,6 @@ mod tests {
     #[test]
     fn a_builder_that_does_not_answer_is_named_with_its_last_words() {
         assert_eq!(last_line("Client:\nCannot connect\n\n"), "Cannot connect");
-        assert_eq!(last_line(""), "it gives no reason");
+        assert_eq!(last_line(""), "no reason given");
     }
 }

@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The broker as it is installed: built as a whole, and for what it was seen to do.
+//! Builds the distribution binary with link-time and profile-guided optimization.
 //!
-//! A first build counts how often each branch is taken while `polylog-bench` puts load on it for a few minutes, over loopback. The second puts together what is used
-//! together, and inlines it. Against a build without counts, in turns on 2 cores: 12 to 21 % less processor time a message, 7 to 21 % more of them a
-//! second (`docs/internals/performance.md`, built for its load).
+//! An instrumented build runs under `polylog-bench` for a few minutes, and the final build uses its profile. On 2 cores
+//! this saves 12 to 21% of the CPU time per message and adds 7 to 21% throughput (`docs/internals/performance.md`).
 //!
-//! The counts stay, and serve later builds: what has changed since is built without. `--fresh` takes them anew.
+//! Later builds reuse the profile, so changed code is built without profile data. `--fresh` records a new one.
 //!
-//! Layout: all in `target/profiled/`: `counted/` (what the first build wrote), `counts.profdata`, and `polylog`, the program.
+//! Layout of `target/profiled/`: `counted/` (raw profiles), `counts.profdata` and the program `polylog`.
 
 use crate::process;
 use crate::programs;
@@ -17,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const BUILD: &[&str] = &["build", "--profile", "dist", "--locked", "--package", "node"];
-/// Of each kind of work something; only what needs neither a peer nor another client than our own.
+/// A sample of each kind of workload. None needs a peer or a third-party client.
 const LOADS: [(&str, &[&str]); 2] = [
     ("amqp", &["confirmed-1k", "transient-16b", "fanout-100", "calls-direct", "calls-queue-8", "declare"]),
     ("kafka", &["bulk-128k", "crowd"]),
@@ -26,7 +25,7 @@ const LOADS: [(&str, &[&str]); 2] = [
 /// `cargo xtask dist [--fresh]`.
 ///
 /// # Errors
-/// What was asked is not known, or a program of the toolchain cannot be had.
+/// An argument is unknown, or a toolchain program is missing.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let is_fresh = match arguments {
         [] => false,
@@ -40,10 +39,10 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     Ok(built.is_some())
 }
 
-/// The program; `None` where cargo has said why there is none.
+/// Builds the program. Returns `None` if cargo failed and printed why.
 ///
 /// # Errors
-/// As [`command`].
+/// See [`command`].
 pub fn build(workspace: &Workspace, is_fresh: bool) -> Result<Option<PathBuf>, String> {
     let folder = workspace.target.join("profiled");
     let counts = folder.join("counts.profdata");
@@ -63,7 +62,7 @@ fn count(workspace: &Workspace, folder: &Path, counts: &Path) -> Result<bool, St
     if !process::pass_through(&mut programs::BENCH.command(workspace))? {
         return Ok(false);
     }
-    // Of earlier ones.
+    // Remove old profiles.
     let _ = std::fs::remove_dir_all(&written);
     for (protocol, rows) in LOADS {
         let only = rows.iter().flat_map(|row| ["--only", row]);
@@ -76,7 +75,7 @@ fn count(workspace: &Workspace, folder: &Path, counts: &Path) -> Result<bool, St
     process::pass_through(Command::new(merge).arg("merge").arg("-o").arg(counts).arg(&written))
 }
 
-/// Builds with a flag for the broker only, and not for what runs while it is built: that takes a `--target`, even if it is this machine's.
+/// Applies `flag` to the broker but not to build scripts, which requires an explicit `--target`.
 fn cargo_build(workspace: &Workspace, folder: &Path, flag: &str, path: &Path) -> Result<Option<PathBuf>, String> {
     let host = host(workspace)?;
     let mut flags = OsString::from(flag);
@@ -92,7 +91,7 @@ fn host(workspace: &Workspace) -> Result<String, String> {
     host.map(str::to_owned).ok_or_else(|| format!("rustc names no host: {version}"))
 }
 
-/// The toolchain's own program that reads the counts; another version's would not.
+/// Finds the toolchain's `llvm-profdata`. Other versions cannot read the profiles.
 fn profdata(workspace: &Workspace) -> Result<PathBuf, String> {
     let libraries =
         process::answer(Command::new("rustc").args(["--print", "target-libdir"]).current_dir(&workspace.root))?;
@@ -103,10 +102,7 @@ fn profdata(workspace: &Workspace) -> Result<PathBuf, String> {
             process::pass_through(install.args(["component", "add", "llvm-tools"]).current_dir(&workspace.root))?;
         if !is_there || !program.is_file() {
             let plain = BUILD.join(" ");
-            return Err(format!(
-                "{} is missing; `cargo {plain}` does without, and makes a slower broker",
-                program.display()
-            ));
+            return Err(format!("{} is missing; `cargo {plain}` builds a slower broker without it", program.display()));
         }
     }
     Ok(program)
@@ -117,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_counted_are_rows_that_the_bench_has() {
+    fn the_profiled_workloads_exist() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
         for (protocol, rows) in LOADS {
             let file = root.join("bench/src").join(protocol).join("workload.rs");

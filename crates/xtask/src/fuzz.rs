@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `cargo xtask fuzz`: each target for some seconds, where the tools for it are.
+//! `cargo xtask fuzz`: runs each fuzz target for a fixed time.
 //!
-//! `fuzz/` is a workspace of its own: it needs a nightly compiler and `cargo-fuzz`, and nothing else may. Who asks for fuzzing gets `cargo-fuzz`
-//! installed; `cargo xtask test`, which should not take minutes to compile a tool, skips it where it is not.
+//! `fuzz/` is a separate workspace, because only it may require a nightly compiler and `cargo-fuzz`. This command
+//! installs `cargo-fuzz`. `cargo xtask test` skips fuzzing instead, since the installation takes minutes.
 
 use crate::process;
 use crate::programs;
@@ -10,7 +10,7 @@ use crate::report::Report;
 use crate::workspace::Workspace;
 use std::process::Command;
 
-/// Seconds a target runs when nothing was asked for.
+/// Default run time per target.
 const SECONDS_DEFAULT: u64 = 60;
 
 /// Seconds a target gets inside `cargo xtask test`.
@@ -39,7 +39,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     }
     let known = names(&workspace.read("fuzz/Cargo.toml")?);
     if let Some(other) = targets.iter().find(|target| !known.contains(target)) {
-        return Err(format!("what is {other:?}? (--seconds N, {})", known.join(", ")));
+        return Err(format!("unknown argument {other:?} (--seconds N, {})", known.join(", ")));
     }
     if targets.is_empty() {
         targets = known;
@@ -57,7 +57,7 @@ fn run(workspace: &Workspace, seconds: u64, seed: Option<u64>, targets: &[String
             continue;
         }
         println!("{name}: {seconds} s");
-        // Seeds are committed below corpus/seeds and never written to; what is found goes to corpus/found.
+        // corpus/seeds is committed and read-only. New inputs go to corpus/found.
         let found = format!("fuzz/corpus/found/{target}");
         if let Err(why) = std::fs::create_dir_all(workspace.root.join(&found)) {
             report.fail(&name, &why.to_string());

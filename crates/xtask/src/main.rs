@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `cargo xtask`: everything a developer runs beside `cargo run` and `cargo test`.
+//! `cargo xtask`: all developer commands beyond `cargo run` and `cargo test`.
 //!
-//! Owns: the order of the test steps, the checks of the repository itself, the set-up of other people's clients.
-//! Must not know: the broker's insides. It builds programs, runs them and reads what they print.
+//! Owns: the order of the test steps, the repository checks, and the installation of third-party clients.
+//! Must not know: the broker's internals. It builds programs, runs them and reads their output.
 //!
-//! Standard library and serde_json only, so that it compiles in a few seconds on a cold machine.
+//! It uses only the standard library and serde_json, so that it compiles in a few seconds.
 
 mod conformance;
 mod deploy;
@@ -30,33 +30,33 @@ cargo xtask COMMAND
   test [--list] [--seed N] [--only STEP]...
                                       run every check; the last line counts the results
   test --quick                        format, tidy, and the lints and tests of the changed crates
-  tidy                                the repository's own rules
-  dist [--fresh]                      the broker as it is installed, built for what it does under load: target/profiled/polylog
-  sim [ARGS]                          the simulator (cargo xtask sim --help)
-  torture kill --rounds N [ARGS]      kill -9 under load, then look for what is lost; --planted BUG|all: what must be seen
-  torture power --cuts N [ARGS]       power cuts of a machine (QEMU) under load, then look for what is lost
-  torture rot [--count N]             damage in a stopped data directory: found, or harmless
+  tidy                                check the repository's rules
+  dist [--fresh]                      build the profile-optimized broker: target/profiled/polylog
+  sim [ARGS]                          run the simulator (cargo xtask sim --help)
+  torture kill --rounds N [ARGS]      check for data loss after kill -9; --planted BUG|all tests the check
+  torture power --cuts N [ARGS]       check for data loss after power cuts in QEMU
+  torture rot [--count N]             check that corruption on disk is detected or harmless
   torture disk [--rounds N] [--only PART]
-                                      disks that are full, fail, tear, stall, forget and lose their power (as root)
+                                      test full, failing and stalling disks (as root)
   torture flood [--seconds N] [--only WAVE]
-                                      clients that mean no good against a broker in 512 MiB (as root)
-  torture soak [--minutes N]          mixed load with kills, pauses and cuts for an hour, and a look at what grows
+                                      flood a 512 MiB broker with hostile clients (as root)
+  torture soak [--minutes N]          run a mixed load with faults for an hour, and check for leaks
   bench kafka [--quick] [--only ROW] [--bulk-gb N]
-                                      load, beside Apache Kafka where it can be had, judged by goals
-  bench amqp [--quick] [--only ROW]   the same over AMQP 0-9-1, beside RabbitMQ (as root)
-  bench scale [--quick|--large]       the engine's bounds: 100,000 partitions, 10 GB stored, starts of all kinds; a queue of 100,000,000 messages
+                                      compare with Apache Kafka and check the performance goals
+  bench amqp [--quick] [--only ROW]   compare with RabbitMQ over AMQP 0-9-1 (as root)
+  bench scale [--quick|--large]       measure 100,000 partitions, 10 GB of data, long queues and restarts
   conformance [kafka|amqp] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer]
-                                      real clients against the real broker; the pages are docs/compat/kafka.md, amqp.md;
-                                      with --peer against Apache Kafka, RabbitMQ, whose results stand there beside ours
+                                      test the broker with real clients; results are in docs/compat/;
+                                      --peer tests Apache Kafka or RabbitMQ instead
   peer rabbitmq [--port N] [--management PORT] [--data DIR]
-                                      RabbitMQ itself in the foreground, installed once, to compare with (as root)
-  readme [PAGE]                       runs the blocks of README.md and of the pages in docs/user/
-  fuzz [--seconds N] [TARGET]...      fuzz targets, where a nightly toolchain is
+                                      install RabbitMQ and run it in the foreground (as root)
+  readme [PAGE]                       run the code blocks of README.md and docs/user/
+  fuzz [--seconds N] [TARGET]...      run the fuzz targets (needs a nightly toolchain)
   mutants [--count N] [--seed N] [--minutes N] [--fresh]
-                                      small changes to the log and the spill that a test of the kernel should notice
+                                      mutation-test the WAL and spill code
   nightly [--fresh] [--part N] [--list]
-                                      all of the above that looks for a lost message, for hours, or an N-th of that; goes on
-                                      where it was cut off; the report is target/nightly/COMMIT/report.md
+                                      run all data-loss tests for hours, or one Nth as long; resumes if
+                                      interrupted; the report is target/nightly/COMMIT/report.md
 ";
 
 fn main() -> ExitCode {
@@ -82,7 +82,7 @@ fn main() -> ExitCode {
             print!("{USAGE}");
             Ok(true)
         }
-        other => Err(format!("no command is called {other:?}\n\n{USAGE}")),
+        other => Err(format!("unknown command {other:?}\n\n{USAGE}")),
     });
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
@@ -94,7 +94,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs something that reports, and ends with the line that counts.
+/// Runs checks and prints the totals.
 fn counted(run: impl FnOnce(&mut Report)) -> Result<bool, String> {
     let mut report = Report::default();
     run(&mut report);

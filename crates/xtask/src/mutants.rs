@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `cargo xtask mutants`: small changes to the code of the log and of the spill that some test of the kernel should notice.
+//! `cargo xtask mutants`: mutation testing of the WAL and spill code with the kernel's tests.
 //!
-//! Owns: which code, how large the sample is, which one a seed takes, which tests are worth a mutant's time, what is known already. Must
-//! not know: what a survivor means; that is judged by people, and what they found stands in `docs/reliability.md`.
+//! Owns: the mutated files, sampling, the tests to run, and saved progress.
+//! Must not know: whether a survivor matters. People decide that and record it in `docs/reliability.md`.
 //!
-//! Most of a mutant's time used to be a build from nothing and the few slowest tests. Now the build folder stays (`target/mutants/build`), there
-//! is no debug information, and the slowest tests, which no mutant of this code needs, are left out ([`SKIPPED`]). cargo-mutants deals its
-//! mutants out over many small hands like cards; a seed says which hands make the sample. What a hand came to is written down
-//! (`target/mutants/results.txt`), so a run that was cut off, or that had only some minutes, goes on where it was. `--fresh` forgets all
-//! of it, as one must when code or tests have changed.
+//! To save time, the build directory is reused (`target/mutants/build`), debug information is off, and slow unrelated
+//! tests are skipped ([`SKIPPED`]). cargo-mutants splits the mutants into small shards, called hands here, and the seed
+//! selects some. Results are saved in `target/mutants/results.txt`, so an interrupted run resumes. Use `--fresh` after
+//! the code or the tests change.
 
 use crate::process;
 use crate::programs;
@@ -19,9 +18,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Where a wrong line would lose records.
+/// The code in which a bug would lose records.
 const CODE: &[&str] = &["crates/kernel/src/log/**", "crates/kernel/src/spill/**"];
-/// Half of the time of all tests: those that look at every bit of a layout (which is not the code here), and one that waits for a balance.
+/// These take half of the test time: exhaustive format tests, which cover other code, and one that waits for a steady
+/// state.
 const SKIPPED: &[&str] = &[
     "under_load_without_a_pause_small_segments_do_not_pile_up",
     "every_flipped_bit",
@@ -31,18 +31,18 @@ const SKIPPED: &[&str] = &[
     "a_checkpoint_of_many_pieces_is_read_whole",
 ];
 const COUNT_DEFAULT: usize = 100;
-/// Mutants of a hand: between two notes of what they came to.
+/// Mutants per hand. Progress is saved after each hand.
 const HAND: usize = 4;
-/// A test that does not end is a mutant that was noticed. All of them take 15 s on two processors.
+/// A timeout counts as a caught mutant. The tests normally take 15 s on two cores.
 const TEST_S_MAX: &str = "90";
 const BUILD_S_MAX: &str = "900";
-/// What a mutant may come to: noticed, not noticed, its tests did not end, it does not compile. Files of cargo-mutants with these names.
+/// The outcomes of cargo-mutants, which are also the names of its result files.
 const OUTCOMES: [&str; 4] = ["caught", "missed", "timeout", "unviable"];
-/// How cargo-mutants ends: all were noticed, some survived, a test did not end. Anything else is no run.
+/// Exit codes of a completed run: all caught, some missed, some timed out.
 const RUNS: &[i32] = &[0, 2, 3];
 
-/// `cargo xtask mutants [--count N] [--seed N] [--minutes N] [--fresh]`. True when the sample, or what there was time for, was run: a
-/// survivor is printed and fails nothing, since many change what no caller can see, and only a reader can tell.
+/// `cargo xtask mutants [--count N] [--seed N] [--minutes N] [--fresh]`. Survivors are printed but do not fail the run,
+/// since many have no observable effect.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let (mut count, mut seed, mut minutes) = (COUNT_DEFAULT as u64, 0, u64::MAX);
     let folder = workspace.target.join("mutants");
@@ -57,7 +57,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
                 let _ = fs::remove_file(&results);
                 continue;
             }
-            other => return Err(format!("mutants does not know {other:?}")),
+            other => return Err(format!("unknown argument {other:?}")),
         };
         let number = words.next().ok_or_else(|| format!("{word} needs a number"))?;
         *into = number.parse().map_err(|_| format!("{number:?} is not a number"))?;
@@ -93,14 +93,14 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     Ok(true)
 }
 
-/// What a hand came to: for each mutant one of [`OUTCOMES`], and its name.
+/// The results of one hand: each mutant's outcome and name.
 #[derive(Debug, PartialEq, Eq)]
-struct Ended {
+struct HandResult {
     hand: usize,
     mutants: Vec<(String, String)>,
 }
 
-fn run_hand(workspace: &Workspace, folder: &Path, hand: usize, hands: usize) -> Result<Ended, String> {
+fn run_hand(workspace: &Workspace, folder: &Path, hand: usize, hands: usize) -> Result<HandResult, String> {
     let mut run = mutants(workspace);
     run.args(["--shard", &format!("{hand}/{hands}"), "--sharding", "round-robin"]);
     run.args(["--baseline", "skip", "--timeout", TEST_S_MAX, "--build-timeout", BUILD_S_MAX, "--jobs", "1"]);
@@ -114,7 +114,7 @@ fn run_hand(workspace: &Workspace, folder: &Path, hand: usize, hands: usize) -> 
     if !status.code().is_some_and(|code| RUNS.contains(&code)) {
         return Err(format!("cargo mutants: {status}"));
     }
-    let mut ended = Ended { hand, mutants: Vec::new() };
+    let mut ended = HandResult { hand, mutants: Vec::new() };
     for outcome in OUTCOMES {
         let file = folder.join("mutants.out").join(format!("{outcome}.txt"));
         let names = fs::read_to_string(&file).map_err(|why| format!("{}: {why}", file.display()))?;
@@ -132,7 +132,7 @@ fn mutants(workspace: &Workspace) -> Command {
     command
 }
 
-/// `count` of so many hands, chosen by the seed; the same seed takes the same mutants of the same code.
+/// Selects `count` hands deterministically from the seed.
 fn sample(hands: usize, count: usize, seed: u64) -> Vec<usize> {
     let mut rest: Vec<usize> = (0..hands).collect();
     let mut state = seed;
@@ -150,7 +150,7 @@ fn sample(hands: usize, count: usize, seed: u64) -> Vec<usize> {
 }
 
 /// A line for each hand, and below it one for each of its mutants.
-fn text(known: &[Ended], hands: usize) -> String {
+fn text(known: &[HandResult], hands: usize) -> String {
     let mut text = String::new();
     for ended in known {
         let _ = writeln!(text, "hand {}/{hands}", ended.hand);
@@ -161,14 +161,14 @@ fn text(known: &[Ended], hands: usize) -> String {
     text
 }
 
-/// Hands of another number of hands are of other code, and count for nothing.
-fn read(text: &str, hands: usize) -> Vec<Ended> {
-    let mut known: Vec<Ended> = Vec::new();
+/// Ignores results with a different total of hands, since they come from different code.
+fn read(text: &str, hands: usize) -> Vec<HandResult> {
+    let mut known: Vec<HandResult> = Vec::new();
     for (word, rest) in text.lines().filter_map(|line| line.split_once(' ')) {
         if word == "hand" {
             let of = rest.split_once('/').filter(|(_, of)| of.parse() == Ok(hands));
             let Some(hand) = of.and_then(|(hand, _)| hand.parse().ok()) else { return Vec::new() };
-            known.push(Ended { hand, mutants: Vec::new() });
+            known.push(HandResult { hand, mutants: Vec::new() });
         } else if let Some(ended) = known.last_mut().filter(|_| OUTCOMES.contains(&word)) {
             ended.mutants.push((word.to_owned(), rest.to_owned()));
         }
@@ -191,9 +191,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_is_read_again_unless_it_is_of_other_code() {
+    fn saved_results_are_reused_only_for_the_same_code() {
         let mutants = vec![("missed".to_owned(), "x.rs:1:2: replace + with - in f".to_owned())];
-        let known = vec![Ended { hand: 3, mutants }, Ended { hand: 9, mutants: Vec::new() }];
+        let known = vec![HandResult { hand: 3, mutants }, HandResult { hand: 9, mutants: Vec::new() }];
         assert_eq!(read(&text(&known, 50), 50), known);
         assert!(read(&text(&known, 50), 51).is_empty() && read("nonsense", 50).is_empty());
     }

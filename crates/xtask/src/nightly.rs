@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `cargo xtask nightly`: everything that looks for a lost message, longer than anybody waits for it by day.
+//! `cargo xtask nightly`: long runs of every test that looks for lost messages.
 //!
-//! Owns: which commands, in which order, each one's bound, the report. Must not know: what a command does; it is started as a person would
-//! start it, and its last line is what the report shows.
+//! Owns: the commands, their order and time limits, and the report.
+//! Must not know: what a command does. The report shows its last line of output.
 //!
-//! All of it is bounded to [`MINUTES_MAX`]: a step that runs over its own bound is interrupted (the rigs clear up after themselves) and has
-//! failed; a step that nobody got to is listed as such. What has ended is kept below `target/nightly/COMMIT`, one file a step, so a run that
-//! was cut off goes on where it was when it is started again on the same commit; `--fresh` begins from the start.
+//! The whole run is limited to [`MINUTES_MAX`]. A step that exceeds its own limit is interrupted and fails, and steps
+//! that never started are listed. Results are saved under `target/nightly/COMMIT`, so an interrupted run resumes on the
+//! same commit unless `--fresh` is given.
 //!
-//! `--part N` is a shorter night: seeds, minutes and mutants are an N-th of what they are, and nothing is left out.
+//! `--part N` runs every step with one Nth of the seeds, minutes and mutants.
 
 use crate::process;
 use crate::workspace::Workspace;
@@ -18,15 +18,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// All of it, over all starts of one night.
+/// Total time limit, including resumed runs.
 const MINUTES_MAX: u64 = 240;
-/// From the interrupt until a step is killed.
+/// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
-/// One command of `cargo xtask`. The last word may be a number that a shorter night divides.
+/// One `cargo xtask` command.
 struct Step {
     words: &'static str,
-    /// The number, with the option's name before it.
+    /// An option and its value, which `--part` divides.
     much: Option<(&'static str, u64)>,
     minutes_max: u64,
 }
@@ -40,7 +40,7 @@ const fn more(minutes_max: u64, words: &'static str, option: &'static str, much:
 }
 
 impl Step {
-    /// The command of a night that is so many times as short.
+    /// The command line, with the amount divided by `part`.
     fn command(&self, part: u64) -> String {
         match self.much {
             Some((option, much)) => format!("{} {option} {}", self.words, much.div_ceil(part)),
@@ -73,20 +73,20 @@ const STEPS: &[Step] = &[
 ];
 
 /// How a step ended.
-struct Ended {
+struct StepResult {
     passed: bool,
     seconds: u64,
     /// The last line that it printed.
     said: String,
 }
 
-impl Ended {
+impl StepResult {
     fn to_text(&self) -> String {
         format!("{}\n{}\n{}\n", if self.passed { "passed" } else { "failed" }, self.seconds, self.said)
     }
 
-    /// Nothing for a file that was cut off: the step runs again.
-    fn read(text: &str) -> Option<Ended> {
+    /// Returns `None` for a truncated file, so that the step runs again.
+    fn read(text: &str) -> Option<StepResult> {
         let mut lines = text.lines();
         let passed = match lines.next()? {
             "passed" => true,
@@ -94,7 +94,7 @@ impl Ended {
             _ => return None,
         };
         let seconds = lines.next()?.parse().ok()?;
-        Some(Ended { passed, seconds, said: lines.next()?.to_owned() })
+        Some(StepResult { passed, seconds, said: lines.next()?.to_owned() })
     }
 }
 
@@ -108,9 +108,9 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
             "--list" => is_listed = true,
             "--part" => {
                 let number = words.next().and_then(|word| word.parse().ok()).filter(|part| *part > 0);
-                part = number.ok_or("--part wants a number")?;
+                part = number.ok_or("--part needs a number")?;
             }
-            other => return Err(format!("nightly does not know {other:?}")),
+            other => return Err(format!("unknown argument {other:?}")),
         }
     }
     if is_listed {
@@ -125,9 +125,9 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
     fs::create_dir_all(&folder).map_err(|why| format!("{}: {why}", folder.display()))?;
     let itself = std::env::current_exe().map_err(|why| why.to_string())?;
     let commands: Vec<String> = STEPS.iter().map(|step| step.command(part)).collect();
-    let mut ended: Vec<Option<Ended>> = Vec::new();
+    let mut ended: Vec<Option<StepResult>> = Vec::new();
     for command in &commands {
-        ended.push(fs::read_to_string(place(&folder, command)).ok().and_then(|text| Ended::read(&text)));
+        ended.push(fs::read_to_string(place(&folder, command)).ok().and_then(|text| StepResult::read(&text)));
     }
     for (at, (step, command)) in STEPS.iter().zip(&commands).enumerate() {
         if ended[at].is_some() {
@@ -160,11 +160,11 @@ fn with_seed(command: &str, seed: u128) -> String {
     }
 }
 
-/// Of a tree with changes that are not committed no report is made: nobody could say later what it speaks of.
+/// Fails if there are uncommitted changes, because a report must refer to a commit.
 fn commit(workspace: &Workspace) -> Result<String, String> {
     let git = |words: &[&str]| process::answer(Command::new("git").args(words).current_dir(&workspace.root));
     if !git(&["status", "--porcelain"])?.trim().is_empty() {
-        return Err("there are changes that are not committed: a report names a commit".to_owned());
+        return Err("commit your changes first: a report refers to a commit".to_owned());
     }
     Ok(git(&["rev-parse", "--short", "HEAD"])?.trim().to_owned())
 }
@@ -173,7 +173,7 @@ fn place(folder: &Path, command: &str) -> PathBuf {
     folder.join(command.replace(' ', "_"))
 }
 
-fn run(workspace: &Workspace, itself: &Path, words: &str, minutes_max: u64) -> Ended {
+fn run(workspace: &Workspace, itself: &Path, words: &str, minutes_max: u64) -> StepResult {
     let begun = Instant::now();
     let mut command = Command::new("timeout");
     command
@@ -185,16 +185,16 @@ fn run(workspace: &Workspace, itself: &Path, words: &str, minutes_max: u64) -> E
     let took = begun.elapsed();
     let said = kept.output.lines().rev().map(str::trim).find(|line| !line.is_empty()).unwrap_or("nothing");
     let over = took >= Duration::from_secs(minutes_max * 60);
-    let said = if over { format!("over its {minutes_max} min; {said}") } else { said.to_owned() };
-    Ended { passed: kept.ok, seconds: took.as_secs(), said }
+    let said = if over { format!("timed out after {minutes_max} min; {said}") } else { said.to_owned() };
+    StepResult { passed: kept.ok, seconds: took.as_secs(), said }
 }
 
-fn write_report(folder: &Path, commit: &str, commands: &[String], ended: &[Option<Ended>]) -> Result<(), String> {
+fn write_report(folder: &Path, commit: &str, commands: &[String], ended: &[Option<StepResult>]) -> Result<(), String> {
     let place = folder.join("report.md");
     fs::write(&place, report(commit, commands, ended)).map_err(|why| format!("{}: {why}", place.display()))
 }
 
-fn report(commit: &str, commands: &[String], ended: &[Option<Ended>]) -> String {
+fn report(commit: &str, commands: &[String], ended: &[Option<StepResult>]) -> String {
     let mut text =
         format!("# Nightly run of {commit}\n\n| command | outcome | took | its last line |\n|---|---|---|---|\n");
     for ((step, command), ended) in STEPS.iter().zip(commands).zip(ended) {
@@ -207,7 +207,7 @@ fn report(commit: &str, commands: &[String], ended: &[Option<Ended>]) -> String 
                 step.minutes_max * 60,
                 ended.said.replace('|', "\\|")
             ),
-            None => writeln!(text, "| `cargo xtask {command}` | not begun | | |"),
+            None => writeln!(text, "| `cargo xtask {command}` | not started | | |"),
         };
     }
     text
@@ -236,21 +236,21 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_is_read_again_and_what_was_cut_off_is_not() {
-        let ended = Ended { passed: true, seconds: 61, said: "0 lost | 0 moved".to_owned() };
+    fn complete_results_are_read_and_truncated_ones_ignored() {
+        let ended = StepResult { passed: true, seconds: 61, said: "0 lost | 0 moved".to_owned() };
         let text = ended.to_text();
-        assert!(Ended::read(&text).is_some_and(|read| read.passed && read.seconds == 61));
-        assert!(Ended::read("passed\n61\n").is_none());
-        assert!(Ended::read("pas").is_none());
+        assert!(StepResult::read(&text).is_some_and(|read| read.passed && read.seconds == 61));
+        assert!(StepResult::read("passed\n61\n").is_none());
+        assert!(StepResult::read("pas").is_none());
     }
 
     #[test]
-    fn the_report_tells_failures_and_what_nobody_got_to() {
-        let mut ended: Vec<Option<Ended>> = STEPS.iter().map(|_| None).collect();
-        ended[0] = Some(Ended { passed: false, seconds: 2, said: "1 failed".to_owned() });
+    fn the_report_lists_failed_and_unstarted_steps() {
+        let mut ended: Vec<Option<StepResult>> = STEPS.iter().map(|_| None).collect();
+        ended[0] = Some(StepResult { passed: false, seconds: 2, said: "1 failed".to_owned() });
         let commands: Vec<String> = STEPS.iter().map(|step| step.command(1)).collect();
         let text = report("abc", &commands, &ended);
         assert!(text.contains("| `cargo xtask test` | **failed** | 2 s of 2700 | 1 failed |"), "{text}");
-        assert!(text.contains("| `cargo xtask sim --planted` | not begun | | |"), "{text}");
+        assert!(text.contains("| `cargo xtask sim --planted` | not started | | |"), "{text}");
     }
 }

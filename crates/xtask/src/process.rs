@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs other programs: either with what they print passed through, or with it kept in a log and in memory.
+//! Runs programs, either passing their output through or capturing it.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -7,26 +7,26 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
-/// What became of a program whose output was kept.
-pub struct Kept {
+/// The exit status and captured output of a program.
+pub struct Captured {
     pub ok: bool,
-    /// Standard output and standard error, line by line as they came.
+    /// Standard output and standard error, interleaved by line.
     pub output: String,
 }
 
-impl Kept {
-    /// For a step that is one check.
+impl Captured {
+    /// Converts to the outcome of a single check.
     pub fn into_check(self) -> Result<(), String> {
         if self.ok { Ok(()) } else { Err(self.output) }
     }
 }
 
-/// Runs to the end, keeping the output in `log` and in memory. `each_line` sees every line as it comes.
+/// Runs a program, capturing its output in `log` and in memory. Calls `each_line` as lines arrive.
 ///
-/// A program that cannot be started is an outcome like any other: not ok, with the reason as its output.
-pub fn keep(command: &mut Command, log: &Path, mut each_line: impl FnMut(&str) + Send) -> Kept {
+/// A failure to start is reported as a failed run, with the reason as its output.
+pub fn keep(command: &mut Command, log: &Path, mut each_line: impl FnMut(&str) + Send) -> Captured {
     let shown = shown(command);
-    let failed = |why: String| Kept { ok: false, output: format!("{shown}: {why}") };
+    let failed = |why: String| Captured { ok: false, output: format!("{shown}: {why}") };
     let mut file = match File::create(log) {
         Ok(file) => file,
         Err(why) => return failed(format!("cannot write {}: {why}", log.display())),
@@ -65,13 +65,13 @@ pub fn keep(command: &mut Command, log: &Path, mut each_line: impl FnMut(&str) +
             if !status.success() {
                 output.push_str(&format!("({shown}: {status})\n"));
             }
-            Kept { ok: status.success(), output }
+            Captured { ok: status.success(), output }
         }
         Err(why) => failed(why.to_string()),
     }
 }
 
-/// Runs to the end with the terminal as it is. True when the program ended well.
+/// Runs a program with inherited output. Returns true if it succeeded.
 pub fn pass_through(command: &mut Command) -> Result<bool, String> {
     let shown = shown(command);
     command.status().map(|status| status.success()).map_err(|why| format!("{shown}: {why}"))
@@ -97,13 +97,13 @@ pub fn lower_thread_priority() -> Result<(), String> {
     answer(Command::new("renice").args(["19", "-p"]).args(thread.file_name())).map(drop)
 }
 
-/// Where a program of that name stands in `PATH`.
+/// Finds a program in `PATH`.
 pub fn which(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| file.is_file())
 }
 
-/// As one would type it.
+/// Formats a command line.
 fn shown(command: &Command) -> String {
     let mut words = vec![command.get_program().to_string_lossy().into_owned()];
     words.extend(command.get_args().map(|word| word.to_string_lossy().into_owned()));

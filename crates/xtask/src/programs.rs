@@ -52,17 +52,17 @@ impl Build {
     }
 }
 
-/// Where the broker is once built.
+/// The path of the built broker.
 pub fn broker(workspace: &Workspace) -> PathBuf {
     workspace.program("release", "polylog")
 }
 
-/// Where `polylog-bench` is once built.
+/// The path of the built `polylog-bench`.
 pub fn bench_program(workspace: &Workspace) -> PathBuf {
     workspace.program("release", "polylog-bench")
 }
 
-/// Where the simulator is once built.
+/// The path of the built simulator.
 pub fn sim_program(workspace: &Workspace) -> PathBuf {
     workspace.program("release", "polylog-sim")
 }
@@ -77,7 +77,7 @@ pub fn sim(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> 
 
 /// `cargo xtask bench ARGS`.
 pub fn bench(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    // The tables are made of what was measured before.
+    // `table` uses recorded results and needs no broker build.
     let is_table = arguments.first().is_some_and(|word| word == "table");
     with_bench(
         workspace,
@@ -86,7 +86,8 @@ pub fn bench(workspace: &Workspace, arguments: &[String]) -> Result<bool, String
     )
 }
 
-/// `cargo xtask torture ARGS`. With `--planted BUG` the broker is built with its bugs, in a folder of its own, so that the one that is kept stays clean.
+/// `cargo xtask torture ARGS`. `--planted BUG` builds the broker in a separate directory, so the normal binary stays
+/// free of planted bugs.
 pub fn torture(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let planted = arguments.iter().any(|word| word == "--planted" || word.starts_with("--planted="));
     with_bench(workspace, arguments, || if planted { planted_broker(workspace) } else { clean_broker(workspace) })
@@ -104,17 +105,17 @@ fn with_bench(
     process::pass_through(&mut bench_command(workspace, &broker, arguments))
 }
 
-/// `cargo xtask peer NAME ARGS`: another broker in the foreground, by its script in `bench/peers/`.
+/// `cargo xtask peer NAME ARGS`: runs another broker in the foreground, using its script in `bench/peers/`.
 pub fn peer(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
-    let Some((name, rest)) = arguments.split_first() else { return Err("which peer? (rabbitmq)".to_string()) };
+    let Some((name, rest)) = arguments.split_first() else { return Err("expected a peer name (rabbitmq)".to_string()) };
     let script = workspace.root.join("bench").join("peers").join(format!("{name}.sh"));
     if !script.is_file() {
-        return Err(format!("no peer is called {name:?} (rabbitmq)"));
+        return Err(format!("unknown peer {name:?} (rabbitmq)"));
     }
     process::pass_through(Command::new(script).args(rest))
 }
 
-/// `polylog-bench` told where the broker is.
+/// A `polylog-bench` command for the given broker binary.
 pub fn bench_command(workspace: &Workspace, broker: &Path, arguments: &[String]) -> Command {
     let mut command = Command::new(bench_program(workspace));
     command.args(arguments).arg("--polylog").arg(broker).current_dir(&workspace.root);
@@ -132,10 +133,10 @@ fn planted_broker(workspace: &Workspace) -> Result<Option<PathBuf>, String> {
     Ok(process::pass_through(&mut build)?.then(|| target.join("release").join("polylog")))
 }
 
-/// A tool of cargo's, installed below `target` where the machine has none.
+/// Installs a cargo tool under `target`, unless it is already available.
 ///
 /// # Errors
-/// What cargo said.
+/// Cargo's output.
 pub fn install(workspace: &Workspace, tool: &str) -> Result<(), String> {
     let place = tools(workspace);
     if process::which(tool).is_some() || place.join("bin").join(tool).is_file() {
@@ -146,11 +147,11 @@ pub fn install(workspace: &Workspace, tool: &str) -> Result<(), String> {
     if process::pass_through(command.arg(&place))? { Ok(()) } else { Err(format!("{tool} could not be installed")) }
 }
 
-/// A command that finds what [`install`] has installed.
+/// Adds the tools from [`install`] to a command's `PATH`.
 pub fn with_installed(workspace: &Workspace, command: &mut Command) {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain([tools(workspace).join("bin")]);
-    // Only a folder with a colon in its name cannot be joined; then what is in PATH is all there is.
+    // Joining fails only if a directory name contains a colon. PATH then stays unchanged.
     if let Ok(path) = std::env::join_paths(folders) {
         command.env("PATH", path);
     }

@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs the blocks of README.md, and of the pages in `docs/user/` that have any, exactly as they stand there.
+//! Runs the code blocks of README.md and `docs/user/` exactly as written.
 //!
-//! A comment before each block says how its outcome is judged:
+//! A comment before each block says how it is checked:
 //! ```text
-//! <!-- tested: ends well -->           every line is run by bash, which must end with 0
-//! <!-- tested: prints -->              ends well, and prints to the letter what the next block (```text) shows
-//! <!-- tested: server -->              runs on in the background until the block that kills it; the next block waits for port 9092
-//! <!-- tested: same lines -->          what it prints is one line, repeated: two sums that must be equal
-//! <!-- tested: kills the server -->    ends well, and the server's process is gone
+//! <!-- tested: ends well -->           bash runs the block and must exit with 0
+//! <!-- tested: prints -->              succeeds and prints exactly the next block (```text)
+//! <!-- tested: server -->              runs in the background; the next block waits for port 9092
+//! <!-- tested: same lines -->          all output lines are equal, such as two checksums
+//! <!-- tested: kills the server -->    succeeds, and the server has exited
 //! <!-- tested: is this command -->     `cargo xtask test` itself
-//! <!-- not run: WHY -->                is for readers only
+//! <!-- not run: WHY -->                for readers only
 //! ```
-//! In README.md every block has such a comment, in the other pages every one that is marked as `sh`.
-//! The blocks use the ports and process names that a user would. So that they meet no other broker and hit no other process, each
-//! page runs in network and process namespaces of its own, with a data directory of its own (`POLYLOG_DATA_DIR`). `polylog` is on
-//! the path, as if it had been installed.
+//! Every block in README.md needs such a comment. In other pages, only `sh` blocks do.
+//!
+//! The blocks use default ports and process names. Each page therefore runs in its own network and process namespaces,
+//! with its own `POLYLOG_DATA_DIR` and with `polylog` in `PATH`.
 
 use crate::conformance::{self, Missing};
 use crate::process;
@@ -29,19 +29,19 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const PAGE: &str = "README.md";
-/// Pages below it are run if they have something that runs.
+/// Pages in this directory are run if they have tested blocks.
 const MORE_PAGES: &str = "docs/user/";
-/// What blocks use beside the broker: a word that stands in them, and the system's package that brings it.
+/// Other programs that blocks use, and their system packages.
 const SYSTEM_PROGRAMS: [(&str, &str); 2] = [("kcat", "kcat"), ("amqp-publish", "amqp-tools")];
 const TESTED: &str = "<!-- tested: ";
 const NOT_RUN: &str = "<!-- not run: ";
 const SERVER_ADDRESS: &str = "127.0.0.1:9092";
-/// Includes a build, should none have been made before.
+/// Allows time for a first build.
 const SERVER_READY_S_MAX: u64 = 900;
 const POLL_MS: u64 = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Judged {
+enum Expectation {
     EndsWell,
     Prints,
     Server,
@@ -51,15 +51,15 @@ enum Judged {
     NotRun,
 }
 
-impl Judged {
-    fn named(name: &str) -> Option<Judged> {
+impl Expectation {
+    fn named(name: &str) -> Option<Expectation> {
         Some(match name {
-            "ends well" => Judged::EndsWell,
-            "prints" => Judged::Prints,
-            "server" => Judged::Server,
-            "same lines" => Judged::SameLines,
-            "kills the server" => Judged::KillsTheServer,
-            "is this command" => Judged::IsThisCommand,
+            "ends well" => Expectation::EndsWell,
+            "prints" => Expectation::Prints,
+            "server" => Expectation::Server,
+            "same lines" => Expectation::SameLines,
+            "kills the server" => Expectation::KillsTheServer,
+            "is this command" => Expectation::IsThisCommand,
             _ => return None,
         })
     }
@@ -67,10 +67,10 @@ impl Judged {
 
 #[derive(Debug, PartialEq, Eq)]
 struct Block {
-    /// Of the opening fence, from 1.
+    /// Line number of the opening fence, starting at 1.
     line: usize,
-    /// `None`: nothing (or nothing known) says how it is tested.
-    judged: Option<Judged>,
+    /// `None` if the marker is missing or unknown.
+    judged: Option<Expectation>,
     is_shell: bool,
     text: String,
 }
@@ -104,8 +104,8 @@ fn blocks(page: &str) -> Vec<Block> {
                 let after = |start| before.strip_prefix(start).and_then(|rest: &str| rest.strip_suffix(" -->"));
                 let is_shell = trimmed == "```sh";
                 let judged = match after(TESTED) {
-                    Some(name) => Judged::named(name).filter(|_| is_shell),
-                    None => after(NOT_RUN).map(|_| Judged::NotRun),
+                    Some(name) => Expectation::named(name).filter(|_| is_shell),
+                    None => after(NOT_RUN).map(|_| Expectation::NotRun),
                 };
                 open = Some(Block { line: index + 1, judged, is_shell, text: String::new() });
             }
@@ -120,7 +120,7 @@ fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
-/// For tidy: blocks that no run of [`step`] would run.
+/// Lists the blocks that [`step`] would not run, for tidy.
 pub fn untested_blocks(texts: &[Text]) -> Vec<String> {
     let Some(page) = texts.iter().find(|text| text.path == PAGE) else {
         return vec![format!("{PAGE}: missing")];
@@ -131,7 +131,7 @@ pub fn untested_blocks(texts: &[Text]) -> Vec<String> {
         let path = &page.path;
         let blocks = blocks(&page.text);
         if blocks.is_empty() {
-            findings.push(format!("{path}: no block that runs"));
+            findings.push(format!("{path}: no tested block"));
         }
         for (at, block) in blocks.iter().enumerate() {
             let line = block.line;
@@ -139,11 +139,11 @@ pub fn untested_blocks(texts: &[Text]) -> Vec<String> {
                 None if block.is_shell || path == PAGE => {
                     findings.push(format!("{path}:{line}: no `<!-- tested: … -->` before the block"));
                 }
-                Some(Judged::IsThisCommand) if block.text.trim() != "cargo xtask test" => {
-                    findings.push(format!("{path}:{line}: only `cargo xtask test` is this command"));
+                Some(Expectation::IsThisCommand) if block.text.trim() != "cargo xtask test" => {
+                    findings.push(format!("{path}:{line}: only `cargo xtask test` may be marked `is this command`"));
                 }
-                Some(Judged::Prints) if shown_after(&blocks, at).is_none() => {
-                    findings.push(format!("{path}:{line}: no block after it shows what it prints"));
+                Some(Expectation::Prints) if shown_after(&blocks, at).is_none() => {
+                    findings.push(format!("{path}:{line}: the block with the expected output is missing"));
                 }
                 _ => {}
             }
@@ -152,7 +152,7 @@ pub fn untested_blocks(texts: &[Text]) -> Vec<String> {
     findings
 }
 
-/// What the block after this one shows.
+/// The expected output in the following block.
 fn shown_after(blocks: &[Block], at: usize) -> Option<&str> {
     blocks.get(at + 1).filter(|block| !block.is_shell).map(|block| block.text.as_str())
 }
@@ -179,9 +179,9 @@ fn run_pages(workspace: &Workspace, report: &mut Report, only: Option<&str>) {
     };
     pages.retain(|(path, _)| only.is_none_or(|only| path == only));
     if pages.is_empty() {
-        return report.fail("readme", "no such page has a block that runs");
+        return report.fail("readme", "no page of that name has a tested block");
     }
-    // Looked for once, and only if a page needs it.
+    // Look up each program once, and only if a page needs it.
     let needed = SYSTEM_PROGRAMS.iter().filter(|(name, _)| pages.iter().any(|(_, text)| text.contains(name)));
     let found: Vec<_> = needed.map(|(name, package)| (*name, conformance::system_program(name, package))).collect();
     for (path, text) in &pages {
@@ -205,7 +205,7 @@ fn run_pages(workspace: &Workspace, report: &mut Report, only: Option<&str>) {
     }
 }
 
-/// A command that runs another in fresh namespaces, tried once.
+/// Finds a working command for running a program in new namespaces.
 fn namespaces() -> Result<Command, String> {
     let fresh = ["--net", "--pid", "--fork", "--mount-proc", "--kill-child"];
     let ways: [&[&str]; 2] = [&[], &["--user", "--map-root-user"]];
@@ -221,7 +221,7 @@ fn namespaces() -> Result<Command, String> {
             Err(why) => reason = why.trim().replace('\n', " "),
         }
     }
-    Err(format!("namespaces of its own cannot be made here ({reason})"))
+    Err(format!("cannot create private namespaces ({reason})"))
 }
 
 fn run_in_namespaces(workspace: &Workspace, command: &mut Command, page: &str, report: &mut Report) {
@@ -274,17 +274,17 @@ fn inside(workspace: &Workspace, page: &str) -> Result<bool, String> {
         shell.env("POLYLOG_DATA_DIR", &data).env("PATH", &path);
         shell.current_dir(&workspace.root).stdin(Stdio::null());
         let outcome = match block.judged {
-            // Shown, not run; tidy knows which may be.
-            None | Some(Judged::NotRun) => continue,
-            Some(Judged::IsThisCommand) => Ok(()),
-            Some(Judged::Prints) => ends_well(&mut shell).and_then(|output| {
-                let shown = shown_after(&blocks, at).ok_or("no block after it shows what it prints")?;
+            // Tidy checks which blocks may be skipped.
+            None | Some(Expectation::NotRun) => continue,
+            Some(Expectation::IsThisCommand) => Ok(()),
+            Some(Expectation::Prints) => ends_well(&mut shell).and_then(|output| {
+                let shown = shown_after(&blocks, at).ok_or("the block with the expected output is missing")?;
                 if output == shown { Ok(()) } else { Err(format!("it prints\n{output}and the page shows\n{shown}")) }
             }),
-            Some(Judged::Server) => start(&mut shell, workspace).map(|child| server = Some(child)),
-            Some(Judged::EndsWell) => ends_well(&mut shell).map(drop),
-            Some(Judged::SameLines) => ends_well(&mut shell).and_then(|output| same_lines(&output)),
-            Some(Judged::KillsTheServer) => ends_well(&mut shell).and_then(|_| gone(server.take())),
+            Some(Expectation::Server) => start(&mut shell, workspace).map(|child| server = Some(child)),
+            Some(Expectation::EndsWell) => ends_well(&mut shell).map(drop),
+            Some(Expectation::SameLines) => ends_well(&mut shell).and_then(|output| same_lines(&output)),
+            Some(Expectation::KillsTheServer) => ends_well(&mut shell).and_then(|_| gone(server.take())),
         };
         match outcome {
             Ok(()) => println!("passed: {name}"),
@@ -373,9 +373,14 @@ not run
         assert_eq!(found.len(), 3);
         assert_eq!(
             found[0],
-            Block { line: 3, judged: Some(Judged::Server), is_shell: true, text: "cargo run --release\n".to_string() }
+            Block {
+                line: 3,
+                judged: Some(Expectation::Server),
+                is_shell: true,
+                text: "cargo run --release\n".to_string()
+            }
         );
-        assert_eq!(found[1].judged, Some(Judged::SameLines));
+        assert_eq!(found[1].judged, Some(Expectation::SameLines));
         assert_eq!(found[1].text, "echo a\necho a\n");
         assert_eq!(found[2].judged, None);
     }
@@ -389,7 +394,7 @@ not run
     }
 
     #[test]
-    fn other_pages_are_held_to_what_they_promise() {
+    fn pages_with_tested_blocks_need_markers_on_all_shell_blocks() {
         let readme = || made_up(PAGE, "<!-- tested: ends well -->\n```sh\ntrue\n```\n");
         let other = |text: &str| untested_blocks(&[readme(), made_up("docs/user/a.md", text)]);
         let tested = "<!-- tested: ends well -->\n```sh\ntrue\n```\n";

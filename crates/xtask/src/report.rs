@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What passed, what failed and why, what was skipped and because of what.
+//! Collects passes, failures and skips with their reasons.
 
 use std::fmt::Write as _;
 
-/// Lines of a failure's detail that are printed; the rest stands in the step's log.
+/// Maximum lines printed per failure. The step's log has the rest.
 const DETAIL_LINES_MAX: usize = 120;
 
-/// Counts, printing failures and skips as they come.
+/// Counts results, and prints failures and skips immediately.
 #[derive(Default)]
 pub struct Report {
     pub passed: usize,
@@ -19,13 +19,13 @@ impl Report {
         self.passed += count;
     }
 
-    /// Counts one failure and shows the end of its detail, which is where tools say what was wrong.
+    /// Counts a failure and prints the end of its output, where tools report errors.
     pub fn fail(&mut self, name: &str, detail: &str) {
         println!("failed: {name}");
         let lines: Vec<&str> = detail.trim_end().lines().collect();
         let from = lines.len().saturating_sub(DETAIL_LINES_MAX);
         if from > 0 {
-            println!("    ({from} lines before these are left out)");
+            println!("    ({from} earlier lines omitted)");
         }
         for line in &lines[from..] {
             println!("    {line}");
@@ -50,7 +50,7 @@ impl Report {
         self.failed.is_empty()
     }
 
-    /// Adds what a step counted for itself.
+    /// Merges another report into this one.
     pub fn absorb(&mut self, other: Report) {
         self.passed += other.passed;
         self.failed.extend(other.failed);
@@ -62,7 +62,7 @@ impl Report {
         format!("{} passed, {} failed, {} skipped", self.passed, self.failed.len(), self.skipped.len())
     }
 
-    /// What a reader of a long log wants to find at its end.
+    /// Lists the skips and failures again, for the end of a long log.
     pub fn recapitulation(&self) -> String {
         let mut text = String::new();
         for (name, reason) in &self.skipped {

@@ -182,14 +182,14 @@ fn unit(Run { workspace, seed, packages }: &Run, report: &mut Report) {
     if !kept.ok && report.clean() {
         report.fail("unit", &kept.output);
     } else if !kept.ok {
-        // The failures were named by name; what they said stands at the end of the output.
+        // The failed tests are already listed. Print their output too.
         println!("{}", failure_text(&kept.output));
     } else if report.passed == 0 {
         report.fail("unit", "no test was run");
     }
 }
 
-/// Reads what test programs print: `test NAME ... ok`, `FAILED`, `ignored` with its reason, and their closing lines.
+/// Counts passed, failed and ignored tests in libtest's output.
 fn count_tests(output: &str, report: &mut Report) {
     for line in output.lines() {
         if let Some(counts) = line.strip_prefix("test result: ") {
@@ -205,7 +205,7 @@ fn count_tests(output: &str, report: &mut Report) {
     }
 }
 
-/// The number that stands before `word`.
+/// The number before `word`.
 fn count_before(text: &str, word: &str) -> usize {
     let Some((before, _)) = text.split_once(word) else { return 0 };
     let digits = before.rsplit(|letter: char| !letter.is_ascii_digit()).next().unwrap_or("");
@@ -262,7 +262,7 @@ fn sim(Run { workspace, seed, .. }: &Run, report: &mut Report) {
 
 /// Rounds inside `cargo xtask test`.
 const TORTURE_ROUNDS: &str = "10";
-/// Pieces of damage at rest in the torture step.
+/// Number of corruptions in the torture step.
 const TORTURE_PIECES: &str = "60";
 
 fn torture(Run { workspace, seed, .. }: &Run, report: &mut Report) {
@@ -303,7 +303,7 @@ test result: ok. 40 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fin
 ";
 
     #[test]
-    fn what_test_programs_print_is_counted_and_named() {
+    fn test_output_is_counted_and_failures_are_named() {
         let mut report = Report::default();
         count_tests(OUTPUT, &mut report);
         assert_eq!(report.last_line(), "41 passed, 1 failed, 1 skipped");

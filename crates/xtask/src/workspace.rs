@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Where things are: the root, what cargo says of the packages, the build's folder, the files that belong to the project.
+//! Locates the workspace root, the build directory, cargo's metadata and the project's files.
 
 use crate::process;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// See the module.
+/// The paths and metadata of the workspace.
 pub struct Workspace {
     pub root: PathBuf,
-    /// Where cargo puts what it builds.
+    /// Cargo's target directory.
     pub target: PathBuf,
-    /// Logs of the steps and other things of ours below `target`.
+    /// The directory under `target` for step logs and other xtask files.
     pub scratch: PathBuf,
     /// `cargo metadata`, with dependencies.
     pub metadata: Value,
@@ -32,24 +32,24 @@ impl Workspace {
         Ok(Workspace { root, target, scratch, metadata })
     }
 
-    /// `cargo` with the workspace as its place.
+    /// A `cargo` command that runs in the workspace root.
     pub fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(cargo());
         command.args(arguments).current_dir(&self.root);
         command
     }
 
-    /// Where a step's output goes.
+    /// The path of a step's log.
     pub fn log(&self, name: &str) -> PathBuf {
         self.scratch.join(format!("{}.log", name.replace([' ', '/'], "-")))
     }
 
-    /// A program of ours built in a profile (`release`, `debug`).
+    /// The path of a program built with `profile` (`release` or `debug`).
     pub fn program(&self, profile: &str, name: &str) -> PathBuf {
         self.target.join(profile).join(name)
     }
 
-    /// Files that are committed or would be, as paths from the root, sorted.
+    /// The sorted relative paths of all files that Git tracks or does not ignore.
     pub fn files(&self) -> Result<Vec<String>, String> {
         let text = process::answer(
             Command::new("git")
@@ -63,7 +63,7 @@ impl Workspace {
         Ok(files)
     }
 
-    /// A file of the project as text.
+    /// Reads a project file.
     pub fn read(&self, file: &str) -> Result<String, String> {
         std::fs::read_to_string(self.root.join(file)).map_err(|why| format!("{file}: {why}"))
     }

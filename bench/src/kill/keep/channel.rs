@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One AMQP channel as keepers use it: a method and its answer, messages whose bodies are numbers, everything published told about
-//! before anything else is done.
+//! A synchronous AMQP channel for keepers. Message bodies encode a number.
 //!
-//! Owns: what the channel was asked for, how often each method was sent. Must not know: what is kept.
+//! Owns: the channel's mode and a count of each method sent.
+//! Must not know: the keepers' objects.
 
 use super::super::shared::Shared;
 use super::{Fault, Link};
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 const NOT_FOUND: u16 = 404;
 
-/// What clients ask of a channel, and keepers do.
+/// The channel methods that clients use. The keepers cover all of them.
 const ASKED: [(Method, &str); 22] = [
     (frames::EXCHANGE_DECLARE, "exchange.declare"),
     (frames::EXCHANGE_DELETE, "exchange.delete"),
@@ -39,7 +39,7 @@ const ASKED: [(Method, &str); 22] = [
     (frames::TX_ROLLBACK, "tx.rollback"),
 ];
 
-/// A count over all channels of this program.
+/// Counts across all channels of this process.
 static SENT: [AtomicU64; ASKED.len()] = [const { AtomicU64::new(0) }; ASKED.len()];
 
 /// How often each method was sent so far.
@@ -59,32 +59,32 @@ enum Mode {
     Transactions,
 }
 
-/// See the module.
+/// A connection with one open channel.
 pub struct Channel {
     connection: Connection,
     mode: Option<Mode>,
-    /// Tags of what was published, with confirms: the last, and those that are not told about.
+    /// In confirm mode: the last publish tag, and the tags not yet confirmed.
     published: u64,
     unconfirmed: Vec<u64>,
 }
 
-/// A message as it came.
+/// A received message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message {
     pub tag: u64,
-    /// `None`: nobody of this program sent such a body.
+    /// `None` if this program never sent such a body.
     pub number: Option<u64>,
 }
 
-/// One in the course of coming.
+/// A partly received message.
 #[derive(Default)]
-struct Coming {
+struct PartialMessage {
     tag: u64,
     left_bytes: u64,
     body: Vec<u8>,
 }
 
-impl Coming {
+impl PartialMessage {
     fn take(&mut self, frame: Frame<'_>) -> Option<Message> {
         match frame {
             Frame::Header { body_bytes, .. } => self.left_bytes = body_bytes,
@@ -115,12 +115,12 @@ impl Link for Channel {
 }
 
 impl Channel {
-    /// Asks for confirms. True on a channel that had not: it is a new one.
+    /// Enables confirms. Returns true if they were off, which means that the channel is new.
     pub fn confirms(&mut self) -> Result<bool, LinkError> {
         self.ask_for(Mode::Confirms, frames::CONFIRM_SELECT, &Arguments::default().u8(0), frames::CONFIRM_SELECT_OK)
     }
 
-    /// Asks for transactions.
+    /// Enables transactions.
     pub fn transactions(&mut self) -> Result<bool, LinkError> {
         self.ask_for(Mode::Transactions, frames::TX_SELECT, &Arguments::default(), frames::TX_SELECT_OK)
     }
@@ -134,19 +134,19 @@ impl Channel {
         Ok(true)
     }
 
-    /// Sends a method and waits for its answer, whose arguments are given back.
+    /// Sends a method and returns the arguments of its reply.
     pub fn call(&mut self, method: Method, arguments: &Arguments, answer: Method) -> Result<Vec<u8>, LinkError> {
         count(method);
         self.connection.call(method, arguments, answer)
     }
 
-    /// Sends a method that has no answer, with the next that has one.
+    /// Buffers a method that has no reply. It is sent with the next call.
     pub fn send(&mut self, method: Method, arguments: &Arguments) {
         count(method);
         frames::put_method(&mut self.connection.out, method, arguments);
     }
 
-    /// The answer to a question about what may not be there. `None`: it is not.
+    /// Queries an object. Returns `None` if it does not exist.
     pub fn find(
         &mut self,
         method: Method,
@@ -170,12 +170,12 @@ impl Channel {
         }
     }
 
-    /// Publishes a persistent, mandatory message of that number.
+    /// Publishes a persistent, mandatory message with this number.
     pub fn publish(&mut self, exchange: &str, key: &str, number: u64, body_bytes: usize) {
         self.publish_later(exchange, key, number, body_bytes, None);
     }
 
-    /// The same, to an exchange that delays it.
+    /// Publishes with an optional delay header.
     pub fn publish_later(&mut self, exchange: &str, key: &str, number: u64, body_bytes: usize, delay_ms: Option<i32>) {
         count(frames::BASIC_PUBLISH);
         let properties = Properties { persistent: true, delay_ms, ..Properties::default() };
@@ -188,7 +188,7 @@ impl Channel {
         }
     }
 
-    /// Waits until all that was published is confirmed, and tells how many came back because no queue took them.
+    /// Waits for all confirms. Returns the number of messages returned as unroutable.
     pub fn confirmed(&mut self) -> Result<u64, LinkError> {
         let (mut returned, unconfirmed) = (0, &mut self.unconfirmed);
         if unconfirmed.is_empty() {
@@ -199,7 +199,7 @@ impl Channel {
                 Frame::Method { method: frames::BASIC_RETURN, .. } => returned += 1,
                 Frame::Ack { tag, multiple: true } => unconfirmed.retain(|sent| *sent > tag),
                 Frame::Ack { tag, multiple: false } => unconfirmed.retain(|sent| *sent != tag),
-                Frame::Nack { .. } => return Err(LinkError::Unexpected("a message was not taken")),
+                Frame::Nack { .. } => return Err(LinkError::Unexpected("a message was nacked")),
                 _ => {}
             }
             Ok(unconfirmed.is_empty().then_some(returned))
@@ -209,7 +209,7 @@ impl Channel {
     /// Takes the first message of a queue, which stays unacknowledged.
     pub fn get(&mut self, queue: &str) -> Result<Option<Message>, LinkError> {
         self.send(frames::BASIC_GET, &Arguments::default().u16(0).short(queue).u8(0));
-        let mut coming = Coming::default();
+        let mut coming = PartialMessage::default();
         self.connection.until(|frame| match frame {
             Frame::Method { method: frames::BASIC_GET_EMPTY, .. } => Ok(Some(None)),
             Frame::Method { method: frames::BASIC_GET_OK, arguments } => {
@@ -221,9 +221,9 @@ impl Channel {
         })
     }
 
-    /// Takes what a consumer is sent next.
+    /// Receives the next delivery.
     pub fn delivered(&mut self) -> Result<Message, LinkError> {
-        let mut coming = Coming::default();
+        let mut coming = PartialMessage::default();
         self.connection.until(|frame| {
             if let Frame::Deliver { tag } = frame {
                 coming.tag = tag;
@@ -232,12 +232,12 @@ impl Channel {
         })
     }
 
-    /// Gives back all that is unacknowledged.
+    /// Requeues all unacknowledged messages.
     pub fn recover(&mut self) -> Result<(), LinkError> {
         self.call(frames::BASIC_RECOVER, &Arguments::default().u8(1), frames::BASIC_RECOVER_OK).map(drop)
     }
 
-    /// What is in a queue, in its order; all of it stays there.
+    /// Lists a queue's messages in order without removing them.
     pub fn see_all(&mut self, queue: &str) -> Result<Vec<Option<u64>>, LinkError> {
         let mut seen = Vec::new();
         while let Some(message) = self.get(queue)? {
@@ -247,29 +247,29 @@ impl Channel {
         Ok(seen)
     }
 
-    /// `basic.ack`; with `multiple` all up to that tag.
+    /// Sends `basic.ack`.
     pub fn acknowledge(&mut self, tag: u64, multiple: bool) {
         self.send(frames::BASIC_ACK, &tagged(tag, u8::from(multiple)));
     }
 }
 
-/// A tag and flags, as `basic.ack`, `basic.nack` and `basic.reject` want them.
+/// The arguments of `basic.ack`, `basic.nack` and `basic.reject`: a tag and flags.
 pub fn tagged(tag: u64, flags: u8) -> Arguments {
     Arguments::default().u32((tag >> 32) as u32).u32(tag as u32).u8(flags)
 }
 
-/// The number that answers to purging and deleting begin with, and the one in an answer to declaring a queue.
+/// Parses the message count of a purge, delete or declare reply.
 pub fn messages_in(answer: &[u8]) -> Result<u32, LinkError> {
-    let count = answer.first_chunk().ok_or(LinkError::Unexpected("an answer without a count"))?;
+    let count = answer.first_chunk().ok_or(LinkError::Unexpected("a reply without a count"))?;
     Ok(u32::from_be_bytes(*count))
 }
 
-/// Declares a durable queue, or with `passive` only asks for it. Arguments of the answer: its name, then counts.
+/// Arguments that declare a durable queue. The reply contains the name, then the counts.
 pub fn queue_arguments(name: &str, passive: bool, table: &[(&str, &str)]) -> Arguments {
     Arguments::default().u16(0).short(name).u8(2 | u8::from(passive)).table(table)
 }
 
-/// The same for an exchange.
+/// Arguments that declare a durable exchange.
 pub fn exchange_arguments(name: &str, kind: &str, passive: bool) -> Arguments {
     Arguments::default().u16(0).short(name).short(kind).u8(2 | u8::from(passive)).table(&[])
 }

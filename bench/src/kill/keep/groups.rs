@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps groups: made by a commit, joined and left, offsets committed and forgotten, deleted and made again.
+//! Keeper of consumer groups: it commits and deletes offsets, joins, leaves, and deletes and recreates groups.
 //!
-//! The rules, over every fault: a group is listed and described exactly while it is there; it has committed what was acknowledged,
-//! and nothing that was forgotten; a deleted group comes back with nothing of what it had; a member is there until it leaves or its
-//! session is over, and one that has left is not; a group with members cannot be deleted.
+//! Checked across every fault:
+//! - A group is listed and described exactly while it exists.
+//! - It has every acknowledged commit and no deleted offset.
+//! - A recreated group starts empty.
+//! - A member exists until it leaves or its session expires, and no longer.
+//! - A group with members cannot be deleted.
 
 use super::super::shared::{PARTITIONS, Shared, TOPIC};
-use super::{Keeper, Told, told};
+use super::{ChangeOutcome, Keeper, told};
 use crate::wire::groups::Membership;
 use crate::wire::{Code, Connection, WireError};
 use checker::rng::Rng;
@@ -14,14 +17,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const GROUPS: u32 = 4;
-/// Longer than a broker needs to come back, where it does.
+/// Longer than a restart of the broker takes.
 const SESSION_MS: i32 = 60_000;
 
-/// What a group is.
+/// The model of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct State {
     there: bool,
-    /// Committed, by partition.
+    /// Committed offsets by partition.
     offsets: BTreeMap<i32, i64>,
     member_id: Option<String>,
 }
@@ -29,16 +32,16 @@ struct State {
 struct Group {
     name: String,
     state: State,
-    /// What it is if the change that nobody told about was done.
+    /// The state if the change with an unknown outcome was applied.
     or: Option<State>,
     who: Membership,
-    /// When the member's session certainly began anew.
+    /// The last time at which the member's session was certainly renewed.
     contact: Option<Instant>,
-    /// The member is to leave: nobody knows how far it got.
+    /// The member's state is unknown, so it must leave.
     lost_way: bool,
 }
 
-/// See the module.
+/// The keeper of groups.
 pub struct Groups {
     groups: Vec<Group>,
     next_offset: i64,
@@ -58,9 +61,9 @@ impl Groups {
 impl Keeper for Groups {
     type Link = Connection;
 
-    fn look(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
+    fn verify(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
         for group in &mut self.groups {
-            group.look(connection, shared)?;
+            group.verify(connection, shared)?;
         }
         Ok(())
     }
@@ -86,7 +89,7 @@ impl Group {
         let is_member = self.state.member_id.is_some();
         let is_over = self.contact.is_none_or(|at| at.elapsed() > Duration::from_millis(SESSION_MS as u64 / 2));
         match rng.below(100) {
-            // Only what was heard of lately is sure to be a member still.
+            // Only a member with recent contact is certain to be in the group.
             _ if is_member && is_over => self.leave(connection, shared),
             0..45 => self.commit(connection, shared, rng.below(PARTITIONS) as i32, offset),
             _ if !self.state.there => self.commit(connection, shared, rng.below(PARTITIONS) as i32, offset),
@@ -96,7 +99,7 @@ impl Group {
                 Err(WireError::Refused { code, .. }) if code.coordinator_busy() => Ok(()),
                 Err(error @ WireError::Io(_)) => Err(error),
                 other => {
-                    shared.broken(format!("deleting group {}, which has a member, was answered {other:?}", self.name));
+                    shared.broken(format!("deleting group {}, which has a member, returned {other:?}", self.name));
                     Ok(())
                 }
             },
@@ -109,7 +112,7 @@ impl Group {
                 then.offsets.remove(&partition);
                 self.or = Some(then);
                 let answer = connection.delete_offset(&self.name, TOPIC, partition);
-                let what = format!("forgetting partition {partition} of group {}", self.name);
+                let what = format!("deleting the offset of partition {partition} in group {}", self.name);
                 self.told(answer, &what, shared)
             }
             _ => {
@@ -123,8 +126,8 @@ impl Group {
 
     fn told<T>(&mut self, answer: Result<T, WireError>, what: &str, shared: &Shared) -> Result<(), WireError> {
         match told(answer, what, shared)? {
-            Told::Done => self.state = self.or.take().unwrap_or_default(),
-            Told::Refused => self.or = None,
+            ChangeOutcome::Done => self.state = self.or.take().unwrap_or_default(),
+            ChangeOutcome::Refused => self.or = None,
         }
         Ok(())
     }
@@ -165,7 +168,7 @@ impl Group {
             Ok(named) => named,
             Err(error) => return busy(error),
         };
-        // From here on the member may be there, until it is known to have left.
+        // From here on the member may exist, until it is known to have left.
         self.who.member_id = named.member_id;
         let mut then = self.state.clone();
         then.member_id = Some(self.who.member_id.clone());
@@ -208,7 +211,7 @@ impl Group {
         then.member_id = None;
         self.or = Some(then);
         let answer = match connection.leave_group(&self.who) {
-            // It never was one, or its session was over.
+            // It never joined, or its session expired.
             Err(WireError::Refused { code: Code::UNKNOWN_MEMBER_ID, .. }) if self.lost_way || !self.lasts() => Ok(()),
             answer => answer,
         };
@@ -223,7 +226,7 @@ impl Group {
         self.told(answer, &what, shared)
     }
 
-    fn look(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
+    fn verify(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
         let seen = self.seen(connection, shared)?;
         let mut may = vec![self.state.clone()];
         may.extend(self.or.take());
@@ -232,7 +235,7 @@ impl Group {
             may.extend(without.collect::<Vec<_>>());
         }
         if !may.contains(&seen) {
-            shared.broken(format!("group {} is {seen:?}, it must be one of {may:?}", self.name));
+            shared.broken(format!("group {} is {seen:?}, expected one of {may:?}", self.name));
         }
         if seen.member_id.is_none() && self.state.member_id.is_some() {
             (self.who.generation, self.who.member_id) = (-1, String::new());

@@ -1,12 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps a compacted partition: values and tombstones under some keys, over and over.
+//! Keeper of a compacted partition: it repeatedly writes values and tombstones for a few keys.
 //!
-//! The rules, over every fault: what stands at an offset is what was sent there; the last value of each key stays; of a key whose
-//! last word was a tombstone nothing older is there once the tombstone has gone. Compaction takes away what it may, and how much it
-//! took is counted: a rule over what it never did would show nothing.
+//! Checked across every fault:
+//! - Each offset holds the record that was written there.
+//! - The last value of each key survives.
+//! - Once a key's final tombstone is gone, no older value of that key remains.
 //!
-//! Who reads for longer than tombstones stay may find a value from before one compaction, and its tombstone gone by the next: Kafka says so
-//! of `delete.retention.ms`. Then, and only then, all is read again: nobody writes during a look, so such a value is gone by then.
+//! Removed records are counted, because the checks prove nothing unless compaction ran.
+//!
+//! A read that takes longer than `delete.retention.ms` may see an old value and miss its tombstone, as Kafka documents.
+//! Only in that case does the keeper read again. Nothing is written during verification, so the old value is gone by
+//! then.
 
 use super::super::shared::Shared;
 use super::writer::{CODECS, Writer};
@@ -21,12 +25,12 @@ use std::time::{Duration, Instant};
 
 const KEYS: u64 = 60;
 const RECORD_BYTES: std::ops::Range<u64> = 100..2_000;
-/// So often at most all is read in a look. Two compactions after the last record there is nothing left to take away.
+/// Maximum reads per verification. Two compactions after the last write, nothing is left to remove.
 const READS_MAX: u32 = 4;
 /// `delete.retention.ms` of [`SETTINGS`].
 const TOMBSTONES_STAY: Duration = Duration::from_millis(100);
 
-/// Compacted as soon as there is something to do, stored soon, tombstones gone at once.
+/// Settings for eager compaction, early spills and short-lived tombstones.
 const SETTINGS: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("min.cleanable.dirty.ratio", "0.01"),
@@ -37,14 +41,14 @@ const SETTINGS: &[(&str, &str)] = &[
 /// One record: its key, and whether it has a value.
 type Sent = (u64, bool);
 
-/// See the module.
+/// The keeper of a compacted partition.
 pub struct Keyed {
     topic: String,
     writer: Writer,
-    /// By offset.
+    /// Indexed by offset.
     sent: Vec<Sent>,
     in_doubt: Vec<Sent>,
-    /// Records that were not there any more in the last look.
+    /// Number of records that had been removed at the last verification.
     gone: u64,
 }
 
@@ -55,7 +59,7 @@ impl Keyed {
         Keyed { topic, writer, sent: Vec::new(), in_doubt: Vec::new(), gone: 0 }
     }
 
-    /// Where the last record of each key stands that is there. `None`: something stands where it was not sent.
+    /// The offset of the last surviving record of each key. `None` if a record is at the wrong offset.
     fn seen(&self, records: &[Read], shared: &Shared) -> Option<BTreeMap<u64, usize>> {
         let mut seen = BTreeMap::new();
         let mut before = -1;
@@ -68,7 +72,7 @@ impl Keyed {
                     && value == has_value.then_some(Some(offset as u64))
             });
             if !right || offset <= before {
-                shared.broken(format!("{} has at {offset} what was not sent there, after {before}", self.topic));
+                shared.broken(format!("{} has an unexpected record at {offset}, after {before}", self.topic));
                 return None;
             }
             before = offset;
@@ -77,7 +81,7 @@ impl Keyed {
         Some(seen)
     }
 
-    /// Keys whose last record is not there though it should be: where it was sent to, and the last of them that is there.
+    /// Keys whose last record is wrongly missing, each with the expected offset and the last offset found.
     fn misses(&self, seen: &BTreeMap<u64, usize>) -> Vec<(u64, usize, Option<usize>)> {
         let last: BTreeMap<u64, usize> =
             self.sent.iter().enumerate().map(|(offset, (key, _))| (*key, offset)).collect();
@@ -90,7 +94,7 @@ impl Keyed {
         shared.changed();
         if told.base_offset != self.sent.len() as i64 {
             let end = self.sent.len();
-            shared.broken(format!("a batch for the end of {}, {end}, stands at {}", self.topic, told.base_offset));
+            shared.broken(format!("a batch for {} belongs at {end} but got offset {}", self.topic, told.base_offset));
         }
         self.sent.append(&mut self.in_doubt);
     }
@@ -99,7 +103,7 @@ impl Keyed {
 impl Keeper for Keyed {
     type Link = Connection;
 
-    fn look(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
+    fn verify(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
         self.writer.ready(connection, shared)?;
         if let Some(told) = self.writer.settle(connection)? {
             self.written(told, shared);
@@ -123,7 +127,7 @@ impl Keeper for Keyed {
             }
             for (key, offset, found) in misses {
                 shared.broken(format!(
-                    "{}: the last record of key {key}, at {offset}, is not there; the last that is stands at {found:?}",
+                    "{}: the last record of key {key}, at {offset}, is missing; the last one found is at {found:?}",
                     self.topic
                 ));
             }

@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps messages that are published with confirms and consumed with acknowledgements, one queue behind another for what is rejected.
+//! Keeper of a queue and its dead-letter queue: it publishes with confirms and consumes with acknowledgements.
 //!
-//! The rules, over every fault: a message that was confirmed is in the queue until it is acknowledged or rejected; what was rejected is in
-//! the other queue, and never in both, nor in none once the broker has read it; what was given back has its old place. Nobody confirms an acknowledgement, so one may be
-//! forgotten by a fault, until something that was published after it on the same channel was confirmed; a rejection until the dead letter was seen.
+//! Checked across every fault:
+//! - A confirmed message stays in the queue until it is acknowledged or rejected.
+//! - A rejected message reaches the dead-letter queue once the broker has read it, and is never in both queues.
+//! - A requeued message keeps its position.
+//!
+//! Acknowledgements are not confirmed. A fault may undo one until a later publish on the same channel is confirmed. It
+//! may undo a rejection until the dead letter has been seen.
 
 use super::super::shared::Shared;
 use super::Keeper;
@@ -17,16 +21,16 @@ use std::time::{Duration, Instant};
 const CONSUMER: &str = "reader";
 const WAITING_MAX: usize = 60;
 const BODY_BYTES: std::ops::Range<u64> = 12..3_000;
-/// Of `basic.nack` and `basic.reject`.
+/// Flags of `basic.nack` and `basic.reject`.
 const REQUEUE_OF_NACK: u8 = 2;
 const MULTIPLE: u8 = 1;
-/// What is rejected may rest on the disk: it is in the other queue when it has been read.
+/// A rejected message may be on disk, and is dead-lettered only after the broker has read it.
 const LATE_MAX: Duration = Duration::from_secs(30);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Where a message is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Location {
     Gone,
     Waiting,
     Dead,
@@ -34,18 +38,18 @@ enum Place {
 
 #[derive(Debug)]
 struct Letter {
-    is: Place,
-    /// Where it was since its place was last certain: a fault may put it back.
-    was: Vec<Place>,
+    is: Location,
+    /// Locations since the last certain one. A fault may revert to any of them.
+    was: Vec<Location>,
 }
 
-/// See the module.
+/// The keeper of a queue and its dead-letter queue.
 pub struct Letters {
     queue: String,
     dead: String,
     is_made: bool,
     next: u64,
-    /// By number, and so in the queue's order.
+    /// Keyed by number, which is also queue order.
     letters: BTreeMap<u64, Letter>,
 }
 
@@ -64,36 +68,36 @@ impl Letters {
         Ok(())
     }
 
-    fn at(&self, place: Place) -> impl Iterator<Item = u64> {
+    fn at(&self, place: Location) -> impl Iterator<Item = u64> {
         self.letters.iter().filter(move |(_, letter)| letter.is == place).map(|(number, _)| *number)
     }
 
-    fn moves(&mut self, number: u64, to: Place) {
+    fn moves(&mut self, number: u64, to: Location) {
         if let Some(letter) = self.letters.get_mut(&number) {
             letter.was.push(letter.is);
             letter.is = to;
         }
     }
 
-    /// Publishes some, and waits until they are confirmed: with them everything before stands.
+    /// Publishes messages and waits for their confirms, which also make all earlier operations durable.
     fn write(&mut self, channel: &mut Channel, shared: &Shared, rng: &mut Rng, count: u64) -> Result<(), LinkError> {
         for number in self.next..self.next + count {
             channel.publish("", &self.queue, number, rng.within(BODY_BYTES) as usize);
-            self.letters.insert(number, Letter { is: Place::Waiting, was: vec![Place::Gone] });
+            self.letters.insert(number, Letter { is: Location::Waiting, was: vec![Location::Gone] });
         }
         self.next += count;
         if channel.confirmed()? > 0 {
-            shared.broken(format!("messages for {}, which is there, came back", self.queue));
+            shared.broken(format!("messages for the existing queue {} were returned", self.queue));
         }
         shared.changed();
-        self.letters.values_mut().filter(|letter| letter.is != Place::Dead).for_each(|letter| letter.was.clear());
-        self.letters.retain(|_, letter| letter.is != Place::Gone);
+        self.letters.values_mut().filter(|letter| letter.is != Location::Dead).for_each(|letter| letter.was.clear());
+        self.letters.retain(|_, letter| letter.is != Location::Gone);
         Ok(())
     }
 
-    /// Takes some as a consumer and decides about them.
+    /// Consumes some messages and settles them.
     fn read(&mut self, channel: &mut Channel, shared: &Shared, rng: &mut Rng) -> Result<(), LinkError> {
-        let due: Vec<u64> = self.at(Place::Waiting).take(rng.within(1..12) as usize).collect();
+        let due: Vec<u64> = self.at(Location::Waiting).take(rng.within(1..12) as usize).collect();
         let prefetch = Arguments::default().u32(0).u16(due.len() as u16).u8(0);
         channel.call(frames::BASIC_QOS, &prefetch, frames::BASIC_QOS_OK)?;
         let consume = Arguments::default().u16(0).short(&self.queue).short(CONSUMER).u8(0).table(&[]);
@@ -102,14 +106,14 @@ impl Letters {
         for number in due {
             let message = channel.delivered()?;
             if message.number != Some(number) {
-                shared.broken(format!("{} delivered {message:?}, {number} is its next", self.queue));
+                shared.broken(format!("{} delivered {message:?}, expected {number}", self.queue));
             }
             messages.push((number, message));
         }
         match (rng.below(100), messages.last().copied()) {
             (0..30, Some((_, last))) => {
                 channel.acknowledge(last.tag, true);
-                messages.iter().for_each(|(number, _)| self.moves(*number, Place::Gone));
+                messages.iter().for_each(|(number, _)| self.moves(*number, Location::Gone));
             }
             (30..60, _) => {
                 rng.shuffle(&mut messages);
@@ -117,20 +121,20 @@ impl Letters {
                     match rng.below(10) {
                         0..7 => {
                             channel.acknowledge(message.tag, false);
-                            self.moves(number, Place::Gone);
+                            self.moves(number, Location::Gone);
                         }
                         7..9 => {
                             channel.send(frames::BASIC_REJECT, &tagged(message.tag, 0));
-                            self.moves(number, Place::Dead);
+                            self.moves(number, Location::Dead);
                         }
-                        // It is given back below.
+                        // Requeued below.
                         _ => {}
                     }
                 }
             }
             (60..80, Some((_, last))) => {
                 channel.send(frames::BASIC_NACK, &tagged(last.tag, MULTIPLE));
-                messages.iter().for_each(|(number, _)| self.moves(*number, Place::Dead));
+                messages.iter().for_each(|(number, _)| self.moves(*number, Location::Dead));
             }
             (80..90, Some((_, last))) => {
                 channel.send(frames::BASIC_NACK, &tagged(last.tag, MULTIPLE | REQUEUE_OF_NACK));
@@ -139,22 +143,22 @@ impl Letters {
         }
         let cancel = Arguments::default().short(CONSUMER).u8(0);
         channel.call(frames::BASIC_CANCEL, &cancel, frames::BASIC_CANCEL_OK)?;
-        // What came in place of what was settled is given back, too.
+        // Also requeue the messages that were delivered after the settled ones.
         channel.recover()
     }
 
-    /// Takes the dead away.
+    /// Drains the dead-letter queue.
     fn bury(&mut self, channel: &mut Channel, shared: &Shared) -> Result<(), LinkError> {
         while let Some(message) = channel.get(&self.dead)? {
             channel.acknowledge(message.tag, false);
             let number = message.number.unwrap_or(0);
-            if self.letters.get(&number).is_none_or(|letter| letter.is != Place::Dead) {
-                shared.broken(format!("{} gave {message:?}, which is not dead", self.dead));
+            if self.letters.get(&number).is_none_or(|letter| letter.is != Location::Dead) {
+                shared.broken(format!("{} delivered {message:?}, which was not dead-lettered", self.dead));
             }
             if let Some(letter) = self.letters.get_mut(&number) {
                 letter.was.clear();
             }
-            self.moves(number, Place::Gone);
+            self.moves(number, Location::Gone);
         }
         Ok(())
     }
@@ -163,7 +167,7 @@ impl Letters {
 impl Keeper for Letters {
     type Link = Channel;
 
-    fn look(&mut self, channel: &mut Channel, shared: &Shared) -> Result<(), LinkError> {
+    fn verify(&mut self, channel: &mut Channel, shared: &Shared) -> Result<(), LinkError> {
         if !self.is_made {
             self.make(channel)?;
         }
@@ -171,16 +175,16 @@ impl Keeper for Letters {
         let waiting = channel.see_all(&self.queue)?;
         let mut dead = channel.see_all(&self.dead)?;
         let begin = Instant::now();
-        while self.at(Place::Dead).any(|number| !waiting.contains(&Some(number)) && !dead.contains(&Some(number)))
+        while self.at(Location::Dead).any(|number| !waiting.contains(&Some(number)) && !dead.contains(&Some(number)))
             && begin.elapsed() < LATE_MAX
         {
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
             dead = channel.see_all(&self.dead)?;
         }
         if !waiting.is_sorted() {
-            shared.broken(format!("{} has lost its order: {waiting:?}", self.queue));
+            shared.broken(format!("{} is out of order: {waiting:?}", self.queue));
         }
-        let places = [(waiting, Place::Waiting), (dead, Place::Dead)];
+        let places = [(waiting, Location::Waiting), (dead, Location::Dead)];
         let mut seen = BTreeMap::new();
         for (number, place) in places.into_iter().flat_map(|(there, place)| there.into_iter().map(move |n| (n, place)))
         {
@@ -190,24 +194,24 @@ impl Keeper for Letters {
             }
         }
         for (number, letter) in &mut self.letters {
-            let is = seen.remove(number).unwrap_or(Place::Gone);
+            let is = seen.remove(number).unwrap_or(Location::Gone);
             if is != letter.is && !(after_fault && letter.was.contains(&is)) {
                 let when = if after_fault { "after a fault" } else { "without a fault" };
                 shared.broken(format!("message {number} of {} is {is:?} {when}, it was {letter:?}", self.queue));
             }
             letter.is = is;
-            if after_fault || is == Place::Dead {
+            if after_fault || is == Location::Dead {
                 letter.was.clear();
             }
         }
         if !seen.is_empty() {
-            shared.broken(format!("{} has what must be gone, or nobody sent: {seen:?}", self.queue));
+            shared.broken(format!("{} contains removed or unknown messages: {seen:?}", self.queue));
         }
         Ok(())
     }
 
     fn change(&mut self, channel: &mut Channel, shared: &Shared, rng: &mut Rng) -> Result<(), LinkError> {
-        let waiting = self.at(Place::Waiting).count();
+        let waiting = self.at(Location::Waiting).count();
         match rng.below(100) {
             0..50 if waiting < WAITING_MAX => {
                 let count = rng.within(1..12);

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps exchanges, queues and bindings: made, deleted, made again, and probed with messages.
+//! Keeper of exchanges, queues and bindings: it creates, deletes and recreates them, and probes them with messages.
 //!
-//! The rules, over every fault: what was declared is there and what was deleted is not; a binding leads where it leads, also through
-//! another exchange, and goes with either of its ends; each queue has as many messages as were led to it, one copy each; what leads
-//! nowhere comes back.
+//! Checked across every fault:
+//! - Declared objects exist and deleted ones do not.
+//! - Bindings route correctly, also through other exchanges, and are deleted with either end.
+//! - Each queue holds exactly one copy of each message routed to it.
+//! - Unroutable messages are returned.
 
 use super::super::shared::Shared;
 use super::Keeper;
@@ -20,14 +22,13 @@ const QUEUES: usize = 4;
 const KEYS: u64 = 3;
 const BODY_BYTES: usize = 64;
 
-/// What a binding leads to.
+/// The destination of a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
     Exchange(usize),
     Queue(usize),
 }
 
-/// Leads messages with a key from an exchange on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Binding {
     from: usize,
@@ -35,21 +36,21 @@ struct Binding {
     key: u64,
 }
 
-/// What can be seen by asking for it.
+/// The state that passive declares reveal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Shown {
+struct VisibleState {
     exchanges: [bool; KINDS.len()],
-    /// How many messages each has that is there.
+    /// The message count of each queue that exists.
     queues: [Option<u32>; QUEUES],
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct There {
-    shown: Shown,
+struct Topology {
+    shown: VisibleState,
     bindings: BTreeSet<Binding>,
 }
 
-impl There {
+impl Topology {
     fn has(&self, end: End) -> bool {
         match end {
             End::Exchange(at) => self.shown.exchanges[at],
@@ -65,7 +66,7 @@ impl There {
         self.bindings.retain(|binding| binding.to != end && End::Exchange(binding.from) != end);
     }
 
-    /// Leads a message, and tells how many queues have taken it.
+    /// Routes a message in the model. Returns the number of queues that received it.
     fn lead(&mut self, from: usize, key: u64) -> usize {
         let (mut exchanges, mut queues) = (vec![from], BTreeSet::new());
         let mut at = 0;
@@ -87,13 +88,13 @@ impl There {
     }
 }
 
-/// See the module.
+/// The keeper of exchanges, queues and bindings.
 pub struct Routes {
     exchanges: [String; KINDS.len()],
     queues: [String; QUEUES],
-    there: There,
-    /// What is there if the change that nobody told about was done.
-    or: Option<There>,
+    there: Topology,
+    /// The state if the change with an unknown outcome was applied.
+    or: Option<Topology>,
     next: u64,
 }
 
@@ -102,7 +103,7 @@ impl Routes {
         Routes {
             exchanges: std::array::from_fn(|at| format!("routes-{named}-{at}")),
             queues: std::array::from_fn(|at| format!("routed-{named}-{at}")),
-            there: There::default(),
+            there: Topology::default(),
             or: None,
             next: 1,
         }
@@ -115,8 +116,8 @@ impl Routes {
         }
     }
 
-    fn shown(&self, channel: &mut Channel) -> Result<Shown, LinkError> {
-        let mut shown = Shown::default();
+    fn shown(&self, channel: &mut Channel) -> Result<VisibleState, LinkError> {
+        let mut shown = VisibleState::default();
         for (at, name) in self.exchanges.iter().enumerate() {
             let ask = exchange_arguments(name, KINDS[at], true);
             shown.exchanges[at] = channel.find(frames::EXCHANGE_DECLARE, &ask, frames::EXCHANGE_DECLARE_OK)?.is_some();
@@ -130,8 +131,8 @@ impl Routes {
         Ok(shown)
     }
 
-    /// Bindings that may be there or not, which nobody shows; and whether they are to be.
-    fn doubtful(&self, shown: &Shown) -> Vec<(Binding, bool)> {
+    /// Bindings whose existence is unknown, each with its intended state. AMQP cannot list bindings.
+    fn doubtful(&self, shown: &VisibleState) -> Vec<(Binding, bool)> {
         match &self.or {
             Some(or) if or.shown == self.there.shown && or.shown == *shown => {
                 let differing = or.bindings.symmetric_difference(&self.there.bindings);
@@ -141,14 +142,14 @@ impl Routes {
         }
     }
 
-    /// What is shown, and made sure of, is what is there.
-    fn decide(&mut self, shown: Shown, shared: &Shared) {
+    /// Resolves the model from the observed state.
+    fn decide(&mut self, shown: VisibleState, shared: &Shared) {
         match self.or.take() {
             Some(or) if or.shown == shown => self.there = or,
             _ if shown == self.there.shown => {}
             or => {
                 let there = &self.there.shown;
-                shared.broken(format!("{}: {shown:?} is there, not {there:?}, nor {or:?}", self.exchanges[0]));
+                shared.broken(format!("{}: found {shown:?}, expected {there:?} or {or:?}", self.exchanges[0]));
                 self.there.shown = shown;
             }
         }
@@ -168,12 +169,12 @@ impl Routes {
             (false, true) => (frames::EXCHANGE_BIND, frames::EXCHANGE_BIND_OK),
             (false, false) => (frames::EXCHANGE_UNBIND, frames::EXCHANGE_UNBIND_OK),
         };
-        // `queue.unbind` alone cannot be sent without waiting.
+        // Only `queue.unbind` has no no-wait flag.
         let arguments = if method == frames::QUEUE_UNBIND { arguments } else { arguments.u8(0) };
         channel.call(method, &arguments.table(&[]), answer).map(drop)
     }
 
-    /// Makes what is not there, deletes what is.
+    /// Creates the object if it is missing, and deletes it otherwise.
     fn turn(&mut self, channel: &mut Channel, shared: &Shared, end: End, rng: &mut Rng) -> Result<(), LinkError> {
         let mut then = self.there.clone();
         match end {
@@ -212,7 +213,7 @@ impl Routes {
 
     fn counted(&self, shared: &Shared, queue: usize, gone: u32, there: u32) {
         if gone != there {
-            shared.broken(format!("{gone} messages went with {}, {there} were there", self.queues[queue]));
+            shared.broken(format!("{gone} messages were removed from {}, expected {there}", self.queues[queue]));
         }
     }
 
@@ -238,7 +239,7 @@ impl Routes {
             let what = if came_back { "came back" } else { "did not come back" };
             let name = &self.exchanges[from];
             shared.broken(format!(
-                "a message for {name} with key {key} {what}, {taken} queues take it: {:?}",
+                "a message for {name} with key {key} {what}, but {taken} queues match: {:?}",
                 self.there
             ));
         }
@@ -247,7 +248,7 @@ impl Routes {
     }
 }
 
-/// Of a key, as messages have it.
+/// The routing key for a key number.
 fn word(key: u64) -> String {
     format!("a.{key}")
 }
@@ -255,10 +256,11 @@ fn word(key: u64) -> String {
 impl Keeper for Routes {
     type Link = Channel;
 
-    fn look(&mut self, channel: &mut Channel, shared: &Shared) -> Result<(), LinkError> {
+    fn verify(&mut self, channel: &mut Channel, shared: &Shared) -> Result<(), LinkError> {
         channel.confirms()?;
         let shown = self.shown(channel)?;
-        // All stays in doubt until all is made sure of: this look may break, too.
+        // Keep the outcome unresolved until every binding is enforced, because this verification may be interrupted
+        // too.
         for (binding, is_there) in self.doubtful(&shown) {
             self.bind(channel, binding, is_there)?;
         }
@@ -300,14 +302,14 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn a_binding_in_doubt_is_made_sure_of_until_a_look_comes_to_its_end() {
+    fn a_binding_stays_unresolved_until_a_verification_completes() {
         let shared = Shared::new(History::default(), Instant::now());
         let mut routes = Routes::new(1);
         let binding = Binding { from: TOPIC, to: End::Queue(0), key: 0 };
-        routes.there.shown = Shown { exchanges: [true; 4], queues: [Some(1); 4] };
-        routes.or = Some(There { bindings: [binding].into(), ..routes.there.clone() });
+        routes.there.shown = VisibleState { exchanges: [true; 4], queues: [Some(1); 4] };
+        routes.or = Some(Topology { bindings: [binding].into(), ..routes.there.clone() });
         let shown = routes.there.shown.clone();
-        // The first look breaks here.
+        // The first verification is interrupted here.
         assert_eq!(routes.doubtful(&shown), [(binding, true)]);
         assert_eq!(routes.doubtful(&shown), [(binding, true)]);
         routes.decide(shown.clone(), &shared);

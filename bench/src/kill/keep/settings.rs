@@ -1,17 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps settings of the broker and of a group, and asks for everything that a broker says about itself.
+//! Keeper of broker and group settings. It also sends every request that describes the broker.
 //!
-//! The rules, over every fault: a setting stands as it was acknowledged; cluster id, broker and the list of requests that are spoken
-//! never change; no producer id is given twice; nothing is ever being moved, led by another, or put elsewhere, whatever was asked.
+//! Checked across every fault:
+//! - A setting has its last acknowledged value.
+//! - The cluster id, the broker and the supported API versions never change.
+//! - No producer id is issued twice.
+//! - No request causes a reassignment, a leader change or a move to another directory.
 
 use super::super::shared::{Shared, TOPIC};
-use super::{Keeper, Told, told};
+use super::{ChangeOutcome, Keeper, told};
 use crate::wire::admin::{Change, DescribedCluster, Resource};
 use crate::wire::{Code, Connection, WireError};
 use checker::rng::Rng;
 use std::collections::BTreeMap;
 
-/// Resource, its setting, and the values that it takes. None of them changes what the others of a rig see.
+/// Resource, setting and value range. None of these settings affects the other clients.
 const REGISTERS: [(Resource, &str, std::ops::Range<u64>); 2] = [
     (Resource::Broker, "background.threads", 1..100),
     (Resource::Group, "consumer.session.timeout.ms", 45_000..60_000),
@@ -23,11 +26,11 @@ struct Register {
     setting: &'static str,
     values: std::ops::Range<u64>,
     value: Option<String>,
-    /// What it is if the change that nobody told about was done.
+    /// The value if the change with an unknown outcome was applied.
     or: Option<Option<String>>,
 }
 
-/// What never changes.
+/// Responses that must never change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Constants {
     cluster: DescribedCluster,
@@ -36,7 +39,7 @@ struct Constants {
     coordinator: i32,
 }
 
-/// See the module.
+/// The keeper of settings.
 pub struct Settings {
     registers: Vec<Register>,
     constants: Option<Constants>,
@@ -46,7 +49,7 @@ impl Settings {
     pub fn new(named: u32) -> Settings {
         let register = |(kind, setting, values)| Register {
             kind,
-            // All brokers; a group of ours.
+            // The empty name means all brokers.
             name: if kind == Resource::Broker { String::new() } else { format!("configured-{named}") },
             setting,
             values,
@@ -60,9 +63,9 @@ impl Settings {
 impl Keeper for Settings {
     type Link = Connection;
 
-    fn look(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
+    fn verify(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
         for register in &mut self.registers {
-            register.look(connection, shared, self.constants.is_none())?;
+            register.verify(connection, shared, self.constants.is_none())?;
         }
         let constants = Constants {
             cluster: connection.describe_cluster()?,
@@ -72,7 +75,7 @@ impl Keeper for Settings {
         };
         match &self.constants {
             Some(known) if *known != constants => {
-                shared.broken(format!("the broker says that it is {constants:?}, it was {known:?}"));
+                shared.broken(format!("the broker's description changed from {known:?} to {constants:?}"));
             }
             _ => self.constants = Some(constants),
         }
@@ -121,7 +124,7 @@ impl Keeper for Settings {
     }
 }
 
-/// A request that changes nothing: refused or not, only the connection can fail.
+/// Handles the response to a request that has no effect. Only a connection failure is an error.
 fn stays(answer: Result<(), WireError>, what: &str, shared: &Shared) -> Result<(), WireError> {
     match answer {
         Ok(()) | Err(WireError::Refused { .. }) => Ok(()),
@@ -134,13 +137,13 @@ fn stays(answer: Result<(), WireError>, what: &str, shared: &Shared) -> Result<(
 }
 
 impl Register {
-    fn look(&mut self, connection: &mut Connection, shared: &Shared, first: bool) -> Result<(), WireError> {
+    fn verify(&mut self, connection: &mut Connection, shared: &Shared, first: bool) -> Result<(), WireError> {
         let given = connection.given_settings(self.kind, &self.name)?;
         let found = given.get(self.setting).cloned();
         let or = self.or.take();
         if found != self.value && or.as_ref() != Some(&found) && !first {
             shared.broken(format!(
-                "{} of {:?} {:?} is {found:?}, it must be {:?} or {or:?}",
+                "{} of {:?} {:?} is {found:?}, expected {:?} or {or:?}",
                 self.setting, self.kind, self.name, self.value
             ));
         }
@@ -161,8 +164,8 @@ impl Register {
             connection.change_setting(self.kind, &self.name, self.setting, change)
         };
         match told(answer, &what, shared)? {
-            Told::Done => self.value = self.or.take().unwrap_or_default(),
-            Told::Refused => self.or = None,
+            ChangeOutcome::Done => self.value = self.or.take().unwrap_or_default(),
+            ChangeOutcome::Refused => self.or = None,
         }
         Ok(())
     }

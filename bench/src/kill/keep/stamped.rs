@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps a partition on which the broker stamps its own time, written in every codec, and asks for offsets in every way.
+//! Keeper of a partition with log append time. It writes in every codec and uses every kind of offset lookup.
 //!
-//! The rules, over every fault: each batch stands at the offset and has the time that its acknowledgement told; a search by time
-//! finds the first record that is not older, a search for the latest time finds it; the partition starts at 0, ends behind the last
-//! batch, and so does its leader epoch; the partition knows its producer by the last number.
+//! Checked across every fault:
+//! - Each batch has the offset and timestamp of its acknowledgement.
+//! - A lookup by time finds the first record that is not older, and a lookup of the maximum timestamp finds that
+//!   record.
+//! - The partition and its leader epoch start at 0 and end after the last batch.
+//! - The partition reports the producer's last sequence number.
 
 use super::super::shared::Shared;
 use super::writer::{CODECS, Writer};
@@ -14,26 +17,26 @@ use checker::rng::Rng;
 use checker::value;
 use model::batch::NewRecord;
 
-/// So many of the last batches are read again in a look, and as many from a place that moves on.
+/// Each verification rereads this many recent batches, and as many from a moving position.
 const BATCHES_READ: usize = 40;
-/// Searches by time in a look.
+/// Lookups by time per verification.
 const SEARCHES: usize = 6;
 
 #[derive(Clone, Copy)]
 struct Stamp {
     base: i64,
     count: i64,
-    /// -1: the acknowledgement was of a repeat, whose time is first seen by reading.
+    /// -1 if the acknowledgement was for a retry. The timestamp is then learned by reading.
     at_ms: i64,
 }
 
-/// See the module.
+/// The keeper of a partition with log append time.
 pub struct Stamped {
     topic: String,
     writer: Writer,
     stamps: Vec<Stamp>,
     end: i64,
-    /// Records of the batch in doubt.
+    /// Record count of the batch with an unknown outcome.
     count_in_doubt: i64,
     place: usize,
 }
@@ -48,18 +51,20 @@ impl Stamped {
     fn written(&mut self, told: Produced, count: i64, repeated: bool, shared: &Shared) {
         shared.changed();
         if told.base_offset != self.end {
-            shared
-                .broken(format!("a batch for the end of {}, {}, stands at {}", self.topic, self.end, told.base_offset));
+            shared.broken(format!(
+                "a batch for {} belongs at {} but got offset {}",
+                self.topic, self.end, told.base_offset
+            ));
         }
         if told.appended_ms < 0 && !repeated {
-            shared.broken(format!("a batch of {} was not told its time", self.topic));
+            shared.broken(format!("the acknowledgement of a batch for {} has no append time", self.topic));
         }
         let at_ms = if repeated { -1 } else { told.appended_ms };
         self.stamps.push(Stamp { base: told.base_offset, count, at_ms });
         self.end = told.base_offset + count;
     }
 
-    /// Reads batches again and learns the times that nobody told.
+    /// Rereads batches and learns any unknown timestamps.
     fn read_again(&mut self, connection: &mut Connection, shared: &Shared, from: usize) -> Result<(), WireError> {
         let until = self.stamps.len().min(from + BATCHES_READ);
         let Some(first) = self.stamps.get(from).map(|stamp| stamp.base) else { return Ok(()) };
@@ -68,7 +73,7 @@ impl Stamped {
         for stamp in &mut self.stamps[from..until] {
             for offset in stamp.base..stamp.base + stamp.count {
                 let Some(record) = records.next() else {
-                    shared.broken(format!("{} has nothing at {offset}, acknowledged", self.topic));
+                    shared.broken(format!("{} lacks the acknowledged record at {offset}", self.topic));
                     return Ok(());
                 };
                 let number = record.value.as_deref().and_then(value::number_of);
@@ -80,7 +85,7 @@ impl Stamped {
                 }
                 if !record.stamped || record.timestamp_ms != stamp.at_ms {
                     shared.broken(format!(
-                        "{}: the time at {offset} is {} (the broker's: {}), it was {}",
+                        "{}: the timestamp at {offset} is {} (log append time: {}), expected {}",
                         self.topic, record.timestamp_ms, record.stamped, stamp.at_ms
                     ));
                 }
@@ -102,7 +107,7 @@ impl Stamped {
 impl Keeper for Stamped {
     type Link = Connection;
 
-    fn look(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
+    fn verify(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
         let producer = self.writer.ready(connection, shared)?;
         if let Some(told) = self.writer.settle(connection)? {
             self.written(told, self.count_in_doubt, true, shared);
@@ -110,7 +115,7 @@ impl Keeper for Stamped {
         let (start, _) = connection.list_offset(&self.topic, 0, EARLIEST)?;
         let (end, _) = connection.list_offset(&self.topic, 0, LATEST)?;
         if (start, end) != (0, self.end) {
-            shared.broken(format!("{} reaches from {start} to {end}, not from 0 to {}", self.topic, self.end));
+            shared.broken(format!("{} spans {start} to {end}, expected 0 to {}", self.topic, self.end));
         }
         let described = connection.metadata(&[&self.topic], false)?;
         let epoch = described.first().map_or(-1, |topic| topic.leader_epoch);
@@ -130,7 +135,7 @@ impl Keeper for Stamped {
         self.read_again(connection, shared, self.place)?;
         self.place = (self.place + BATCHES_READ) % self.stamps.len();
         if self.stamps.iter().any(|stamp| stamp.at_ms < 0) {
-            // A repeat that is not among the last any more; the place comes to it.
+            // An older retried batch still has no timestamp. The moving position will reach it.
             return Ok(());
         }
         for step in 0..SEARCHES {
@@ -153,9 +158,9 @@ impl Keeper for Stamped {
         let records: Vec<NewRecord> = (self.end..self.end + count)
             .map(|offset| {
                 let value = Some(Bytes::from(value::payload(offset as u64, bytes)));
-                // Something that compresses, since the payload does not.
+                // Add compressible bytes, since the payload is incompressible.
                 let headers = vec![(Bytes::from_static(b"padding"), Some(Bytes::from_static(&[b'.'; 200])))];
-                // The sender's clock is wrong: nobody may see it.
+                // A deliberately wrong timestamp, which no consumer may see.
                 NewRecord { value, timestamp_ms: now_ms() - 5_000_000, headers, ..NewRecord::default() }
             })
             .collect();

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps messages whose time comes: some are delayed by their exchange, some expire in one queue and are sent on as dead letters. Both come
-//! to one queue.
+//! Keeper of timed messages. Some are delayed by their exchange, others expire and are dead-lettered. All end up in one
+//! queue.
 //!
-//! The rules, over every fault: none comes before its time, none comes twice, and every one that was confirmed comes in the end. Nobody confirms an
-//! acknowledgement, so a message may come again after a fault, until something that was published after its acknowledgement was confirmed.
+//! Checked across every fault: no message arrives early or twice, and every confirmed message eventually arrives.
+//! Acknowledgements are not confirmed, so a fault may cause a redelivery until a later publish is confirmed.
 
 use super::super::shared::Shared;
 use super::Keeper;
@@ -17,25 +17,25 @@ use std::time::{Duration, Instant};
 
 const KEY: &str = "due";
 const BODY_BYTES: usize = 200;
-/// Some are due at once, some after a moment in memory, some after one on the disk.
+/// Delays that end at once, while the message is in memory, and after it has been spilled.
 const DELAY_MS: [std::ops::Range<u64>; 3] = [1..50, 50..2_000, 2_000..8_000];
 const TTL_MS: u32 = 300;
-/// A broker in a machine of its own sets its clock at a boot, by whole seconds.
+/// A virtual machine sets its clock at boot with a resolution of one second.
 const EARLY_MS_MAX: i64 = 1_500;
-/// At the end they are waited for so long after the last was due.
+/// How long the final verification waits after the last due time.
 const LATE_MAX: Duration = Duration::from_secs(30);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 struct Message {
     due_ms: i64,
     is_confirmed: bool,
-    /// Acknowledged; counts for good with the next confirm.
+    /// Acknowledged. The next confirm makes that durable.
     is_taken: bool,
 }
 
-/// See the module.
+/// The keeper of delayed and expiring messages.
 pub struct Timed {
-    /// The exchange that delays has this name, too.
+    /// Also the name of the delayed exchange.
     queue: String,
     short: String,
     is_made: bool,
@@ -85,18 +85,18 @@ impl Timed {
         Ok(())
     }
 
-    /// One has come, for the first time or again.
+    /// Records a delivery or redelivery.
     fn came(&mut self, shared: &Shared, number: Option<u64>, after_fault: bool) {
         let now_ms = now_ms();
         let Some(message) = self.messages.get_mut(&number.unwrap_or(0)) else {
-            return shared.broken(format!("{} has message {number:?}, which is gone, or nobody sent it", self.queue));
+            return shared.broken(format!("{} contains the removed or unknown message {number:?}", self.queue));
         };
         if message.due_ms > now_ms + EARLY_MS_MAX {
             let early_ms = message.due_ms - now_ms;
-            shared.broken(format!("message {number:?} came to {} {early_ms} ms early", self.queue));
+            shared.broken(format!("message {number:?} reached {} {early_ms} ms early", self.queue));
         }
         if message.is_taken && !after_fault {
-            shared.broken(format!("message {number:?} came to {} after it was acknowledged", self.queue));
+            shared.broken(format!("message {number:?} reappeared in {} after it was acknowledged", self.queue));
         }
         message.is_taken = false;
     }
@@ -113,14 +113,14 @@ impl Timed {
         Ok(())
     }
 
-    /// Sees what is there. How many confirmed ones are not yet.
+    /// Checks the queue. Returns the number of confirmed messages that have not arrived yet.
     fn see(&mut self, channel: &mut Channel, shared: &Shared, after_fault: bool) -> Result<usize, LinkError> {
         let there = channel.see_all(&self.queue)?;
         there.iter().for_each(|number| self.came(shared, *number, after_fault));
         let mut numbers: Vec<u64> = there.into_iter().flatten().collect();
         numbers.sort_unstable();
         if numbers.windows(2).any(|pair| pair[0] == pair[1]) {
-            shared.broken(format!("a message is twice in {}: {numbers:?}", self.queue));
+            shared.broken(format!("{} contains a duplicate: {numbers:?}", self.queue));
         }
         let is_due = |(number, message): &(&u64, &Message)| {
             message.is_confirmed && !message.is_taken && numbers.binary_search(number).is_err()
@@ -132,7 +132,7 @@ impl Timed {
 impl Keeper for Timed {
     type Link = Channel;
 
-    fn look(&mut self, channel: &mut Channel, shared: &Shared) -> Result<(), LinkError> {
+    fn verify(&mut self, channel: &mut Channel, shared: &Shared) -> Result<(), LinkError> {
         if !self.is_made {
             self.make(channel)?;
         }
@@ -141,11 +141,11 @@ impl Keeper for Timed {
         let begin = Instant::now();
         let longest = Duration::from_millis(DELAY_MS[2].end);
         while missing > 0 && shared.ending() && begin.elapsed() < longest + LATE_MAX {
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
             missing = self.see(channel, shared, false)?;
         }
         if missing > 0 && shared.ending() {
-            shared.broken(format!("{missing} messages that were confirmed never came to {}", self.queue));
+            shared.broken(format!("{missing} confirmed messages never reached {}", self.queue));
         }
         Ok(())
     }

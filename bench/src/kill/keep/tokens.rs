@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps tokens that wander between queues in transactions: taken from one and put into another, or into all of them, or back.
+//! Keeper of tokens that AMQP transactions move between queues.
 //!
-//! The rules, over every fault: a transaction that was committed stands whole; one that nobody told about is there whole or not at all,
-//! over all its queues; one that was rolled back never happened; nothing else is in the queues, and everything is in its order.
+//! Checked across every fault:
+//! - A committed transaction is applied completely.
+//! - A transaction with an unknown outcome is atomic across all its queues.
+//! - A rolled-back transaction has no effect.
+//! - The queues hold nothing else, and order is preserved.
 
 use super::super::shared::Shared;
 use super::Keeper;
@@ -13,23 +16,23 @@ use checker::rng::Rng;
 use std::array;
 
 const QUEUES: usize = 3;
-/// Beyond, tokens only go.
+/// Above this count, transactions only remove tokens.
 const TOKENS_MAX: usize = 60;
 const BODY_BYTES: std::ops::Range<u64> = 12..3_000;
 
-/// The tokens of each queue, by their numbers.
-type Tokens3 = [Vec<u64>; QUEUES];
+/// The token numbers in each queue.
+type TokensByQueue = [Vec<u64>; QUEUES];
 
-/// See the module.
+/// The keeper of transactional queues.
 pub struct Tokens {
     queues: [String; QUEUES],
-    /// Every queue has what is sent here.
+    /// A fanout exchange bound to every queue.
     exchange: String,
     is_made: bool,
     next: u64,
-    there: Tokens3,
-    /// What is there if the transaction that nobody told about was done.
-    or: Option<Tokens3>,
+    there: TokensByQueue,
+    /// The state if the transaction with an unknown outcome was committed.
+    or: Option<TokensByQueue>,
 }
 
 impl Tokens {
@@ -39,12 +42,12 @@ impl Tokens {
             exchange: format!("tokens-{named}"),
             is_made: false,
             next: 1,
-            there: Tokens3::default(),
+            there: TokensByQueue::default(),
             or: None,
         }
     }
 
-    /// What was made once must be there ever after: it is not made again.
+    /// Declares the objects only once, so that losing them is detected.
     fn make(&mut self, channel: &mut Channel) -> Result<(), LinkError> {
         let kind = super::channel::exchange_arguments(&self.exchange, "fanout", false);
         channel.call(frames::EXCHANGE_DECLARE, &kind, frames::EXCHANGE_DECLARE_OK)?;
@@ -77,7 +80,7 @@ impl Tokens {
         for (place, due) in self.there[from].iter().take(count).enumerate() {
             let message = channel.get(&self.queues[from])?;
             let Some(message) = message.filter(|message| message.number == Some(*due)) else {
-                shared.broken(format!("{} gave {message:?}, token {due} is its next", self.queues[from]));
+                shared.broken(format!("{} delivered {message:?}, expected token {due}", self.queues[from]));
                 continue;
             };
             if !at_once || place + 1 == count {
@@ -87,7 +90,7 @@ impl Tokens {
         Ok(())
     }
 
-    fn commit(&mut self, channel: &mut Channel, shared: &Shared, then: Tokens3) -> Result<(), LinkError> {
+    fn commit(&mut self, channel: &mut Channel, shared: &Shared, then: TokensByQueue) -> Result<(), LinkError> {
         self.or = Some(then);
         channel.call(frames::TX_COMMIT, &Arguments::default(), frames::TX_COMMIT_OK)?;
         self.told(shared);
@@ -105,19 +108,19 @@ impl Tokens {
 impl Keeper for Tokens {
     type Link = Channel;
 
-    fn look(&mut self, channel: &mut Channel, shared: &Shared) -> Result<(), LinkError> {
+    fn verify(&mut self, channel: &mut Channel, shared: &Shared) -> Result<(), LinkError> {
         if !self.is_made {
             self.make(channel)?;
         }
         channel.transactions()?;
-        let mut seen = Tokens3::default();
+        let mut seen = TokensByQueue::default();
         for (queue, seen) in self.queues.iter().zip(&mut seen) {
-            // A body that is none of ours gets a number that nobody has.
+            // An unknown body gets an unused number.
             *seen = channel.see_all(queue)?.into_iter().map(|number| number.unwrap_or(0)).collect();
         }
         let or = self.or.take();
         if seen != self.there && or.as_ref() != Some(&seen) {
-            shared.broken(format!("{} has tokens {seen:?}, not {:?}, nor {or:?}", self.exchange, self.there));
+            shared.broken(format!("{} has tokens {seen:?}, expected {:?} or {or:?}", self.exchange, self.there));
         }
         self.there = seen;
         Ok(())
@@ -136,7 +139,7 @@ impl Keeper for Tokens {
                 let answer = channel.call(frames::QUEUE_PURGE, &purge, frames::QUEUE_PURGE_OK)?;
                 let (gone, there) = (messages_in(&answer)?, self.there[from].len());
                 if gone as usize != there {
-                    shared.broken(format!("{gone} tokens went with {}, {there} were there", self.queues[from]));
+                    shared.broken(format!("{gone} tokens were removed from {}, expected {there}", self.queues[from]));
                 }
                 self.told(shared);
                 Ok(())

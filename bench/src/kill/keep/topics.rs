@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Keeps topics: made, deleted, made again under their names; more partitions, other settings, records in and records away.
+//! Keeper of topics: it creates, deletes and recreates them, adds partitions, changes settings, and writes and deletes
+//! records.
 //!
-//! The rules, over every fault: a topic that was acknowledged is there with the id that it had; a deleted one is not back, neither
-//! by name nor by id, and made again it has an id that no topic ever had; it has exactly the partitions and the settings that it was
-//! given; a partition starts where records were last deleted and ends behind the last that was acknowledged, and in between every
-//! record is the one that was sent there.
+//! Checked across every fault:
+//! - An acknowledged topic exists and keeps its id.
+//! - A deleted topic is gone by name and by id, and a recreated one has a new id.
+//! - A topic has exactly the partitions and settings that it was given.
+//! - A partition spans from the last DeleteRecords offset to the last acknowledged record, and every record is correct.
 
 use super::super::shared::Shared;
-use super::{Keeper, Read, Told, read, told, writer};
+use super::{ChangeOutcome, Keeper, Read, read, told, writer};
 use crate::wire::admin::{Change, Resource};
 use crate::wire::{Code, Connection, EARLIEST, LATEST, TopicUuid, WireError, now_ms};
 use bytes::Bytes;
@@ -21,14 +23,14 @@ const TOPICS: usize = 5;
 const PARTITIONS_MAX: usize = 5;
 const RECORD_BYTES: std::ops::Range<u64> = 12..3_000;
 
-/// From where to where a partition's records reach.
+/// A partition's offset range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Part {
     start: i64,
     end: i64,
 }
 
-/// What a topic is, but for its id.
+/// The model of a topic, without its id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Life {
     parts: Vec<Part>,
@@ -37,19 +39,19 @@ struct Life {
 
 struct Topic {
     name: String,
-    /// Which of the topics, for the numbers of its records.
+    /// The topic's index, which is part of its record numbers.
     number: u64,
-    /// How often it was made, or may have been.
+    /// How often it was, or may have been, created.
     lives: u64,
     life: Option<Life>,
-    /// What it is if the change that nobody told about was done.
+    /// The state if the change with an unknown outcome was applied.
     or: Option<Option<Life>>,
     id: Option<TopicUuid>,
-    /// Of lives that are over; the last is asked for.
+    /// The id of the last deleted incarnation, which must stay unknown to the broker.
     dead: Option<TopicUuid>,
 }
 
-/// See the module.
+/// The keeper of topics.
 pub struct Topics {
     topics: Vec<Topic>,
     ids: BTreeSet<TopicUuid>,
@@ -70,7 +72,7 @@ impl Topics {
     }
 }
 
-/// A setting that changes nothing that is looked at here.
+/// A random setting that does not affect the checks.
 fn setting(rng: &mut Rng) -> (&'static str, String) {
     match rng.below(5) {
         0 => ("retention.ms", rng.within(1_000_000_000..2_000_000_000).to_string()),
@@ -84,9 +86,9 @@ fn setting(rng: &mut Rng) -> (&'static str, String) {
 impl Keeper for Topics {
     type Link = Connection;
 
-    fn look(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
+    fn verify(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(), WireError> {
         for topic in &mut self.topics {
-            topic.look(connection, shared, &mut self.ids)?;
+            topic.verify(connection, shared, &mut self.ids)?;
         }
         Ok(())
     }
@@ -96,13 +98,13 @@ impl Keeper for Topics {
         let topic = &mut self.topics[at];
         let made = topic.life.is_none();
         topic.change(connection, shared, rng)?;
-        // Its id is not told by the acknowledgement.
-        if made { topic.look(connection, shared, &mut self.ids) } else { Ok(()) }
+        // The acknowledgement does not contain the id.
+        if made { topic.verify(connection, shared, &mut self.ids) } else { Ok(()) }
     }
 }
 
 impl Topic {
-    /// The number of the record that stands at an offset, whichever request put it there.
+    /// The number of the record at an offset, whichever request wrote it.
     fn record(&self, part: usize, offset: i64) -> u64 {
         self.number << 56 | self.lives << 32 | (part as u64) << 28 | offset as u64
     }
@@ -153,7 +155,7 @@ impl Topic {
                 if let Ok(told) = answer
                     && told != before
                 {
-                    shared.broken(format!("records of {name}-{part} before {before} went, it starts at {told}"));
+                    shared.broken(format!("{name}-{part} starts at {told} after deleting the records before {before}"));
                 }
                 self.told(answer, &format!("deleting records of {name}-{part} before {before}"), shared)
             }
@@ -179,7 +181,7 @@ impl Topic {
                 let answer = match produced.first() {
                     Some(answer) if answer.error == Code::NONE && answer.base_offset != end => {
                         let base = answer.base_offset;
-                        shared.broken(format!("records for the end of {name}-{part}, {end}, are said to be at {base}"));
+                        shared.broken(format!("records for {name}-{part} belong at {end} but got offset {base}"));
                         Ok(())
                     }
                     Some(answer) if answer.error == Code::NONE => Ok(()),
@@ -200,18 +202,18 @@ impl Topic {
         let given: Vec<(&str, &str)> = settings.iter().map(|(name, to)| (name.as_str(), to.as_str())).collect();
         self.or = Some(Some(Life { parts, settings: settings.clone() }));
         let answer = connection.create_topic(&self.name, count, &given);
-        let what = format!("making {} with {count} partitions", self.name);
+        let what = format!("creating {} with {count} partitions", self.name);
         self.told(answer, &what, shared)
     }
 
     fn told<T>(&mut self, answer: Result<T, WireError>, what: &str, shared: &Shared) -> Result<(), WireError> {
         match told(answer, what, shared)? {
-            Told::Done => {
+            ChangeOutcome::Done => {
                 if let Some(life) = self.or.take() {
                     self.become_it(life);
                 }
             }
-            Told::Refused => self.or = None,
+            ChangeOutcome::Refused => self.or = None,
         }
         Ok(())
     }
@@ -223,7 +225,7 @@ impl Topic {
         self.life = life;
     }
 
-    fn look(
+    fn verify(
         &mut self,
         connection: &mut Connection,
         shared: &Shared,
@@ -235,19 +237,19 @@ impl Topic {
         let as_it_may_be = self.or.as_ref().is_some_and(|or| found == or.as_ref());
         if !as_it_was && !as_it_may_be {
             let or = self.or.as_ref().map_or(String::new(), |or| format!(" or {or:?}"));
-            shared.broken(format!("topic {} is {found:?}, it must be {:?}{or}", self.name, self.life));
+            shared.broken(format!("topic {} is {found:?}, expected {:?}{or}", self.name, self.life));
         }
-        // What was seen is so from now on, wrong or not: one mistake is told once.
+        // Adopt the observed state even if it is wrong, so that each violation is reported once.
         self.or = None;
         let known = self.id;
         self.become_it(found.cloned());
         if let Some((_, id)) = seen {
             match known {
                 Some(known) if known != id => {
-                    shared.broken(format!("topic {} has another id than before: {id:02x?}, {known:02x?}", self.name));
+                    shared.broken(format!("the id of topic {} changed from {known:02x?} to {id:02x?}", self.name));
                 }
                 None if !ids.insert(id) => {
-                    shared.broken(format!("topic {} was made with an id that a topic had: {id:02x?}", self.name));
+                    shared.broken(format!("topic {} was created with a reused id: {id:02x?}", self.name));
                 }
                 _ => {}
             }
@@ -256,7 +258,7 @@ impl Topic {
         if let Some(dead) = self.dead {
             let asked = connection.metadata_of_id(&dead)?;
             if asked.first().is_none_or(|topic| topic.error != Code::UNKNOWN_TOPIC_ID) {
-                shared.broken(format!("topic {} was deleted, its id is known: {asked:?}", self.name));
+                shared.broken(format!("topic {} was deleted, but its id still resolves: {asked:?}", self.name));
             }
         }
         self.look_at_records(connection, shared)
@@ -265,7 +267,7 @@ impl Topic {
     fn seen(&self, connection: &mut Connection) -> Result<Option<(Life, TopicUuid)>, WireError> {
         let asked = connection.metadata(&[&self.name], false)?;
         let malformed = |api, why| WireError::Malformed { api, why };
-        let described = asked.first().ok_or(malformed(crate::wire::Api::Metadata, "no answer for the topic"))?;
+        let described = asked.first().ok_or(malformed(crate::wire::Api::Metadata, "the response lacks the topic"))?;
         match described.error {
             Code::NONE => {}
             Code::UNKNOWN_TOPIC_OR_PARTITION => return Ok(None),
@@ -273,7 +275,7 @@ impl Topic {
         }
         let paged = connection.describe_topic_partitions(&self.name)?;
         if paged != (described.id, described.partitions.len()) {
-            return Err(malformed(crate::wire::Api::DescribeTopicPartitions, "it is not what Metadata says"));
+            return Err(malformed(crate::wire::Api::DescribeTopicPartitions, "the response contradicts Metadata"));
         }
         let mut life = Life { parts: Vec::new(), settings: connection.given_settings(Resource::Topic, &self.name)? };
         for partition in &described.partitions {

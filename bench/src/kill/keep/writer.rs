@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The only writer of a partition: idempotent, one batch at a time, repeated until its outcome is told.
+//! The only writer of a partition. It is idempotent and retries one batch at a time until the outcome is known.
 //!
-//! Owns: producer, sequence, the batch in doubt. Must not know: what the records are for.
+//! Owns: the producer id, the sequence number and the unresolved batch.
+//! Must not know: the purpose of the records.
 
 use super::super::shared::Shared;
 use super::BUSY_PAUSE;
@@ -11,23 +12,23 @@ use model::batch::{self, NewRecord, Numbering};
 use model::compression::Compression;
 use model::{ProducerEpoch, ProducerId};
 
-/// A batch is sent so often to a broker that cannot now.
+/// Maximum attempts per batch on retriable errors.
 const TRIES_MAX: u32 = 500;
 
 pub const CODECS: [Compression; 5] =
     [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// See the module.
+/// An idempotent writer of one partition.
 pub struct Writer {
     topic: String,
-    /// Settings that the topic is made with.
+    /// Settings with which the topic is created.
     settings: Vec<(&'static str, &'static str)>,
     made: bool,
     /// Id and epoch.
     pub producer: Option<(i64, i16)>,
-    /// Of the next batch.
+    /// Sequence number of the next batch.
     pub sequence: i32,
-    /// Sent, and nobody told.
+    /// A batch that was sent but not answered.
     in_doubt: Option<(Bytes, i32)>,
     produced: Vec<Produced>,
 }
@@ -45,7 +46,7 @@ impl Writer {
         }
     }
 
-    /// Before the first record: the topic, unless a life that broke made it, and the producer.
+    /// Creates the topic, unless an interrupted attempt already did, and obtains a producer id.
     pub fn ready(&mut self, connection: &mut Connection, shared: &Shared) -> Result<(i64, i16), WireError> {
         if !self.made {
             match connection.create_topic(&self.topic, 1, &self.settings) {
@@ -63,7 +64,7 @@ impl Writer {
         }
     }
 
-    /// What became of the batch in doubt, sent again until it is told. `None`: there is none.
+    /// Retries the unresolved batch until its outcome is known. `None` if there is no such batch.
     pub fn settle(&mut self, connection: &mut Connection) -> Result<Option<Produced>, WireError> {
         let Some((bytes, count)) = self.in_doubt.clone() else { return Ok(None) };
         let mut tries = 0;
@@ -72,7 +73,7 @@ impl Writer {
             connection.send_produce(&self.topic, -1, &[(0, &bytes)])?;
             connection.receive_produce(&mut self.produced)?;
             let Some(answer) = self.produced.first().copied() else {
-                return Err(WireError::Malformed { api: Api::Produce, why: "no answer for the partition" });
+                return Err(WireError::Malformed { api: Api::Produce, why: "the response lacks the partition" });
             };
             match answer.error {
                 Code::NONE => {
@@ -86,7 +87,7 @@ impl Writer {
         }
     }
 
-    /// Sends a batch and waits for its outcome. Nothing may be in doubt before.
+    /// Sends a batch and waits for its outcome. No earlier batch may be unresolved.
     pub fn write(
         &mut self,
         connection: &mut Connection,
@@ -104,6 +105,6 @@ impl Writer {
         let batch = if codec == Compression::None { plain } else { batch::compressed(&plain, codec)? };
         self.in_doubt = Some((batch.bytes().clone(), records.len() as i32));
         let told = self.settle(connection)?;
-        told.ok_or(WireError::Malformed { api: Api::Produce, why: "no answer for the partition" })
+        told.ok_or(WireError::Malformed { api: Api::Produce, why: "the response lacks the partition" })
     }
 }

@@ -1,26 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Installs other people's clients with their own package managers, below the folder of a suite in the build's folder.
+//! Installs third-party clients with their own package managers, into the suite's build directory.
 //!
-//! A client whose toolchain is not here is skipped with that reason; a client that is here and cannot be built is a failure.
+//! A client is skipped if its toolchain is missing. A failed build is a test failure.
 
-use super::Place;
+use super::SuiteDirs;
 use super::suite::Client;
 use crate::process;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A client's program, or why there is none.
-pub type Found = Result<PathBuf, Missing>;
+pub type InstallResult = Result<PathBuf, Missing>;
 
 pub enum Missing {
-    /// Not here: its cases are skipped.
+    /// The toolchain is missing, so the cases are skipped.
     Absent(String),
-    /// Should be here: a failure.
+    /// The installation failed.
     Broken(String),
 }
 
 /// Installs one client of a `suite.json`. Python pins are named without their `.txt`.
-pub fn client(place: &Place, client: &Client) -> Found {
+pub fn client(place: &SuiteDirs, client: &Client) -> InstallResult {
     let environment = |pins: &str| python(place, pins).map_err(Missing::Broken);
     match client.install.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["system", package] => system_program(&client.name, package),
@@ -39,16 +39,16 @@ pub fn client(place: &Place, client: &Client) -> Found {
 
 fn needs(tools: &[&str]) -> Result<(), Missing> {
     match tools.iter().find(|tool| process::which(tool).is_none()) {
-        Some(tool) => Err(Missing::Absent(format!("there is no {tool}"))),
+        Some(tool) => Err(Missing::Absent(format!("{tool} is not installed"))),
         None => Ok(()),
     }
 }
 
-/// Packages of Python, pinned, in an environment that is made again when the pins change. The path is its interpreter's.
+/// Creates a virtual environment with pinned packages, and recreates it when the pins change. Returns its interpreter.
 ///
 /// # Errors
-/// What pip or the file system said.
-pub fn python(place: &Place, name: &str) -> Result<PathBuf, String> {
+/// pip or the file system failed.
+pub fn python(place: &SuiteDirs, name: &str) -> Result<PathBuf, String> {
     let pins = place.source.join(format!("{name}.txt"));
     let wanted = std::fs::read_to_string(&pins).map_err(|why| format!("{}: {why}", pins.display()))?;
     let folder = place.built.join(name);
@@ -65,16 +65,16 @@ pub fn python(place: &Place, name: &str) -> Result<PathBuf, String> {
     Ok(inside)
 }
 
-/// The source distribution of a package of Python that `pins` names: its own tests are in it. `inside` is a folder that it must have.
+/// Downloads the source distribution of a pinned Python package, for its tests. It must contain the directory `inside`.
 ///
 /// # Errors
-/// It is not pinned, or what pip said.
-fn source_distribution(place: &Place, python: &Path, pins: &str, package: &str, inside: &str) -> Found {
+/// The package is not pinned, or pip failed.
+fn source_distribution(place: &SuiteDirs, python: &Path, pins: &str, package: &str, inside: &str) -> InstallResult {
     let pins = place.source.join(pins);
     let text = std::fs::read_to_string(&pins).map_err(|why| Missing::Broken(format!("{}: {why}", pins.display())))?;
     let pin = text.lines().find(|line| line.split("==").next() == Some(package));
     let pin = pin.ok_or_else(|| Missing::Broken(format!("{package} is not pinned")))?;
-    // Archives have underscores where packages have other signs.
+    // Archive names replace punctuation with underscores.
     let name =
         format!("{}-{}", package.replace(['-', '.'], "_"), pin.trim_start_matches(package).trim_start_matches("=="));
     let folder = place.built.join("sources");
@@ -95,12 +95,12 @@ fn source_distribution(place: &Place, python: &Path, pins: &str, package: &str, 
     if unpacked.join(inside).is_dir() { Ok(unpacked) } else { Err(Missing::Broken(format!("{name} has no {inside}"))) }
 }
 
-/// Fetches what the `pom.xml` in a folder of the suite names into `jars`, and compiles our sources beside it, if any, into `classes`. The path is
-/// that of the folder with both.
+/// Downloads the dependencies of a `pom.xml` into `jars` and compiles `sources` into `classes`. Returns the parent of
+/// both.
 ///
 /// # Errors
-/// What Maven or the compiler said.
-fn java(place: &Place, from: &str, name: &str, sources: &[&str]) -> Found {
+/// Maven or the compiler failed.
+fn java(place: &SuiteDirs, from: &str, name: &str, sources: &[&str]) -> InstallResult {
     needs(&["javac", "mvn"])?;
     let folder = place.built.join(name);
     let log = place.log(name);
@@ -122,11 +122,11 @@ fn java(place: &Place, from: &str, name: &str, sources: &[&str]) -> Found {
     Ok(folder)
 }
 
-/// Our small program around one of Go's clients: a package of the suite's Go module.
+/// Builds the driver for a Go client, which is a package in the suite's Go module.
 ///
 /// # Errors
-/// What the compiler said.
-fn go(place: &Place, package: &str) -> Found {
+/// The build failed.
+fn go(place: &SuiteDirs, package: &str) -> InstallResult {
     needs(&["go"])?;
     let program = place.built.join(format!("{package}-client"));
     let mut build = Command::new("go");
@@ -136,11 +136,11 @@ fn go(place: &Place, package: &str) -> Found {
     Ok(program)
 }
 
-/// Our small program around a Rust client: the package in the suite's folder `rust`, a workspace of its own.
+/// Builds the driver for a Rust client from the suite's separate `rust` workspace.
 ///
 /// # Errors
-/// What the compiler said.
-fn rust(place: &Place, program: &str) -> Found {
+/// The build failed.
+fn rust(place: &SuiteDirs, program: &str) -> InstallResult {
     let target = place.built.join("rust");
     let mut build = place.workspace.cargo(&["build", "--locked", "--manifest-path"]);
     build.arg(place.source.join("rust").join("Cargo.toml")).arg("--target-dir").arg(&target);
@@ -148,11 +148,11 @@ fn rust(place: &Place, program: &str) -> Found {
     Ok(target.join("debug").join(program))
 }
 
-/// The tests of a module that the suite's Go module needs, with a build tag, as one program.
+/// Compiles the tests of a Go dependency, with a build tag, into one program.
 ///
 /// # Errors
-/// What the compiler said.
-fn go_tests(place: &Place, module: &str, tag: &str) -> Found {
+/// The build failed.
+fn go_tests(place: &SuiteDirs, module: &str, tag: &str) -> InstallResult {
     needs(&["go"])?;
     let name = module.rsplit('/').next().unwrap_or(module);
     let program = place.built.join(format!("{name}-tests"));
@@ -165,11 +165,11 @@ fn go_tests(place: &Place, module: &str, tag: &str) -> Found {
     Ok(program)
 }
 
-/// What the suite's `package.json` names, beside a copy of our small program: Node looks for modules beside the file that names them.
+/// Installs the suite's `package.json` next to a copy of the driver, where Node looks for modules.
 ///
 /// # Errors
-/// What npm said.
-fn node(place: &Place) -> Found {
+/// npm failed.
+fn node(place: &SuiteDirs) -> InstallResult {
     needs(&["node", "npm"])?;
     let source = place.source.join("node");
     let folder = place.built.join("node");
@@ -193,8 +193,8 @@ fn node(place: &Place) -> Found {
     Ok(folder.join("client.js"))
 }
 
-/// A program of the system's; installed with its package where the system can do so and we may.
-pub fn system_program(name: &str, package: &str) -> Found {
+/// Finds a system program, installing its package if that is possible and permitted.
+pub fn system_program(name: &str, package: &str) -> InstallResult {
     if let Some(program) = process::which(name) {
         return Ok(program);
     }
@@ -208,5 +208,5 @@ pub fn system_program(name: &str, package: &str) -> Found {
     }
     let install = format!("apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y {package}");
     process::answer(Command::new("sh").args(["-c", &install])).map_err(Missing::Broken)?;
-    process::which(name).ok_or_else(|| Missing::Broken(format!("{package} was installed and {name} is not there")))
+    process::which(name).ok_or_else(|| Missing::Broken(format!("{package} was installed, but {name} is still missing")))
 }

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs the suites in `conformance/` against the real broker: other people's clients of one protocol each. Counts their results.
+//! Runs the suites in `conformance/`, which test the real broker with third-party clients, and counts the results.
 //!
-//! A suite is a folder with `run.py`, which runs the cases, and `page.py`, which makes a page of `docs/compat/` from their results. Its
-//! clients are installed below the build's folder (`install.rs`).
+//! A suite is a directory with `run.py`, which runs the cases, and `page.py`, which generates a page in `docs/compat/`.
+//! `install.rs` installs its clients.
 //!
-//! With `--peer` the same cases run against the broker whose protocol it is: what they show there is committed and stands beside ours on
-//! the page.
+//! `--peer` runs the same cases against the protocol's original broker. Those results are committed and shown next to
+//! ours.
 
 mod install;
 mod suite;
@@ -20,20 +20,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use suite::Suite;
 
-/// Where a suite is, and where what belongs to it is built.
-pub struct Place<'a> {
+/// The source and build directories of a suite.
+pub struct SuiteDirs<'a> {
     workspace: &'a Workspace,
     name: &'a str,
     source: PathBuf,
     built: PathBuf,
 }
 
-impl Place<'_> {
+impl SuiteDirs<'_> {
     fn log(&self, what: &str) -> PathBuf {
         self.workspace.log(&format!("conformance {} {what}", self.name))
     }
 
-    /// A program of the suite's, in Python, which finds the modules that all suites share.
+    /// A command for one of the suite's Python scripts, with the shared modules on its path.
     fn script(&self, python: &Path, name: &str) -> Command {
         let mut command = Command::new(python);
         command.arg("-u").arg(self.source.join(name)).current_dir(&self.workspace.root);
@@ -100,7 +100,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
 
 fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Report) {
     let step = format!("conformance {}", suite.name);
-    let place = Place {
+    let place = SuiteDirs {
         workspace,
         name: &suite.name,
         source: workspace.root.join("conformance").join(&suite.name),
@@ -110,7 +110,7 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
         return report.fail(&step, &format!("{}: {why}", place.built.display()));
     }
     if process::which("python3").is_none() {
-        return report.skip(&step, "there is no python3");
+        return report.skip(&step, "python3 is not installed");
     }
     let has_pins = place.source.join("requirements.txt").exists();
     let python = if has_pins { install::python(&place, "requirements") } else { Ok("python3".into()) };
@@ -185,8 +185,8 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
     }
 }
 
-/// What the peer did, reduced to what the page shows. A run of some cases only changes those.
-fn keep_peer(place: &Place, peer: &str, options: &Options, results: &Path) -> Result<(), String> {
+/// Saves the parts of the peer's results that the page shows. A partial run updates only its own cases.
+fn keep_peer(place: &SuiteDirs, peer: &str, options: &Options, results: &Path) -> Result<(), String> {
     let kept = compat(place.workspace, peer);
     let mut command = place.script(Path::new("python3"), "../peer_results.py");
     command.arg(results);
@@ -201,7 +201,7 @@ fn compat(workspace: &Workspace, name: &str) -> PathBuf {
     workspace.root.join("docs").join("compat").join(name)
 }
 
-/// Counts the results: one case a line.
+/// Counts the results, one case per line.
 fn count(results: &str, report: &mut Report) {
     for line in results.lines() {
         let Ok(result) = serde_json::from_str::<Value>(line) else {
@@ -223,10 +223,10 @@ fn count(results: &str, report: &mut Report) {
     }
 }
 
-/// The page says what the results say. With a client missing, or a case failed, there is nothing to compare it with.
-fn page(place: &Place, peer: &str, options: &Options, results: &Path, report: &mut Report) {
+/// Checks that the page matches the results. Skipped if a client is missing or a case failed.
+fn page(place: &SuiteDirs, peer: &str, options: &Options, results: &Path, report: &mut Report) {
     let page = compat(place.workspace, &format!("{}.md", place.name));
-    let name = format!("docs/compat/{}.md says what was seen", place.name);
+    let name = format!("docs/compat/{}.md matches the results", place.name);
     let mut command = place.script(Path::new("python3"), "page.py");
     command.arg(results).arg(compat(place.workspace, peer));
     let made = match process::answer(&mut command) {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Who may depend on whom, and what the pure crates must never be able to reach.
+//! Checks the dependencies between crates, and the packages that pure crates can reach.
 
 use super::Findings;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What each crate of ours may name in its manifest. A head is any crate called `head-…`.
+/// The workspace crates that each crate may depend on. A head is any crate named `head-…`.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("media", &["model"]),
@@ -20,7 +20,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-/// Crates that must be the same in every run given the same arguments.
+/// Crates that must be deterministic.
 const PURE: &[&str] = &["model", "kernel", "contract", "head"];
 
 /// Packages that bring a clock, a socket, threads or randomness.
@@ -38,13 +38,13 @@ const UNREACHABLE: &[&str] = &[
     "tracing-subscriber",
 ];
 
-/// An entry of a manifest.
+/// A declared dependency.
 struct Edge {
     from: String,
     to: String,
 }
 
-/// Edges among our own crates, test-only ones included.
+/// Checks dependencies between workspace crates, including dev-dependencies.
 pub fn between_crates(metadata: &Value) -> Result<Findings, String> {
     let mut edges = Vec::new();
     for package in members(metadata)? {
@@ -63,7 +63,9 @@ fn wrong_edges(crates: &[String], edges: &[Edge]) -> Findings {
     let mut findings = Vec::new();
     for name in crates {
         if allowed(name).is_none() {
-            findings.push(format!("crate {name}: nothing says whom it may know (crates/xtask/src/tidy/edges.rs)"));
+            findings.push(format!(
+                "crate {name}: its allowed dependencies are not listed in crates/xtask/src/tidy/edges.rs"
+            ));
         }
     }
     for edge in edges {
@@ -82,7 +84,7 @@ fn role(name: &str) -> &str {
     if name.starts_with("head-") { "head" } else { name }
 }
 
-/// What the pure crates reach through any number of normal dependencies, as resolved.
+/// Checks the transitive normal dependencies of the pure crates.
 pub fn reach(metadata: &Value) -> Result<Findings, String> {
     let mut names = BTreeMap::new();
     for package in list(metadata, "packages")? {
@@ -104,7 +106,7 @@ pub fn reach(metadata: &Value) -> Result<Findings, String> {
     Ok(reached(&graph))
 }
 
-/// Dependencies of other systems (`cfg(windows)`, wasm) stand in the lock file and are never built.
+/// Dependencies for other targets (`cfg(windows)`, wasm) are in the lock file but never built.
 fn for_this_target(kind: &Value) -> bool {
     let Some(target) = kind["target"].as_str() else { return true };
     !["windows", "wasm", "wasi", "macos", "uefi", "hermit", "redox"].iter().any(|other| target.contains(other))
@@ -141,12 +143,12 @@ pub fn members(metadata: &Value) -> Result<Vec<&Value>, String> {
         .collect())
 }
 
-/// A list in what cargo says.
+/// An array field of `cargo metadata`.
 pub fn list<'a>(value: &'a Value, key: &str) -> Result<&'a Vec<Value>, String> {
     value[key].as_array().ok_or_else(|| format!("cargo metadata: no list {key:?}"))
 }
 
-/// A text in what cargo says.
+/// A string field of `cargo metadata`.
 pub fn text(value: &Value, key: &str) -> Result<String, String> {
     value[key].as_str().map(str::to_string).ok_or_else(|| format!("cargo metadata: no text {key:?}"))
 }

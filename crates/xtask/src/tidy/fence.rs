@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The fence around the crates that the simulator must be able to repeat: no clock, thread, socket, file or random source in their
-//! code, and a `clippy.toml` that says so to whoever writes it.
+//! Keeps simulated crates deterministic: their code may not use clocks, threads, sockets, files or randomness. Each
+//! also needs a `clippy.toml` that says so.
 
 use super::source::{code_only, find_word, without_tests};
 use super::{Findings, Text};
@@ -8,26 +8,26 @@ use super::{Findings, Text};
 /// Folders that are fenced. A head is any `crates/head-…`.
 const FENCED: &[&str] = &["crates/model/", "crates/kernel/", "crates/contract/", "crates/head-"];
 
-/// What must not be named in them, and what to use instead.
+/// Forbidden names and their replacements.
 const FORBIDDEN: &[(&str, &str)] = &[
     ("std::time", "time is an argument: `now: model::Now`, durations are integers with their unit in the name"),
     ("std::thread", "machines never spawn: return `Effect::Work` and let the driver run it"),
     ("std::net", "bytes come in through `handle_input` and go out through `poll_output`"),
-    ("std::fs", "storage is asked for through `model::media`"),
+    ("std::fs", "request storage operations through `model::media`"),
     ("std::env", "settings are arguments"),
     ("std::process", "return an error or an effect and let the driver decide"),
     ("Instant::now", "time is an argument: `now: model::Now`"),
     ("SystemTime", "time is an argument: `now: model::Now`"),
     ("rand", "random bits are arguments (`seed`)"),
-    ("tokio", "machines know no runtime"),
+    ("tokio", "state machines must not depend on a runtime"),
     ("RandomState", "BTreeMap, or hashbrown with a fixed foldhash seed"),
 ];
 
-/// Entries that the fences of clippy must hold.
+/// Required entries of each `clippy.toml`.
 const CLIPPY_ENTRIES: &[&str] =
     &["std::time::Instant::now", "std::time::SystemTime::now", "std::thread::spawn", "std::collections::HashMap"];
 
-/// The scan of the sources.
+/// Scans the sources for forbidden names.
 pub fn check(texts: &[Text]) -> Findings {
     let mut findings = Vec::new();
     for text in texts.iter().filter(|text| fenced_source(&text.path)) {
@@ -42,7 +42,7 @@ pub fn check(texts: &[Text]) -> Findings {
     findings
 }
 
-/// Every fenced crate has its `clippy.toml`, with the entries that matter most and a reason for each.
+/// Checks that each fenced crate's `clippy.toml` has the required entries, each with a reason.
 pub fn clippy_files(texts: &[Text]) -> Findings {
     let mut findings = Vec::new();
     let manifests = texts.iter().filter(|text| {

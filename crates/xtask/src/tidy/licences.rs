@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The licence of every locked package is one that a binary under Apache-2.0 may carry.
+//! Checks that every locked package's licence is compatible with an Apache-2.0 binary.
 
 use super::Findings;
 use super::edges::{list, text};
@@ -23,7 +23,7 @@ const ALLOWED: &[&str] = &[
     "Zlib",
 ];
 
-/// See the module.
+/// Reports packages with a disallowed licence.
 pub fn check(metadata: &Value) -> Result<Findings, String> {
     let mut findings = Vec::new();
     for package in list(metadata, "packages")? {
@@ -36,7 +36,7 @@ pub fn check(metadata: &Value) -> Result<Findings, String> {
     Ok(findings)
 }
 
-/// An SPDX expression, `/` read as OR as older packages write it.
+/// Evaluates an SPDX expression. Older packages write OR as `/`.
 fn allowed(expression: &str) -> bool {
     let spaced = expression.replace('(', " ( ").replace(')', " ) ").replace('/', " OR ");
     let words: Vec<&str> = spaced.split_whitespace().collect();
@@ -45,7 +45,7 @@ fn allowed(expression: &str) -> bool {
     verdict == Some(true) && at == words.len()
 }
 
-/// `None`: not well formed.
+/// `None` if the expression is malformed.
 fn any_of(words: &[&str], at: &mut usize) -> Option<bool> {
     let mut verdict = all_of(words, at)?;
     while words.get(*at) == Some(&"OR") {

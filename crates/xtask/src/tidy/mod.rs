@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The repository's own rules, each a named check that can fail.
+//! The repository's rules, each as a named check.
 //!
-//! A check is a pure function from what was read (manifests as cargo sees them, file names, texts) to a list of findings, one line
-//! each; its tests give it made-up input on which it must speak. There are no exception lists: a rule that needs one is wrong.
+//! A check is a pure function from cargo metadata and file contents to a list of findings. Its tests feed it input that
+//! violates the rule. There are no exception lists: a rule that needs one is wrong.
 
 mod circles;
 mod edges;
@@ -20,12 +20,12 @@ use crate::readme;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// What a check found: nothing, or a line for each thing to mend.
+/// One line per violation.
 pub type Findings = Vec<String>;
 
 /// A text file of the project.
 pub struct Text {
-    /// From the root, with `/`.
+    /// Relative to the root, separated by `/`.
     pub path: String,
     pub text: String,
 }
@@ -33,11 +33,11 @@ pub struct Text {
 type Check = fn(&Workspace, &[Text]) -> Result<Findings, String>;
 
 const CHECKS: &[(&str, Check)] = &[
-    ("edges between crates", |workspace, _| edges::between_crates(&workspace.metadata)),
-    ("what kernel and heads can reach", |workspace, _| edges::reach(&workspace.metadata)),
+    ("dependencies between crates", |workspace, _| edges::between_crates(&workspace.metadata)),
+    ("transitive dependencies of kernel and heads", |workspace, _| edges::reach(&workspace.metadata)),
     ("fence around kernel and heads", |_, texts| Ok(fence::check(texts))),
     ("import circles in the kernel", |_, texts| Ok(circles::check(texts))),
-    ("clippy fences stand", |_, texts| Ok(fence::clippy_files(texts))),
+    ("clippy fences", |_, texts| Ok(fence::clippy_files(texts))),
     ("no protocol in the kernel", |_, texts| Ok(neutral::check(texts))),
     ("words in names", |_, texts| Ok(names::check(texts))),
     ("licence line first", |_, texts| Ok(spdx::check(texts))),
@@ -45,10 +45,10 @@ const CHECKS: &[(&str, Check)] = &[
     ("licences", |workspace, _| licences::check(&workspace.metadata)),
     ("a reason for each dependency", |workspace, texts| reasons::check(&workspace.metadata, texts)),
     ("readme blocks are run", |_, texts| Ok(readme::untested_blocks(texts))),
-    ("no paths of one machine", |_, texts| Ok(places::check(texts))),
+    ("no machine-specific paths", |_, texts| Ok(places::check(texts))),
 ];
 
-/// See the module.
+/// Runs all checks.
 pub fn run(workspace: &Workspace, report: &mut Report) {
     let texts = match texts(workspace) {
         Ok(texts) => texts,
@@ -64,7 +64,7 @@ pub fn run(workspace: &Workspace, report: &mut Report) {
     }
 }
 
-/// Every file that is text, read.
+/// Reads every text file.
 fn texts(workspace: &Workspace) -> Result<Vec<Text>, String> {
     let mut texts = Vec::new();
     for path in workspace.files()? {

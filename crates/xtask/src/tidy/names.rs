@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Words that say nothing are not names of files, folders or modules.
+//! Bans meaningless names for files, directories and modules.
 
 use super::source::code_only;
 use super::{Findings, Text};
@@ -8,23 +8,23 @@ use super::{Findings, Text};
 const BANNED: &[&str] =
     &["util", "utils", "common", "helper", "helpers", "manager", "managers", "misc", "impl", "impls"];
 
-/// Numbers belong to formats (`format/v1/`), not to the second try at a piece of code (`journal_v2`).
+/// Version numbers are for formats (`format/v1/`), not for rewrites of code (`journal_v2`).
 const GENERATIONS: &[&str] = &["v2", "v3", "v4"];
 
-/// See the module.
+/// Reports banned names.
 pub fn check(texts: &[Text]) -> Findings {
     let mut findings = Vec::new();
     for text in texts {
         for part in text.path.split('/') {
             let stem = part.split_once('.').map_or(part, |(stem, _)| if stem.is_empty() { part } else { stem });
             if let Some(word) = banned(stem) {
-                findings.push(format!("{}: `{word}` says nothing: name the idea", text.path));
+                findings.push(format!("{}: `{word}` is too vague: name the concept", text.path));
             }
         }
         if text.path.ends_with(".rs") {
             for name in modules(&code_only(&text.text)) {
                 if let Some(word) = banned(&name) {
-                    findings.push(format!("{}: mod {name}: `{word}` says nothing: name the idea", text.path));
+                    findings.push(format!("{}: mod {name}: `{word}` is too vague: name the concept", text.path));
                 }
             }
         }
@@ -39,7 +39,7 @@ fn banned(name: &str) -> Option<&'static str> {
     BANNED.iter().find(|word| parts.contains(*word)).or(generation).copied()
 }
 
-/// Names of modules with a body in the file itself; the others are files and looked at as such.
+/// The names of inline modules. Other modules are checked as files.
 fn modules(code: &str) -> Vec<String> {
     let mut names = Vec::new();
     for line in code.lines() {

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is committed is true on every machine: no absolute path of the one it was written on.
+//! Bans absolute paths that are specific to one machine.
 
 use super::{Findings, Text};
 
 /// Written in two pieces, so that this file passes.
 const EVERYWHERE: &[&str] = &[concat!("/wo", "rk/"), concat!("/ro", "ot/"), concat!("/ho", "me/")];
-/// Programs may make temporary files; pages that a person reads must not name them.
+/// Programs may use temporary files, but documentation must not name them.
 const IN_PAGES: &[&str] = &[concat!("/t", "mp/")];
 
-/// See the module.
+/// Reports machine-specific paths.
 pub fn check(texts: &[Text]) -> Findings {
     let mut findings = Vec::new();
     for text in texts.iter().filter(|text| text.path != "Cargo.lock") {
@@ -16,7 +16,7 @@ pub fn check(texts: &[Text]) -> Findings {
         for (number, line) in text.text.lines().enumerate() {
             let words = EVERYWHERE.iter().chain(IN_PAGES.iter().filter(|_| page));
             for word in words.filter(|word| line.contains(*word)) {
-                findings.push(format!("{}:{}: `{word}` is a path of one machine", text.path, number + 1));
+                findings.push(format!("{}:{}: `{word}` is a machine-specific path", text.path, number + 1));
             }
         }
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Every dependency from outside has its line in ARCHITECTURE.md.
+//! Checks that ARCHITECTURE.md gives a reason for every external dependency.
 
 use super::edges::{list, members, text};
 use super::{Findings, Text};
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 const PAGE: &str = "ARCHITECTURE.md";
 
-/// See the module.
+/// Reports dependencies without a reason.
 pub fn check(metadata: &Value, texts: &[Text]) -> Result<Findings, String> {
     let mut names = BTreeSet::new();
     for package in members(metadata)? {
@@ -29,7 +29,7 @@ fn without_reason(names: &BTreeSet<String>, page: &str) -> Findings {
         })
     };
     let missing = names.iter().filter(|name| !has_line(name));
-    missing.map(|name| format!("{PAGE}: no line in the table of dependencies says why `{name}` is there")).collect()
+    missing.map(|name| format!("{PAGE}: the dependency table gives no reason for `{name}`")).collect()
 }
 
 #[cfg(test)]

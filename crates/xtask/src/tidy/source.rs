@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Rust source reduced to what a rule may look at: code without comments, without the insides of literals, without test modules.
+//! Strips comments, literal contents and test modules from Rust source, so that rules see only code.
 //!
-//! Not a parser: it knows comments, strings, raw strings, characters and braces, which is enough to never mistake prose for code.
+//! This is not a parser. It recognizes only comments, strings, raw strings, characters and braces.
 
-/// The code of a file. Line breaks stay, so that line numbers stay true.
+/// Strips comments and literal contents, preserving line numbers.
 pub fn code_only(text: &str) -> String {
     strip(text, false)
 }
@@ -57,12 +57,12 @@ pub fn without_tests(code: &str) -> String {
     out
 }
 
-/// True when `word` stands in `code` with no letter, digit or underscore on either side.
+/// True if `code` contains `word` as a whole word.
 pub fn names(code: &str, word: &str) -> bool {
     find_word(code, word).is_some()
 }
 
-/// Where it stands first.
+/// The position of the first whole-word match.
 pub fn find_word(code: &str, word: &str) -> Option<usize> {
     let part_of_word = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     let bytes = code.as_bytes();
@@ -140,7 +140,7 @@ fn raw_string(bytes: &[u8]) -> usize {
     length.map_or(bytes.len(), |length| inside + length + end.len())
 }
 
-/// A character literal; 0 for a lifetime.
+/// The length of a character literal, or 0 for a lifetime.
 fn character(bytes: &[u8]) -> usize {
     match bytes.get(1) {
         Some(b'\\') => bytes[3..].iter().position(|byte| *byte == b'\'').map_or(0, |at| 3 + at + 1),
@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn comments_and_literals_are_not_code() {
-        let text = "let a = \"std::fs \\\" x\"; // std::net\n/* std::thread /* nested */ still */ let b = r#\"rand::\"#; let c = '\"'; let d: &'static str = b\"x\";\n";
+        let text = "let a = \"std::fs \\\" x\"; // std::net\n/* std::thread /* nested */ still */ let b = \
+            r#\"rand::\"#; let c = '\"'; let d: &'static str = b\"x\";\n";
         let code = code_only(text);
         for word in ["std::fs", "std::net", "std::thread", "rand::", "still"] {
             assert!(!code.contains(word), "{word} in {code}");
@@ -171,7 +172,8 @@ mod tests {
 
     #[test]
     fn test_modules_are_left_out_and_what_follows_is_kept() {
-        let code = "fn a() {}\n#[cfg(test)]\nmod tests { fn b() { std::time::x(); } }\nfn c() {}\n#[cfg(test)]\nmod more;\nfn d() {}\n";
+        let code = "fn a() {}\n#[cfg(test)]\nmod tests { fn b() { std::time::x(); } }\nfn c() {}\n#[cfg(test)]\nmod \
+            more;\nfn d() {}\n";
         let left = without_tests(code);
         assert!(!left.contains("std::time") && !left.contains("more"));
         assert!(left.contains("fn a") && left.contains("fn c") && left.contains("fn d"));

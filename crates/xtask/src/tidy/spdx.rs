@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The licence line stands first in every source file, behind the interpreter line of a script.
+//! Checks that every source file starts with the SPDX line, after the shebang if it has one.
 
 use super::{Findings, Text};
 
 const LINE: &str = "SPDX-License-Identifier: Apache-2.0";
 const ENDINGS: &[&str] = &[".rs", ".py", ".sh", ".java", ".go", ".c", ".js", ".mjs"];
 
-/// See the module.
+/// Reports files without the SPDX line.
 pub fn check(texts: &[Text]) -> Findings {
     let sources = texts
         .iter()

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A dependency that no source of its crate names is not needed.
+//! Finds dependencies that their crate never names.
 
 use super::edges::{list, members, text};
 use super::source::{code_only, names};
 use super::{Findings, Text};
 use serde_json::Value;
 
-/// See the module.
+/// Reports unused dependencies.
 pub fn check(metadata: &Value, texts: &[Text]) -> Result<Findings, String> {
     let root = text(metadata, "workspace_root")?;
     let mut findings = Vec::new();
@@ -30,7 +30,7 @@ pub fn check(metadata: &Value, texts: &[Text]) -> Result<Findings, String> {
     Ok(findings)
 }
 
-/// `kind` as cargo says it: nothing (normal), `dev` or `build`.
+/// `kind` is cargo's dependency kind: `None` (normal), `dev` or `build`.
 fn used(dependency: &str, kind: Option<&str>, code: &[(&str, String)]) -> bool {
     let word = dependency.replace('-', "_");
     code.iter().filter(|(path, _)| looked_at(path, kind)).any(|(_, code)| names(code, &word))
