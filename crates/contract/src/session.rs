@@ -113,7 +113,7 @@ pub trait Machine: Session {
     fn poll_answer(&mut self) -> Option<Part<Self::Answer>>;
 }
 
-/// Names one call to a [`Machine`]. The driver picks the id and never reuses it.
+/// Names one call to a [`Machine`]. The transport picks the id, like a stream id of HTTP/2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallId(pub u64);
 

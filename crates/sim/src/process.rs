@@ -9,6 +9,7 @@ use crate::disk::{DiskHandle, SimDisk};
 use crate::rng::Rng;
 use head_kafka::coordinator::{GroupSettings, machines};
 use kernel::command::Command;
+use kernel::coordinator::Coordinator;
 use kernel::log::read::BlockRead;
 use kernel::queue::{Delivery, Notice};
 use kernel::shard::{Loaded, OpenError, Shard, ShardConfig, ShardFigures, ShardMessage};
@@ -38,6 +39,8 @@ pub struct Settings {
     /// What records of volatile queues may take of memory; what is too much for it may take 64 times as much of the disk.
     pub volatile_bytes_max: u64,
     pub groups: GroupSettings,
+    /// Makes the coordinators of the scenario's own head. They run beside the group coordinator.
+    pub coordinators: fn() -> Vec<Box<dyn Coordinator>>,
     /// How long computation off the shard takes, at most.
     pub work_us: u64,
     /// How long a message between shards takes, at most.
@@ -151,7 +154,7 @@ impl Process {
             let (wal, opened) = LocalWal::open(disk.handle(), options, from).map_err(StartError::Wal)?;
             let WalOpened { copied_forward, next, .. } = opened;
             let torn = opened.torn_at.is_some();
-            let coordinators = machines(&settings.groups);
+            let coordinators = machines(&settings.groups).into_iter().chain((settings.coordinators)()).collect();
             let shard = Shard::open(config, loaded, opened, coordinators, clock.now()).map_err(StartError::Open)?;
             let recovered = Lsn(next.0 - 1);
             let lent_slots = shard.figures().lent_slots;

@@ -5,6 +5,8 @@
 
 pub mod accept;
 pub mod admission;
+#[cfg(debug_assertions)]
+pub mod calls;
 pub mod connection;
 pub mod driver;
 pub mod fetch_memory;
