@@ -9,6 +9,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 const CLOSED_FOR_FAULT: &str = "polylog_connections_closed_total{reason=\"fault\"}";
+const RECEIVED: &str = "polylog_received_bytes_total{protocol=\"kafka\"}";
 const MIB: u64 = 1024 * 1024;
 
 /// So many peers that send this, and do no more.
@@ -88,7 +89,7 @@ fn announced_lengths_are_not_allocated() {
         })
         .collect();
     // All were read once a later one is answered and the node has counted every byte.
-    while node.figure("polylog_received_bytes_total") < 500 * 16 {
+    while node.figure(RECEIVED) < 500 * 16 {
         assert!(Client::connect(node.kafka).api_versions() > 0);
     }
     let growth = node.resident_bytes().saturating_sub(before);
@@ -257,9 +258,9 @@ fn large_requests_that_stop_half_way_lock_nobody_out_and_are_ended() {
     // Only one connection may read beyond the budget, so peers that send at the same time would wait for each other.
     // The last byte arrives while the budget is exceeded, which gives that privilege to the second peer.
     for (peer, bytes) in [(0, &half[..300_000]), (1, &half[..]), (1, &[0][..])] {
-        let received = node.figure("polylog_received_bytes_total") + bytes.len() as u64;
+        let received = node.figure(RECEIVED) + bytes.len() as u64;
         peers[peer].write_all(bytes).unwrap();
-        while node.figure("polylog_received_bytes_total") < received {}
+        while node.figure(RECEIVED) < received {}
     }
     assert_eq!(node.figure(CLOSED_FOR_FAULT), 0);
     client.produce("t", &[b"small"]);
