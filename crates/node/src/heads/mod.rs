@@ -14,6 +14,8 @@ use std::sync::Arc;
 pub static HEADS: &[Row] = &[
     Row::of::<head_kafka::Kafka>(),
     Row::of::<head_amqp::Amqp>(),
+    #[cfg(debug_assertions)]
+    Row { serve: crate::net::calls::serve::<head_line::Line>, ..Row::of::<head_line::Line>() },
 ];
 
 /// One head with its type erased. Connections still run on the concrete type, without dynamic dispatch.

@@ -13,6 +13,7 @@ mod formats;
 mod groups;
 mod http;
 mod life;
+mod line;
 mod management;
 mod process;
 mod schema;

@@ -7,6 +7,7 @@ pub mod drive;
 pub mod groups;
 pub mod kafka;
 pub mod kernel;
+pub mod line;
 pub mod meta;
 pub mod queues;
 pub mod rot;
@@ -119,6 +120,7 @@ pub const ALL: &[(&str, Run)] = &[
     ("groups", groups::run),
     ("amqp", amqp::run),
     ("queues", queues::run),
+    ("line", line::run),
     ("rot", rot::run),
     ("meta", meta::run),
 ];
