@@ -31,7 +31,7 @@ use crate::coordinator::Coordinator;
 use crate::effect::Effect;
 use crate::journal::{self, Alarm, Journal};
 use crate::log::read::Checked;
-use crate::log::scan::{Findings, Looked};
+use crate::log::scan::{Findings, Scanned};
 use crate::quota::{Parked, Refusal};
 use crate::reply::Reply;
 use crate::spill::WorkDone;
@@ -188,7 +188,7 @@ impl Shard {
 
     /// A computation is finished.
     pub fn handle_work(&mut self, now: Now, done: WorkDone) {
-        let WorkDone::Looked(Looked { number, findings }) = done else { return self.journal.work_done(done) };
+        let WorkDone::Scanned(Scanned { number, findings }) = done else { return self.journal.work_done(done) };
         match findings {
             Findings::Time { time, found, malformed } => self.journal.time_scanned(number, time, found, malformed),
             Findings::Keys(keys) => {

@@ -11,7 +11,7 @@ use crate::effect::Effect;
 use crate::error::{LocateError, ReadError};
 use crate::log::locate::{self, Time};
 use crate::log::read::{self, BlockRange, BlockRead, COLD_READ_BYTES_MAX, Checked};
-use crate::log::scan::LookFor;
+use crate::log::scan::ScanFor;
 use crate::reply::{ReadReply, Reply};
 use bytes::Bytes;
 use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, MediaError};
@@ -482,7 +482,7 @@ impl Journal {
             Ask::Search { ref time, from } => match locate::batches(&checked.pieces, from) {
                 Err(corrupt) => self.answer_corrupt(&fetch, corrupt),
                 Ok(batches) => {
-                    let task = LookFor::Time { batches, time: time.clone(), from };
+                    let task = ScanFor::Time { batches, time: time.clone(), from };
                     self.look_for_time(fetch.search(), task, fetch.range.end, checked.stopped);
                 }
             },
@@ -530,7 +530,7 @@ impl Journal {
         match locate::step(found, &self.tail, &self.segments, &mut time, from) {
             locate::Step::Done(found) => self.answer_search(search, found),
             locate::Step::Batch(batch, header) => {
-                let task = LookFor::Time { batches: vec![(batch, header)], time, from };
+                let task = ScanFor::Time { batches: vec![(batch, header)], time, from };
                 self.look_for_time(search, task, header.next_offset(), None);
             }
             locate::Step::Block(range) => {

@@ -52,7 +52,7 @@ impl OpenFrame {
 
 impl Journal {
     /// Bytes of the tail, the open frame included.
-    pub(crate) fn tail_bytes(&self) -> u64 {
+    pub(super) fn tail_bytes(&self) -> u64 {
         self.tail.bytes() + self.frame.bytes()
     }
 

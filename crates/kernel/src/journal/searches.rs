@@ -10,7 +10,7 @@ use crate::effect::Effect;
 use crate::error::LocateError;
 use crate::journal::Journal;
 use crate::log::locate::{Found, Time};
-use crate::log::scan::{Look, LookFor};
+use crate::log::scan::{Scan, ScanFor};
 use crate::reply::{Located, Reply};
 use crate::spill::Work;
 use model::media::MediaError;
@@ -85,11 +85,11 @@ impl Journal {
     }
 
     /// Looks into batches that were found for a search.
-    pub(super) fn look_for_time(&mut self, search: Search, task: LookFor, end: Offset, stopped: Option<MediaError>) {
+    pub(super) fn look_for_time(&mut self, search: Search, task: ScanFor, end: Offset, stopped: Option<MediaError>) {
         let number = self.searches.next;
         self.searches.next += 1;
         self.searches.under_way.insert(number, Scanning { search, end, stopped });
-        self.effects.push_back(Effect::Work(Work::Look(Look { number, task })));
+        self.effects.push_back(Effect::Work(Work::Scan(Scan { number, task })));
     }
 
     pub(super) fn answer_search(&mut self, search: Search, found: Option<Found>) {

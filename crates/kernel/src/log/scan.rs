@@ -10,14 +10,14 @@ use model::batch::{Batch, Header, Keys, look_for_keys};
 
 /// Something to be looked for.
 #[derive(Debug)]
-pub struct Look {
+pub struct Scan {
     /// Comes back with what was found.
     pub number: u64,
-    pub task: LookFor,
+    pub task: ScanFor,
 }
 
 #[derive(Debug)]
-pub enum LookFor {
+pub enum ScanFor {
     /// Whether each record of a batch has a key.
     Keys(Batch),
     /// A record by its time, from an offset on, in whole batches.
@@ -26,7 +26,7 @@ pub enum LookFor {
 
 /// What was found.
 #[derive(Debug)]
-pub struct Looked {
+pub struct Scanned {
     pub number: u64,
     pub findings: Findings,
 }
@@ -42,21 +42,21 @@ pub enum Findings {
     },
 }
 
-impl Look {
+impl Scan {
     /// Does it.
-    pub fn run(self) -> Looked {
+    pub fn run(self) -> Scanned {
         let findings = match self.task {
-            LookFor::Keys(batch) => {
+            ScanFor::Keys(batch) => {
                 let mut unbounded = usize::MAX;
                 let keys = look_for_keys(batch.bytes(), batch.header(), &mut unbounded);
                 Findings::Keys(keys.unwrap_or(Keys::Malformed))
             }
-            LookFor::Time { batches, mut time, from } => {
+            ScanFor::Time { batches, mut time, from } => {
                 let mut malformed = 0;
                 let found = locate::in_batches(&batches, &mut time, from, &mut malformed);
                 Findings::Time { time, found, malformed }
             }
         };
-        Looked { number: self.number, findings }
+        Scanned { number: self.number, findings }
     }
 }

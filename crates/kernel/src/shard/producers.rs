@@ -15,7 +15,7 @@ use crate::format::v1::entry::Record;
 use crate::journal::Journal;
 use crate::log::append;
 use crate::log::producers::Gaps;
-use crate::log::scan::{Look, LookFor};
+use crate::log::scan::{Scan, ScanFor};
 use crate::reply::{ProducerReady, Published, Reply};
 use crate::shard::queues::Queues;
 use crate::spill::Work;
@@ -202,11 +202,11 @@ impl ProducerOps<'_> {
             self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
             return None;
         }
-        let scan = Look { number: producers.scan_next, task: LookFor::Keys(publish.batch.clone()) };
+        let scan = Scan { number: producers.scan_next, task: ScanFor::Keys(publish.batch.clone()) };
         producers.scan_next += 1;
         producers.scanning_bytes = bytes;
         producers.scanning.insert(scan.number, (ctx.clone(), ticket, publish));
-        self.journal.emit_after(Lsn(0), Effect::Work(Work::Look(scan)));
+        self.journal.emit_after(Lsn(0), Effect::Work(Work::Scan(scan)));
         None
     }
 

@@ -7,7 +7,7 @@
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::segment::{Place, SHARED, SegmentIndex, SegmentWriter};
 use crate::log::read::BlockRange;
-use crate::log::scan::{Look, Looked};
+use crate::log::scan::{Scan, Scanned};
 use crate::spill::packing;
 use crate::spill::plan::{PlannedBatch, SegmentPlan};
 use crate::spill::sharing::Sharing;
@@ -34,7 +34,7 @@ pub enum Work {
     CompactNote(CompactNote),
     CompactCopy(CompactCopy),
     /// Nothing of a spill's: somebody waits for it, so it does not belong behind these.
-    Look(Look),
+    Scan(Scan),
 }
 
 /// Its result.
@@ -54,7 +54,7 @@ pub enum WorkDone {
     MergeFinished(MergeFinished),
     CompactNoted(CompactNoted),
     CompactCopied(CompactCopied),
-    Looked(Looked),
+    Scanned(Scanned),
 }
 
 /// Blocks whose keys are to be noted.
@@ -204,7 +204,7 @@ impl Work {
             }
             Work::CompactNote(note) => WorkDone::CompactNoted(compact_note(note)),
             Work::CompactCopy(copy) => WorkDone::CompactCopied(compact_copy(copy)),
-            Work::Look(look) => WorkDone::Looked(look.run()),
+            Work::Scan(look) => WorkDone::Scanned(look.run()),
         }
     }
 }

@@ -238,7 +238,7 @@ fn made_by(work: &Work) -> Option<Making> {
         Work::EncodeCheckpoint(_) | Work::RenumberCheckpoint { .. } => Some(Making::Checkpoint),
         Work::MergeCopy(_) | Work::MergeFinish(_) => Some(Making::Merge),
         Work::CompactNote(_) | Work::CompactCopy(_) => Some(Making::Merge),
-        Work::Look(_) => None,
+        Work::Scan(_) => None,
     }
 }
 

@@ -289,7 +289,7 @@ impl ShardCell {
             Effect::Blob(tag, op @ BlobOp::Get { .. }) => node.cold_reads.put(Job::Blob { shard: self.id, tag, op }),
             Effect::Blob(tag, op) => node.background.put(Job::Blob { shard: self.id, tag, op }),
             Effect::Blocks(tag, read) => node.cold_reads.put(Job::Blocks { shard: self.id, tag, read }),
-            Effect::Work(work @ Work::Look(_)) => node.looks.put(Job::Work { shard: self.id, work }),
+            Effect::Work(work @ Work::Scan(_)) => node.looks.put(Job::Work { shard: self.id, work }),
             Effect::Work(work) => node.background.put(Job::Work { shard: self.id, work }),
             Effect::Send { shard, message } => {
                 if let Some(peer) = node.shard(shard) {

@@ -170,7 +170,7 @@ fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wa
 
 impl Journal {
     /// Looks whether a partition should be compacted; one that is waits for its turn.
-    pub(crate) fn look_for_compaction(&mut self, now: Now, id: PartitionId) {
+    pub(in crate::journal) fn look_for_compaction(&mut self, now: Now, id: PartitionId) {
         let Some(partition) = self.state.partitions.get(id) else { return };
         let Some(settings) = partition.hosted.compaction.as_deref().copied() else { return };
         let appended_ms = partition.tail.front().and_then(|entry| self.tail.appended_ms(entry));
@@ -191,7 +191,7 @@ impl Journal {
     }
 
     /// The next partition's turn.
-    pub(crate) fn next_compaction(&mut self, now: Now) -> Turn {
+    pub(in crate::journal) fn next_compaction(&mut self, now: Now) -> Turn {
         while let Some(id) = self.compaction.due.pop_front() {
             let Some(partition) = self.state.partitions.get(id) else { continue };
             let Some(settings) = partition.hosted.compaction.as_deref().copied() else { continue };
@@ -222,7 +222,7 @@ impl Journal {
     }
 
     /// The compaction is durable: its run takes the place of all that it replaces.
-    pub(crate) fn compaction_swap(&mut self, id: PartitionId, run: RunRef, row: &Compacted) {
+    pub(in crate::journal) fn compaction_swap(&mut self, id: PartitionId, run: RunRef, row: &Compacted) {
         let Some(partition) = self.state.partitions.get_mut(id) else { return };
         let count = partition.runs.partition_point(|run| run.end <= row.replaced);
         debug_assert!(partition.runs[..count].iter().all(|run| run.segment < row.segment));
@@ -237,7 +237,7 @@ impl Journal {
     }
 
     /// The segments that nothing refers to any more once a partition's runs below `replaced` are gone.
-    pub(crate) fn emptied_by(&self, id: PartitionId, replaced: Offset) -> BTreeSet<u64> {
+    pub(in crate::journal) fn emptied_by(&self, id: PartitionId, replaced: Offset) -> BTreeSet<u64> {
         let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
         if let Some(partition) = self.state.partitions.get(id) {
             for run in partition.runs.iter().filter(|run| run.end <= replaced) {

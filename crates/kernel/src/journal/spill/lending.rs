@@ -113,7 +113,7 @@ impl Journal {
     }
 
     /// The log has answered.
-    pub(crate) fn slots_lent(&mut self, lent: &[LentSlot]) {
+    pub(in crate::journal) fn slots_lent(&mut self, lent: &[LentSlot]) {
         if self.failed {
             return;
         }
@@ -137,13 +137,13 @@ impl Journal {
     }
 
     /// Removes a segment that is no longer among the live ones; then its slots go back.
-    pub(crate) fn delete_segment(&mut self, number: u64, slots: Vec<u32>) {
+    pub(in crate::journal) fn delete_segment(&mut self, number: u64, slots: Vec<u32>) {
         let name = BlobName { shard: self.config.shard, kind: BlobKind::Segment, number };
         self.start_blob(BlobUse::Delete { slots }, BlobOp::Delete { name });
     }
 
     /// What could not be removed keeps its slots: a start that does not find it named sets them free.
-    pub(crate) fn deleted(&mut self, slots: Vec<u32>, is_removed: bool) {
+    pub(in crate::journal) fn deleted(&mut self, slots: Vec<u32>, is_removed: bool) {
         if is_removed {
             self.figures.lent_slots_freed += slots.len() as u64;
             self.give_back(slots);

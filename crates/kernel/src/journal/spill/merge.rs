@@ -304,7 +304,7 @@ fn within_bounds(candidates: impl Iterator<Item = (u64, Usage)>) -> BTreeSet<u64
 
 impl Journal {
     /// Goes on with a merge as far as it can without an event, or begins one.
-    pub(crate) fn merge_step(&mut self, now: Now) {
+    pub(in crate::journal) fn merge_step(&mut self, now: Now) {
         match self.merge.job.as_ref().map(|job| job.stage) {
             None => self.merge_start(now),
             Some(Stage::Looking) => self.merge_look(),
@@ -501,7 +501,7 @@ impl Journal {
         })));
     }
 
-    pub(crate) fn merge_read_done(&mut self, segment: u64, got: Result<Bytes, MediaError>) {
+    pub(in crate::journal) fn merge_read_done(&mut self, segment: u64, got: Result<Bytes, MediaError>) {
         let Some(job) = &mut self.merge.job else { return };
         let next = job.round.read;
         let Some(piece) = job.round.pieces.get_mut(next).filter(|piece| piece.segment == segment) else { return };
@@ -541,7 +541,7 @@ impl Journal {
         }
     }
 
-    pub(crate) fn compaction_read_done(&mut self, range: BlockRange, got: Result<Bytes, MediaError>) {
+    pub(in crate::journal) fn compaction_read_done(&mut self, range: BlockRange, got: Result<Bytes, MediaError>) {
         let name = range.file(self.config.shard);
         let Some(job) = &mut self.merge.job else { return };
         let Some(compacting) = &mut job.compacting else { return };
@@ -559,7 +559,7 @@ impl Journal {
         self.effects.push_back(Effect::Work(work));
     }
 
-    pub(crate) fn compaction_noted(&mut self, done: CompactNoted) {
+    pub(in crate::journal) fn compaction_noted(&mut self, done: CompactNoted) {
         let Some(job) = &mut self.merge.job else { return };
         let Some(compacting) = &mut job.compacting else { return };
         compacting.keys = Some(done.keys);
@@ -571,7 +571,7 @@ impl Journal {
         self.merge_look();
     }
 
-    pub(crate) fn compaction_copied(&mut self, done: CompactCopied) {
+    pub(in crate::journal) fn compaction_copied(&mut self, done: CompactCopied) {
         if let Some(compacting) = self.merge.job.as_mut().and_then(|job| job.compacting.as_mut()) {
             compacting.keys = Some(done.keys);
             let due_ms = compacting.tombstones_due_ms.into_iter().chain(done.tombstones_due_ms);
@@ -580,7 +580,7 @@ impl Journal {
         self.merge_copied(done.copied);
     }
 
-    pub(crate) fn merge_copied(&mut self, done: MergeCopied) {
+    pub(in crate::journal) fn merge_copied(&mut self, done: MergeCopied) {
         let Some(job) = &mut self.merge.job else { return };
         let MergeCopied { writer, parts, rotten } = done;
         job.writer = Some(writer);
@@ -603,7 +603,7 @@ impl Journal {
         self.start_blob(BlobUse::MergePut, BlobOp::PutPiece { name, at, parts, is_last });
     }
 
-    pub(crate) fn merge_put_done(&mut self, outcome: Result<(), MediaError>) {
+    pub(in crate::journal) fn merge_put_done(&mut self, outcome: Result<(), MediaError>) {
         let Some(job) = &mut self.merge.job else { return };
         match (outcome, job.stage) {
             (Err(_), _) => {
@@ -633,7 +633,7 @@ impl Journal {
         }
     }
 
-    pub(crate) fn merge_finished(&mut self, done: MergeFinished) {
+    pub(in crate::journal) fn merge_finished(&mut self, done: MergeFinished) {
         let Some(job) = &mut self.merge.job else { return };
         job.index = Some(done.index);
         job.stage = Stage::PuttingLast;
@@ -688,7 +688,7 @@ impl Journal {
     }
 
     /// The checkpoint that names the new segment is durable: its runs take the place of the sources'.
-    pub(crate) fn merge_swap(&mut self, id: PartitionId, run: RunRef, sources: &BTreeSet<u64>) {
+    pub(in crate::journal) fn merge_swap(&mut self, id: PartitionId, run: RunRef, sources: &BTreeSet<u64>) {
         let Some(partition) = self.state.partitions.get_mut(id) else { return };
         let place = replaced(&partition.runs, run.first, run.end, sources);
         if place.is_empty() {

@@ -221,14 +221,14 @@ fn run_refs(index: &SegmentIndex) -> Vec<(PartitionId, RunRef)> {
 
 impl Journal {
     /// There is a reason to begin a spill, and none is under way.
-    pub(crate) fn spill_is_due(&self, is_wanted: bool) -> bool {
+    pub(super) fn spill_is_due(&self, is_wanted: bool) -> bool {
         let is_half_full = self.tail_fill_bytes() >= self.config.tail_bytes_max / 2;
         self.spill.job.is_none() && (is_half_full || is_wanted || self.spill.requested || self.merge.is_ready())
     }
 
     /// Begins a spill if one is due; true when it did. Called when the open frame has just been closed, so that the state is that of the last closed
     /// frame.
-    pub(crate) fn spill_start(&mut self, is_wanted: bool) -> bool {
+    pub(super) fn spill_start(&mut self, is_wanted: bool) -> bool {
         if self.spill.job.is_some() {
             return false;
         }
@@ -437,7 +437,7 @@ impl Journal {
         self.start_blob(BlobUse::SpillPut, op);
     }
 
-    pub(crate) fn spill_put_done(&mut self, now: Now, outcome: Result<(), MediaError>) {
+    pub(super) fn spill_put_done(&mut self, now: Now, outcome: Result<(), MediaError>) {
         if let Err(error) = outcome {
             self.figures.spill_failures += 1;
             self.abandon_name();
@@ -477,7 +477,7 @@ impl Journal {
     }
 
     /// Retries a failed put under a new name, because the put or a delete of the old name may still arrive.
-    pub(crate) fn spill_retry(&mut self) {
+    pub(super) fn spill_retry(&mut self) {
         let Some(mut job) = self.spill.job.take() else { return };
         if let (Stage::PuttingSegment, Some(index)) = (job.stage, &mut job.index) {
             let number = self.spill.take_segment_number();
@@ -661,7 +661,7 @@ impl Journal {
         }
     }
 
-    pub(crate) fn delete_blob(&mut self, name: BlobName) {
+    pub(super) fn delete_blob(&mut self, name: BlobName) {
         self.start_blob(BlobUse::Delete { slots: Vec::new() }, BlobOp::Delete { name });
     }
 }

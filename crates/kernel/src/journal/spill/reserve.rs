@@ -103,7 +103,7 @@ impl Journal {
         }
     }
 
-    pub(crate) fn reserved(&mut self, now: Now, outcome: Result<(), MediaError>) {
+    pub(in crate::journal) fn reserved(&mut self, now: Now, outcome: Result<(), MediaError>) {
         let reserve = &mut self.spill.reserve;
         reserve.asked = false;
         match outcome {
@@ -122,7 +122,7 @@ impl Journal {
         }
     }
 
-    pub(crate) fn reserve_retry(&mut self, now: Now) {
+    pub(in crate::journal) fn reserve_retry(&mut self, now: Now) {
         self.look_after_reserve();
         if self.spill.reserve.is_in_use() && !self.spill.reserve.asked {
             // Something is under way. It asks when it ends well; when it does not, nothing else would.
