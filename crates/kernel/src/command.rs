@@ -117,7 +117,7 @@ impl Command {
             | Command::Cancel { .. }
             | Command::Credit(_)
             | Command::Settle(_) => Owner::Addressee,
-            Command::InitProducer | Command::Coordinator { which: crate::auth::registry::ACCESS, .. } => Owner::Meta,
+            Command::InitProducer | Command::Coordinator { which: crate::auth::ACCESS, .. } => Owner::Meta,
             Command::DeclareTopic(_)
             | Command::AlterTopic(_)
             | Command::DeleteTopic { .. }

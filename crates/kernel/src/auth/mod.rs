@@ -19,6 +19,9 @@ pub use rights::{Actions, KeyRule, Kinds, Rights, Rule};
 use model::NamespaceId;
 use std::sync::Arc;
 
+/// The coordinator number of the access registry, as stored on media. Heads use lower numbers.
+pub const ACCESS: u8 = 128;
+
 /// Who acts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {

@@ -19,8 +19,7 @@ use bytes::Bytes;
 use model::{NamespaceId, Now, ShardId, Ticket, varint};
 use std::sync::Arc;
 
-/// The number of this machine among its shard's. Written on media. (Heads have theirs below.)
-pub const ACCESS: u8 = 128;
+pub use crate::auth::ACCESS;
 /// The namespace of clients that name none.
 pub const DEFAULT_NAMESPACE: &str = "/";
 
