@@ -41,7 +41,26 @@ fn replace(page: &str, command: &str, tables: &str) -> Option<String> {
     let (begin, end) = (mark("begin"), mark("end"));
     let (before, rest) = page.split_once(&begin)?;
     let (_, after) = rest.split_once(&end)?;
+    let tables = tables.split('\n').map(wrap).collect::<Vec<_>>().join("\n");
     Some(format!("{before}{begin}\n\n{tables}\n{end}{after}"))
+}
+
+/// Wraps a line of prose. Table rows cannot be wrapped.
+fn wrap(line: &str) -> String {
+    const COLUMNS_MAX: usize = 120;
+    if line.starts_with('|') {
+        return line.to_owned();
+    }
+    let indent = if line.starts_with("- ") { "  " } else { "" };
+    let mut lines: Vec<String> = Vec::new();
+    for word in line.split(' ') {
+        match lines.last_mut() {
+            Some(last) if last.len() + word.len() < COLUMNS_MAX => last.extend([" ", word]),
+            Some(_) => lines.push(format!("{indent}{word}")),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines.join("\n")
 }
 
 #[cfg(test)]
