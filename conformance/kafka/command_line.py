@@ -1,11 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests Polylog's command line (`polylog topic`, `group`, `produce`, `consume`) as a client of both Polylog and Apache
-Kafka.
+"""Runs Polylog's own command line: `polylog topic`, `group`, `produce` and `consume`.
 
-Owns: running the commands, the cases.
-Must not know: which broker is under test.
-
-crates/node/tests/it/cli.rs tests the human-readable output.
+Every case creates its topic through Polylog's HTTP API, so other brokers skip these cases.
+crates/node/tests/it/cli.rs checks the output for people.
 """
 
 import json
@@ -13,7 +10,7 @@ import os
 import subprocess
 
 from broker import Broker
-from case import Case, equal, expect
+from case import Case, Skip, equal, expect
 
 NAME = "polylog"
 RUN_S_MAX = 60
@@ -35,9 +32,10 @@ class Ended:
 class Commands:
     """Runs the command line against one broker."""
 
-    def __init__(self, address):
+    def __init__(self, broker):
         self.environment = {key: value for key, value in os.environ.items() if not key.startswith("POLYLOG_")}
-        self.environment["POLYLOG_SERVER"] = address
+        self.environment["POLYLOG_SERVER"] = broker.address
+        self.environment["POLYLOG_API"] = broker.http_address
 
     def try_run(self, *arguments, text=""):
         command = [Broker.program, *(str(each) for each in arguments)]
@@ -158,6 +156,8 @@ def cases(shared):
     for run in ALL:
 
         def one(run=run):
-            run(Commands(shared.broker().address), f"command_line.{run.__name__}")
+            if not isinstance(shared.broker(), Broker):
+                raise Skip("the administrative commands need Polylog's HTTP API")
+            run(Commands(shared.broker()), f"command_line.{run.__name__}")
 
         yield Case(f"kafka/command line/{run.__name__}", NAME, version, run.__doc__.rstrip("."), one)

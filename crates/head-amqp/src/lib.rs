@@ -6,6 +6,7 @@
 //!
 //! Must not know: sockets, threads, clocks, random sources, other heads.
 
+pub mod admin;
 pub mod connection;
 pub mod errors;
 mod head;

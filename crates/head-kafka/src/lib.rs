@@ -10,6 +10,7 @@
 //! Owns: one connection's machine ([`session::Session`]) and the machine across connections ([`coordinator`]). Must not know: sockets,
 //! threads, clocks, random sources, other heads.
 
+pub mod admin;
 mod config;
 pub mod coordinator;
 mod errors;

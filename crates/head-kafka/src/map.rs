@@ -474,7 +474,7 @@ pub fn declare(
 }
 
 /// What the kernel acts upon of a topic's settings. Whether it was declared as a queue is not Kafka's to say.
-fn topic_settings(config: &TopicConfig, is_queue: bool) -> TopicSettings {
+pub fn topic_settings(config: &TopicConfig, is_queue: bool) -> TopicSettings {
     let (lag_ms_min, lag_ms_max) = config.compaction_lag_ms();
     TopicSettings {
         retention_ms: config.retention_ms(),

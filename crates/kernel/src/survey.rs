@@ -8,7 +8,7 @@ use crate::routing::Place;
 use crate::subscription::{ConsumerId, Depth};
 use bytes::Bytes;
 use model::{HolderId, PartitionId};
-use std::ops::AddAssign;
+use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 
 /// A question to a namespace's cell. Only what the asker may know of is told.
@@ -16,6 +16,8 @@ use std::sync::Arc;
 pub enum Survey {
     /// Queues by their ids, from this one on. A piece may be empty and not the last.
     Queues { from: PartitionId },
+    /// The same walk with only a name and one figure for each queue: enough to choose a page of a sorted list.
+    QueueIndex { from: PartitionId, measure: Option<QueueMeasure> },
     /// One queue.
     Queue { name: Arc<str> },
     /// One topic that routes.
@@ -31,6 +33,8 @@ pub enum Survey {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Surveyed {
     pub queues: Vec<QueueFigures>,
+    /// Boxed, because every [`crate::Reply`] is as large as the largest kind.
+    pub index: Box<QueueIndex>,
     /// Where the next piece of queues begins. `None`: this was the last.
     pub next: Option<PartitionId>,
     pub topics: Vec<Arc<RoutedTopic>>,
@@ -112,5 +116,47 @@ impl Flow {
     pub fn counts(&self) -> [u64; Flow::COUNTS] {
         let Flow { published, delivered, delivered_no_ack, taken, taken_no_ack, redelivered, acked } = *self;
         [published, delivered, delivered_no_ack, taken, taken_no_ack, redelivered, acked]
+    }
+}
+
+/// A figure by which operators sort queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueueMeasure {
+    /// Ready and unsettled records together.
+    Records,
+    Ready,
+    Unsettled,
+    Bytes,
+    Consumers,
+}
+
+impl QueueMeasure {
+    pub fn of(self, depth: &Depth, consumer_count: u64) -> u64 {
+        match self {
+            QueueMeasure::Records => depth.ready + depth.leased + depth.held,
+            QueueMeasure::Ready => depth.ready,
+            QueueMeasure::Unsettled => depth.leased + depth.held,
+            QueueMeasure::Bytes => depth.bytes,
+            QueueMeasure::Consumers => consumer_count,
+        }
+    }
+}
+
+/// Queue names with one figure each. All names share one buffer, so a piece needs no allocation per queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueueIndex {
+    names: String,
+    entries: Vec<(Range<usize>, u64)>,
+}
+
+impl QueueIndex {
+    pub(crate) fn push(&mut self, name: &str, figure: u64) {
+        let start = self.names.len();
+        self.names.push_str(name);
+        self.entries.push((start..self.names.len(), figure));
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.entries.iter().map(|(name, figure)| (&self.names[name.clone()], *figure))
     }
 }

@@ -8,6 +8,7 @@
 //! `docs/internals/threads.md` for the picture.
 
 mod access;
+mod admin;
 mod cli;
 mod client;
 mod heads;

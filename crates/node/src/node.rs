@@ -5,7 +5,6 @@
 
 use crate::access::connection_limits::ConnectionLimits;
 use crate::access::logins::Logins;
-use crate::access::policies::VhostPolicies;
 use crate::net::holders::Holders;
 use crate::net::loops::Loops;
 use crate::process::clock::Clock;
@@ -41,7 +40,6 @@ pub struct Node {
     pub loops: Loops,
     pub logins: Logins,
     pub connection_limits: Arc<ConnectionLimits>,
-    pub policies: VhostPolicies,
 }
 
 /// The parts that are made before the node is.
@@ -73,7 +71,6 @@ impl Node {
             loops: parts.loops,
             logins: Logins::default(),
             connection_limits: Arc::default(),
-            policies: VhostPolicies::default(),
         })
     }
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What an operator sees of a running node: figures and health.
+//! The operator's side of a node: administration, metrics and health.
 //!
-//! Owns: the counters, their names on `/metrics`, the answer to "is this node ready?", and the read-only API as data (`api/`): its
-//! operations, the shapes of its answers, its OpenAPI document.
-//! Must not know: sockets, HTTP, protocols, files. `node` fills the figures and serves the texts.
+//! Owns: every administrative operation (`admin/`), the means to describe an API (`api/`), the counters with their
+//! names, and readiness. Must not know: sockets, HTTP, wire formats, files. `node` supplies those.
 
+pub mod admin;
 pub mod api;
 pub mod health;
 pub mod histogram;

@@ -44,7 +44,7 @@ mod partition_walk;
 pub mod produce;
 mod sent;
 pub mod sync_group;
-mod topic_defaults;
+pub mod topic_defaults;
 
 use crate::Settings;
 use crate::coordinator::messages::{Answer, Ask};

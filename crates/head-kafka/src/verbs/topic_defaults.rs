@@ -19,10 +19,13 @@ pub const PART: u32 = u32::MAX;
 
 /// Asks for them.
 pub fn ask(cx: &mut Cx<'_>) {
-    let broker = cx.settings.node_id.to_string();
+    cx.send(PART, map::configs(cx.catalog, cx.who, &question(cx.settings.node_id)));
+}
+
+/// Asks for the settings of this broker and for the settings of all brokers.
+pub fn question(node_id: i32) -> Ask {
     let named = |name: &str| Resource { resource_type: BROKER, resource_name: Text::from(name) };
-    let get = Get { resources: vec![named(&broker), named("")] };
-    cx.send(PART, map::configs(cx.catalog, cx.who, &Ask::Get(get)));
+    Ask::Get(Get { resources: vec![named(&node_id.to_string()), named("")] })
 }
 
 /// Takes the answer.

@@ -121,7 +121,7 @@ impl Access {
     }
 
     /// The fact of this key.
-    pub(super) fn fact(&self, key: &FactKey) -> Option<Fact> {
+    pub fn fact(&self, key: &FactKey) -> Option<Fact> {
         match key {
             FactKey::NamespaceNext => (self.namespace_next > 0).then_some(Fact::NamespaceNext(self.namespace_next)),
             FactKey::Namespace(name) => self.namespaces.get(name).map(|found| Fact::Namespace((**found).clone())),

@@ -8,12 +8,9 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The setting of a user or namespace that says how many may come.
-pub const CONNECTIONS_MAX: &str = "max-connections";
-
 /// The limit among these settings. `None`: any number.
 pub fn limit(settings: &Settings) -> Option<u64> {
-    settings.get(CONNECTIONS_MAX)?.parse().ok()
+    ops::admin::limits::Limits::of(settings).connections_max
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -19,6 +19,7 @@ use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant, Namespace};
 use kernel::auth::registry::{self, ACCESS, Change, Changed, DEFAULT_NAMESPACE};
 use kernel::{Command, Reply};
 use model::{NamespaceId, ShardId};
+use ops::admin::AdminError;
 use parking_lot::Mutex;
 use sha2::Sha256;
 use std::collections::HashMap;
@@ -124,7 +125,7 @@ fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
         if let Err(why) = outcome
             && for_task.catalog.load().access.user(&name).is_some_and(is_old)
         {
-            tracing::warn!(user = %name, why, "cannot keep a password in a better form");
+            tracing::warn!(user = %name, %why, "cannot keep a password in a better form");
         }
     });
 }
@@ -159,7 +160,7 @@ pub async fn set_up(node: &Arc<Node>) {
     if let Err(why) = change_access(node, &nothing, &changes).await
         && node.catalog.load().access.is_empty()
     {
-        tracing::warn!(why, "cannot make the first user: nobody can log in until the next start");
+        tracing::warn!(%why, "cannot make the first user: nobody can log in until the next start");
     }
 }
 
@@ -167,16 +168,13 @@ pub async fn set_up(node: &Arc<Node>) {
 ///
 /// # Errors
 /// Why nothing was changed.
-pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, String> {
+pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, AdminError> {
     let mut asker = Asker::join_as_system(node, PATIENCE);
     let ask = Command::Coordinator { which: ACCESS, input: registry::ask(seen, changes) };
-    match asker.ask(ShardId::META, ask).await {
-        Ok(Reply::Coordinated(Ok(answer))) => {
-            let changed = registry::read_answer(&answer)?;
-            node.holders.each(|outbox| outbox.tell(Delivery::Access));
-            Ok(changed)
-        }
-        Ok(other) => Err(format!("the log takes no change now: {other:?}")),
-        Err(unanswered) => Err(format!("no answer in time: {unanswered:?}")),
-    }
+    let Reply::Coordinated(answer) = asker.ask(ShardId::META, ask).await? else {
+        return Err(AdminError::wrong_reply());
+    };
+    let changed = registry::read_answer(&answer?).map_err(AdminError::invalid)?;
+    node.holders.each(|outbox| outbox.tell(Delivery::Access));
+    Ok(changed)
 }

@@ -7,5 +7,4 @@ pub mod connection_limits;
 pub mod gate;
 pub mod logins;
 pub mod passwords;
-pub mod policies;
 mod sasl;

@@ -51,6 +51,12 @@ pub fn from_rabbitmq(algorithm: &str, hash: &str) -> Option<Arc<str>> {
     is_one.then(|| format!("{form}{hash}").into())
 }
 
+/// Returns RabbitMQ's algorithm name and hash, if the credential still has the form in which RabbitMQ exported it.
+pub fn to_rabbitmq(credential: &str) -> Option<(&'static str, &str)> {
+    let sha256 = credential.strip_prefix(RABBITMQ_SHA256).map(|hash| ("rabbit_password_hashing_sha256", hash));
+    sha256.or_else(|| credential.strip_prefix(RABBITMQ_SHA512).map(|hash| ("rabbit_password_hashing_sha512", hash)))
+}
+
 /// The credential of a well-known password that is there before anybody has set one, made without effort.
 pub fn quick(password: &[u8]) -> Arc<str> {
     let salt: [u8; RABBITMQ_SALT_BYTES] = random::bytes();

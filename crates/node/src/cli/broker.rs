@@ -31,10 +31,13 @@ pub fn read_timeout(text: &str) -> Result<Duration, String> {
 
 impl Broker {
     pub fn connect(&self) -> Result<Client, CommandError> {
-        let (host, port) =
-            read_host(&self.server).map_err(|_| CommandError::usage(format!("{:?} is no HOST:PORT", self.server)))?;
-        let port = port.unwrap_or(DEFAULT_PORT);
-        let server = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        Ok(Client::connect(&server, self.timeout)?)
+        let (host, port) = split_server(&self.server)?;
+        Ok(Client::connect(&format!("{host}:{port}"), self.timeout)?)
     }
+}
+
+/// Splits `HOST[:PORT]`. An IPv6 host comes back in brackets.
+pub fn split_server(server: &str) -> Result<(String, u16), CommandError> {
+    let (host, port) = read_host(server).map_err(|_| CommandError::usage(format!("{server:?} is not HOST:PORT")))?;
+    Ok((if host.contains(':') { format!("[{host}]") } else { host }, port.unwrap_or(DEFAULT_PORT)))
 }

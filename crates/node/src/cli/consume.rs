@@ -6,10 +6,10 @@
 //! JSON: one object a record, see `record_text.rs`.
 
 use super::broker::Broker;
+use super::now_ms;
 use super::outcome::CommandError;
 use super::output::{Output, Progress};
 use super::record_text::{Format, JsonRecord, PLACEHOLDERS, unescape};
-use super::topic::{chosen_partitions, now_ms};
 use crate::client::Client;
 use crate::client::fetcher::{Fetcher, Visit};
 use crate::client::member::{Member, Standing};
@@ -361,7 +361,7 @@ fn clamp(offsets: &mut BTreeMap<i32, i64>, bounds: &BTreeMap<i32, (i64, i64)>) {
 }
 
 /// The offset that a place is in each partition.
-pub fn resolve(
+fn resolve(
     client: &mut Client,
     topic: &Topic,
     chosen: &[i32],
@@ -393,13 +393,29 @@ pub fn resolve(
     })
 }
 
+/// The partitions that were asked for, or all.
+fn chosen_partitions(topic: &Topic, chosen: &[i32]) -> Result<Vec<i32>, ClientError> {
+    let known = topic.indexes();
+    if chosen.is_empty() {
+        return Ok(known);
+    }
+    match chosen.iter().find(|index| !known.contains(index)) {
+        None => Ok(chosen.to_vec()),
+        Some(index) => Err(ClientError::NotFound {
+            what: "partition",
+            name: format!("{}-{index}", topic.name),
+            nearest: known.last().map(|last| format!("{}-{last}", topic.name)),
+        }),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_partition_that_was_added_meanwhile_does_not_keep_the_command_from_ending() {
-        let topic = Topic { name: "t".to_owned(), id: [1; 16], is_internal: false, partitions: Vec::new() };
+        let topic = Topic { name: "t".to_owned(), id: [1; 16], partitions: Vec::new() };
         let ends = BTreeMap::from([(0, 5), (1, 7)]);
         let mut fetcher = Fetcher::new(topic.clone(), [(0, 5), (1, 6), (2, 0)]);
         assert!(drop_ended(&mut fetcher, &ends, false));

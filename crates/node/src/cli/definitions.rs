@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog definitions`: users, vhosts, policies, exchanges, queues and bindings as one document, which RabbitMQ's is, too.
 
-use super::management::Management;
+use super::api::{Api, in_vhost, parse};
 use super::outcome::CommandError;
-use super::output::Output;
-use crate::client::http::part;
+use super::output::{Output, plain};
 use clap::{Args, Subcommand};
+use ops::api::shapes::Imported;
 use serde_json::Value;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ pub struct Export {
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 #[derive(Args, Debug)]
@@ -35,25 +35,29 @@ pub struct Import {
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 fn path(vhost: Option<&String>) -> String {
-    vhost.map_or_else(|| "definitions".to_owned(), |vhost| format!("definitions/{}", part(vhost)))
+    format!("definitions?{}", in_vhost(vhost))
 }
 
 impl DefinitionsCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
-            DefinitionsCommand::Export(Export { vhost, management }) => {
-                let all = management.call("definitions", "GET", &path(vhost.as_ref()), None)?;
+            DefinitionsCommand::Export(Export { vhost, api }) => {
+                let all = api.call("definitions", "GET", &path(vhost.as_ref()), None)?;
+                if let Some(note) = all["polylog_note"].as_str() {
+                    eprintln!("polylog: {}", plain(note));
+                }
                 Output::new(true).document(&all)
             }
-            DefinitionsCommand::Import(Import { file, vhost, management }) => {
+            DefinitionsCommand::Import(Import { file, vhost, api }) => {
                 let name = file.display().to_string();
                 let all = read(file).map_err(|why| CommandError::usage(format!("{name}: {why}")))?;
-                management.call(&name, "POST", &path(vhost.as_ref()), Some(&all))?;
-                management.say("imported", &[name])
+                let Imported { skipped } = parse(api.call(&name, "POST", &path(vhost.as_ref()), Some(&all))?)?;
+                skipped.iter().for_each(|part| eprintln!("polylog: skipped {}", plain(part)));
+                api.say("imported", &[name])
             }
         }
     }

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The command line: `polylog` is `polylog serve`.
+//! The command line. `polylog` without a command is `polylog serve`.
 //!
-//! Owns: subcommands, flags (made from the list of settings), exit codes. Must not know: what serving is.
+//! Each noun has one file. Administrative commands call `/v1` through `api.rs`. `produce` and `consume` are Kafka
+//! clients and connect through `broker.rs`.
 //!
-//! Commands that talk to a running broker over Kafka's protocol have a file each (`topic.rs`, `group.rs`, `produce.rs`, `consume.rs`) and share `broker.rs` (where it is);
-//! those about users and AMQP's objects (`user.rs`, `permission.rs`, `vhost.rs`, `policy.rs`, `definitions.rs`) ask the management API (`management.rs`). All share
-//! `outcome.rs` (how a command ends), `output.rs` (columns and JSON), `moment.rs` (times and places), `record_text.rs` and `lines.rs`.
+//! Owns: subcommands, flags and exit codes. Must not know: how the node serves, or how an operation works.
 
+mod api;
 mod broker;
 mod consume;
 mod definitions;
 mod group;
 mod lines;
-mod management;
 mod outcome;
 mod output;
 mod permission;
 mod policy;
 mod produce;
+mod prompt;
 mod ready;
 mod record_text;
 mod topic;
@@ -347,8 +347,13 @@ fn talk<C>(command: Result<C, clap::Error>, run: impl Fn(&C) -> Result<(), Comma
     }
 }
 
-fn list(matches: &ArgMatches, name: &str, columns: &[management::Shown]) -> ExitCode {
+fn list(matches: &ArgMatches, name: &str, columns: &[api::Shown]) -> ExitCode {
     talk(vhost::ListCommand::from_arg_matches(matches), |command| command.run(name, columns))
+}
+
+/// Returns the wall clock in milliseconds since 1970.
+fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_millis() as i64)
 }
 
 fn completions(matches: &ArgMatches) -> ExitCode {

@@ -37,6 +37,12 @@ impl CommandError {
         CommandError::new(FAILED, text)
     }
 
+    /// Joins the failures of several objects. The first failure sets the exit code.
+    pub fn all(errors: Vec<CommandError>) -> Result<(), CommandError> {
+        let lines: Vec<&str> = errors.iter().map(|error| error.text.as_str()).collect();
+        errors.first().map_or(Ok(()), |first| Err(CommandError::new(first.exit, lines.join("\npolylog: "))))
+    }
+
     pub fn usage(text: impl Into<String>) -> CommandError {
         CommandError::new(USAGE, text)
     }

@@ -79,11 +79,6 @@ pub fn plain(text: &str) -> String {
     out
 }
 
-/// A number in a cell, where it is known.
-pub fn shown(number: Option<i64>) -> String {
-    number.map_or("-".to_owned(), |number| number.to_string())
-}
-
 /// Which side a column's cells lean to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Column {
@@ -172,6 +167,11 @@ impl Progress {
             eprint!("\r\x1b[K");
         }
     }
+}
+
+/// `1 partition`, `3 partitions`.
+pub fn counted(number: u64, one: &str) -> String {
+    format!("{number} {one}{}", if number == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

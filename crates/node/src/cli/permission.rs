@@ -3,10 +3,10 @@
 //!
 //! JSON: `list` {"permissions": [{user, vhost, configure, write, read}]}, the others {"done": [user]}.
 
-use super::management::Management;
+use super::api::{Api, in_vhost};
 use super::outcome::CommandError;
 use super::output::Column;
-use crate::client::http::part;
+use crate::http::query::encoded;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -36,13 +36,13 @@ pub struct Set {
     #[arg(long, value_name = "EXPRESSION", default_value = ".*")]
     read: String,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 #[derive(Args, Debug)]
 pub struct List {
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 #[derive(Args, Debug)]
@@ -51,22 +51,22 @@ pub struct Clear {
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 impl PermissionCommand {
     pub fn run(&self) -> Result<(), CommandError> {
-        let path = |vhost: &str, user: &str| format!("permissions/{}/{}", part(vhost), part(user));
+        let path = |vhost, user: &str| format!("permissions/{}?{}", encoded(user), in_vhost(Some(vhost)));
         let about = |vhost: &str, user: &str| format!("{user} in {vhost}");
         match self {
-            PermissionCommand::Set(Set { user, vhost, configure, write, read, management }) => {
+            PermissionCommand::Set(Set { user, vhost, configure, write, read, api }) => {
                 let body = json!({ "configure": configure, "write": write, "read": read });
-                management.call(&about(vhost, user), "PUT", &path(vhost, user), Some(&body))?;
-                management.say("changed", std::slice::from_ref(user))
+                api.call(&about(vhost, user), "PUT", &path(vhost, user), Some(&body))?;
+                api.say("changed", std::slice::from_ref(user))
             }
-            PermissionCommand::List(List { management }) => management.list(
+            PermissionCommand::List(List { api }) => api.list(
                 "permissions",
-                "permissions",
+                "",
                 &[
                     (Column::Text("VHOST"), "vhost"),
                     (Column::Text("USER"), "user"),
@@ -75,9 +75,9 @@ impl PermissionCommand {
                     (Column::Text("READ"), "read"),
                 ],
             ),
-            PermissionCommand::Clear(Clear { user, vhost, management }) => {
-                management.call(&about(vhost, user), "DELETE", &path(vhost, user), None)?;
-                management.say("cleared", std::slice::from_ref(user))
+            PermissionCommand::Clear(Clear { user, vhost, api }) => {
+                api.call(&about(vhost, user), "DELETE", &path(vhost, user), None)?;
+                api.say("cleared", std::slice::from_ref(user))
             }
         }
     }

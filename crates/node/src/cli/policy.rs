@@ -3,10 +3,10 @@
 //!
 //! JSON: `list` {"policies": [{vhost, name, pattern, apply-to, priority, definition}]}, the others {"done": [name]}.
 
-use super::management::Management;
+use super::api::{Api, in_vhost};
 use super::outcome::CommandError;
 use super::output::Column;
-use crate::client::http::part;
+use crate::http::query::encoded;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
@@ -27,31 +27,31 @@ pub struct Kind {
     #[arg(long)]
     operator: bool,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 impl Kind {
-    fn path(&self) -> &'static str {
-        if self.operator { "operator-policies" } else { "policies" }
+    fn parameter(&self) -> &'static str {
+        if self.operator { "operator=true" } else { "" }
     }
 }
 
 /// Where one is.
 #[derive(Args, Debug)]
-pub struct Place {
+pub struct Location {
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
     #[command(flatten)]
     kind: Kind,
 }
 
-impl Place {
+impl Location {
     /// Asks something of the policy of that name, and says that it is done.
     fn ask(&self, name: &String, method: &str, body: Option<&Value>, done: &str) -> Result<(), CommandError> {
-        let Place { vhost, kind } = self;
-        let path = format!("{}/{}/{}", kind.path(), part(vhost), part(name));
-        kind.management.call(name, method, &path, body)?;
-        kind.management.say(done, std::slice::from_ref(name))
+        let Location { vhost, kind } = self;
+        let path = format!("policies/{}?{}&{}", encoded(name), in_vhost(Some(vhost)), kind.parameter());
+        kind.api.call(name, method, &path, body)?;
+        kind.api.say(done, std::slice::from_ref(name))
     }
 }
 
@@ -70,7 +70,7 @@ pub struct Set {
     #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_negative_numbers = true)]
     priority: i64,
     #[command(flatten)]
-    place: Place,
+    location: Location,
 }
 
 #[derive(Args, Debug)]
@@ -83,7 +83,7 @@ pub struct List {
 pub struct Clear {
     name: String,
     #[command(flatten)]
-    place: Place,
+    location: Location,
 }
 
 /// A number is one; what is in quotes is a text, as everything else is.
@@ -96,15 +96,15 @@ fn read_setting(text: &str) -> Result<(String, Value), String> {
 impl PolicyCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
-            PolicyCommand::Set(Set { name, pattern, settings, apply_to, priority, place }) => {
+            PolicyCommand::Set(Set { name, pattern, settings, apply_to, priority, location }) => {
                 let definition: Map<String, Value> = settings.iter().cloned().collect();
                 let body =
-                    json!({ "pattern": pattern, "definition": definition, "apply-to": apply_to, "priority": priority });
-                place.ask(name, "PUT", Some(&body), "set")
+                    json!({ "pattern": pattern, "definition": definition, "apply_to": apply_to, "priority": priority });
+                location.ask(name, "PUT", Some(&body), "set")
             }
-            PolicyCommand::List(List { kind }) => kind.management.list(
+            PolicyCommand::List(List { kind }) => kind.api.list(
                 "policies",
-                kind.path(),
+                kind.parameter(),
                 &[
                     (Column::Text("VHOST"), "vhost"),
                     (Column::Text("NAME"), "name"),
@@ -114,7 +114,7 @@ impl PolicyCommand {
                     (Column::Text("SETTINGS"), "definition"),
                 ],
             ),
-            PolicyCommand::Clear(Clear { name, place }) => place.ask(name, "DELETE", None, "cleared"),
+            PolicyCommand::Clear(Clear { name, location }) => location.ask(name, "DELETE", None, "cleared"),
         }
     }
 }

@@ -9,10 +9,10 @@
 
 use super::broker::Broker;
 use super::lines;
+use super::now_ms;
 use super::outcome::CommandError;
-use super::output::{Output, Progress};
+use super::output::{Output, Progress, counted};
 use super::record_text::{read_json, unescape};
-use super::topic::{counted, now_ms};
 use crate::client::Client;
 use crate::client::producer::{Producer, Wanted};
 use crate::process::interrupt;

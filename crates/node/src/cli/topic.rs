@@ -1,26 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog topic`: make topics, look at them, change them, delete them.
+//! `polylog topic`: creates, lists, describes, alters, trims and deletes topics through `/v1`.
 //!
-//! JSON: `create` {"topics": [{name, id, partitions, created}]}, `list`, and `describe` and `alter` {"topics": […]} as [`Listed`] and
-//! [`Described`] say, `trim` {topic, partitions: [{partition, start_offset, deleted}]}, `delete` {"deleted": [name]}.
+//! The output uses the words of Kafka's tools. The one node is the leader and the only replica of every partition.
 
-use super::broker::Broker;
-use super::consume::resolve;
-use super::outcome::{CommandError, exit_of};
-use super::output::{Column, Output, Table, shown};
-use crate::client::refusal::{ClientError, name_of};
-use crate::client::topics::{Topic, millis};
-use crate::client::{Client, Tries, is_ok};
-use crate::text::moment::{PLACES, read_place};
+use super::api::{Api, NodeFlags, parse};
+use super::now_ms;
+use super::outcome::CommandError;
+use super::output::{Column, Output, Table, counted, plain};
+use super::prompt::confirm;
+use crate::http::query::encoded;
+use crate::offline::bytes;
+use crate::text::moment::{PLACES, Place, read_place};
 use clap::{Args, Subcommand};
-use head_kafka::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use head_kafka::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use head_kafka::wire::{ErrorCode, Text};
-use model::base64;
-use serde::Serialize;
-use std::collections::BTreeMap;
-use std::io::{BufRead, IsTerminal, Write};
-use std::time::{SystemTime, UNIX_EPOCH};
+use ops::admin::dialect::SettingChanges;
+use ops::admin::offsets::{Anchor, Move, Moves, Position};
+use ops::admin::topics::{TopicAnswer, TopicSummary};
+use serde_json::{Value, json};
 
 #[derive(Subcommand, Debug)]
 pub enum TopicCommand {
@@ -45,8 +40,8 @@ pub struct Create {
     /// Number of partitions [default: the broker's]
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Copies of each partition, where there are several brokers [default: the broker's]
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
+    /// Copies of each partition; a single node accepts only 1
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..=1))]
     replication_factor: Option<i16>,
     /// A setting, such as retention.ms=86400000; may be given several times
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = read_setting)]
@@ -55,13 +50,13 @@ pub struct Create {
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
-    broker: Broker,
+    node: NodeFlags,
 }
 
 #[derive(Args, Debug)]
 pub struct List {
     #[command(flatten)]
-    broker: Broker,
+    node: NodeFlags,
 }
 
 #[derive(Args, Debug)]
@@ -69,7 +64,7 @@ pub struct Describe {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     #[command(flatten)]
-    broker: Broker,
+    node: NodeFlags,
 }
 
 #[derive(Args, Debug)]
@@ -86,22 +81,23 @@ pub struct Alter {
     #[arg(long, value_name = "NAME")]
     delete_config: Vec<String>,
     #[command(flatten)]
-    broker: Broker,
+    node: NodeFlags,
 }
 
 #[derive(Args, Debug)]
 pub struct Trim {
     name: String,
-    #[arg(long, value_name = "PLACE", allow_hyphen_values = true, help = format!("What to keep: what is here and after it. {PLACES}"))]
+    #[arg(long, value_name = "PLACE", allow_hyphen_values = true)]
+    #[arg(help = format!("The first record to keep: {PLACES}"))]
     before: String,
     /// Only of this partition; may be given several times [default: all]
     #[arg(long, short, value_name = "NUMBER")]
-    partition: Vec<i32>,
+    partition: Vec<u32>,
     /// Do not ask
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    broker: Broker,
+    node: NodeFlags,
 }
 
 #[derive(Args, Debug)]
@@ -112,7 +108,7 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    broker: Broker,
+    node: NodeFlags,
 }
 
 fn read_setting(text: &str) -> Result<(String, String), String> {
@@ -135,417 +131,207 @@ impl TopicCommand {
     }
 }
 
-/// The document of every command that speaks of topics.
-#[derive(Serialize)]
-struct Topics<'a, T> {
-    topics: &'a [T],
-}
-
-#[derive(Serialize)]
-struct Deleted<'a> {
-    deleted: &'a [String],
-}
-
-#[derive(Serialize)]
-struct Created {
-    name: String,
-    id: Option<String>,
-    partitions: usize,
-    created: bool,
-}
-
 impl Create {
     fn run(&self) -> Result<(), CommandError> {
-        let mut client = self.broker.connect()?;
-        let mut output = Output::new(self.broker.json);
-        let setting = |(name, value): &(String, String)| CreatableTopicConfig {
-            name: name.as_str().into(),
-            value: Some(value.as_str().into()),
-        };
-        let topic = |name: &String| CreatableTopic {
-            name: name.as_str().into(),
-            num_partitions: self.partitions.unwrap_or(-1),
-            replication_factor: self.replication_factor.unwrap_or(-1),
-            assignments: Vec::new(),
-            configs: self.config.iter().map(setting).collect(),
-        };
-        let mut names = self.names.clone();
-        let tries = Tries::within(client.timeout());
-        let mut made = Vec::new();
-        let mut refused = Vec::new();
-        while !names.is_empty() {
-            let request = CreateTopicsRequest {
-                topics: names.iter().map(topic).collect(),
-                timeout_ms: millis(client.timeout()),
-                validate_only: false,
-            };
-            let answer = client.call(&request)?;
-            names.clear();
-            for topic in &answer.topics {
-                let name = topic.name.to_string();
-                let exists = topic.error_code == ErrorCode::TopicAlreadyExists.number();
-                if is_ok(topic.error_code) || exists && self.if_not_exists {
-                    let known = client.topic_just_made(&name)?;
-                    let partitions = known.partitions.len();
-                    made.push(Created { name, id: id_of(&known), partitions, created: !exists });
-                } else if tries.again_after(topic.error_code) {
-                    names.push(name);
-                } else {
-                    let hint = if exists { " (--if-not-exists takes it as it is)" } else { "" };
-                    refused.push(Refused::new("topic", &name, topic.error_code, topic.error_message.as_ref(), hint));
+        let (api, _) = self.node.connect()?;
+        let (mut rows, mut lines, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        for name in &self.names {
+            match self.create(&api, name) {
+                Ok((TopicAnswer { topic_id, partition_count: count, .. }, created)) => {
+                    rows.push(json!({ "name": name, "id": topic_id, "partitions": count, "created": created }));
+                    let verb = if created { "made" } else { "exists" };
+                    lines.push(format!("{verb}: {name} ({})", counted(count.into(), "partition")));
                 }
+                Err(error) => errors.push(error),
             }
         }
-        if output.is_json() {
-            output.document(&Topics { topics: &made })?;
-        } else {
-            for topic in &made {
-                let what = if topic.created { "made" } else { "exists" };
-                eprintln!("{what}: {} ({})", topic.name, counted(topic.partitions as u64, "partition"));
-            }
-        }
-        Refused::all(refused)
+        api.report(&json!({ "topics": rows }), lines.into_iter())?;
+        CommandError::all(errors)
     }
-}
 
-#[derive(Serialize)]
-struct Listed {
-    name: String,
-    id: Option<String>,
-    partitions: usize,
-    replication_factor: usize,
-    internal: bool,
+    /// Returns the topic, and whether this call created the topic.
+    fn create(&self, api: &Api, name: &str) -> Result<(TopicAnswer, bool), CommandError> {
+        let created = api.call(&subject(name), "PUT", &path(name), Some(&change(self.partitions, &self.config, &[])));
+        match (created, api.find(&subject(name), &path(name))?) {
+            (Ok(_), Some(topic)) => Ok((topic, true)),
+            (Ok(_), None) => Err(api.missing("topic", "name", name)),
+            (Err(_), Some(topic)) if self.if_not_exists => Ok((topic, false)),
+            (Err(error), Some(_)) => Err(CommandError::failed(error.text + " (--if-not-exists keeps the topic)")),
+            (Err(error), None) => Err(error),
+        }
+    }
 }
 
 impl List {
     fn run(&self) -> Result<(), CommandError> {
-        let mut client = self.broker.connect()?;
-        let mut output = Output::new(self.broker.json);
-        let topics: Vec<Listed> = client
-            .topics()?
-            .iter()
-            .map(|topic| Listed {
-                name: topic.name.clone(),
-                id: id_of(topic),
-                partitions: topic.partitions.len(),
-                replication_factor: topic.partitions.first().map_or(0, |partition| partition.replicas.len()),
-                internal: topic.is_internal,
-            })
-            .collect();
-        if output.is_json() {
-            return output.document(&Topics { topics: &topics });
+        let (api, _) = self.node.connect()?;
+        let mut rows = Vec::new();
+        for TopicSummary { name, topic_id, partition_count, .. } in api.rows("topics", "")? {
+            rows.push(json!({
+                "name": name,
+                "id": topic_id,
+                "partitions": partition_count,
+                "replication_factor": 1,
+                "internal": false,
+            }));
         }
-        let mut table = Table::new(&[Column::Text("TOPIC"), Column::Number("PARTITIONS"), Column::Number("REPLICAS")]);
-        for topic in topics {
-            table.row([topic.name, topic.partitions.to_string(), topic.replication_factor.to_string()]);
-        }
-        output.text(&table.to_text())?;
-        output.flush()
+        let columns = [
+            (Column::Text("TOPIC"), "name"),
+            (Column::Number("PARTITIONS"), "partitions"),
+            (Column::Number("REPLICAS"), "replication_factor"),
+        ];
+        api.print(&json!({ "topics": rows }), &rows, &columns)
     }
-}
-
-#[derive(Serialize)]
-struct Described {
-    name: String,
-    id: Option<String>,
-    internal: bool,
-    /// Of one copy of all partitions; null where the broker does not tell, as below.
-    size_bytes: Option<i64>,
-    /// Those that were given for this topic.
-    settings: Option<BTreeMap<String, String>>,
-    partitions: Vec<DescribedPartition>,
-}
-
-#[derive(Serialize)]
-struct DescribedPartition {
-    partition: i32,
-    leader: i32,
-    replicas: Vec<i32>,
-    in_sync: Vec<i32>,
-    start_offset: Option<i64>,
-    end_offset: Option<i64>,
-    size_bytes: Option<i64>,
 }
 
 impl Describe {
     fn run(&self) -> Result<(), CommandError> {
-        let mut client = self.broker.connect()?;
-        let mut output = Output::new(self.broker.json);
-        let mut described = Vec::new();
-        for name in &self.names {
-            described.push(describe(&mut client, name)?);
-        }
-        output.document_or_texts(&Topics { topics: &described }, described.iter().map(Described::to_text))
+        let (api, node_id) = self.node.connect()?;
+        let topics = fetch_all(&api, &self.names)?;
+        let texts = topics.iter().map(|topic| to_text(topic, node_id));
+        Output::new(api.json).document_or_texts(&to_json(&topics, node_id), texts)
     }
-}
-
-fn describe(client: &mut Client, name: &str) -> Result<Described, CommandError> {
-    let topic = client.topic(name)?;
-    let bounds = client.bounds(&topic)?;
-    let sizes = client.topic_bytes(&topic)?;
-    let partition = |partition: &crate::client::topics::Partition| DescribedPartition {
-        partition: partition.index,
-        leader: partition.leader,
-        replicas: partition.replicas.clone(),
-        in_sync: partition.in_sync.clone(),
-        start_offset: bounds.get(&partition.index).map(|bounds| bounds.0),
-        end_offset: bounds.get(&partition.index).map(|bounds| bounds.1),
-        size_bytes: sizes.as_ref().map(|sizes| sizes.get(&partition.index).copied().unwrap_or(0)),
-    };
-    Ok(Described {
-        id: id_of(&topic),
-        internal: topic.is_internal,
-        size_bytes: sizes.as_ref().map(|sizes| sizes.values().sum()),
-        settings: client.topic_settings(name)?,
-        partitions: topic.partitions.iter().map(partition).collect(),
-        name: topic.name,
-    })
-}
-
-impl Described {
-    fn to_text(&self) -> String {
-        let mut text = format!("topic     {}\n", self.name);
-        if let Some(id) = &self.id {
-            text.push_str(&format!("id        {id}\n"));
-        }
-        if let Some(size_bytes) = self.size_bytes {
-            text.push_str(&format!("size      {}\n", size(size_bytes)));
-        }
-        for (at, (name, value)) in self.settings.iter().flatten().enumerate() {
-            let head = if at == 0 { "settings" } else { "" };
-            text.push_str(&format!("{head:<8}  {name}={value}\n"));
-        }
-        text.push('\n');
-        let mut table = Table::new(&[
-            Column::Number("PARTITION"),
-            Column::Number("LEADER"),
-            Column::Number("START"),
-            Column::Number("END"),
-            Column::Number("RECORDS"),
-            Column::Number("SIZE"),
-        ]);
-        for partition in &self.partitions {
-            let records = partition.end_offset.zip(partition.start_offset).map(|(end, start)| end - start);
-            table.row([
-                partition.partition.to_string(),
-                partition.leader.to_string(),
-                shown(partition.start_offset),
-                shown(partition.end_offset),
-                shown(records),
-                partition.size_bytes.map_or("-".to_owned(), size),
-            ]);
-        }
-        text.push_str(&table.to_text());
-        text
-    }
-}
-
-fn size(size_bytes: i64) -> String {
-    crate::offline::bytes(size_bytes.max(0).unsigned_abs())
 }
 
 impl Alter {
     fn run(&self) -> Result<(), CommandError> {
         if self.partitions.is_none() && self.config.is_empty() && self.delete_config.is_empty() {
-            return Err(CommandError::usage("nothing to change: say --partitions, --config or --delete-config"));
+            return Err(CommandError::usage("nothing to change: pass --partitions, --config or --delete-config"));
         }
-        let mut client = self.broker.connect()?;
-        let mut output = Output::new(self.broker.json);
+        let (api, node_id) = self.node.connect()?;
+        fetch_all(&api, &self.names)?;
+        let change = change(self.partitions, &self.config, &self.delete_config);
         for name in &self.names {
-            client.topic(name)?;
+            api.call(&subject(name), "PATCH", &path(name), Some(&change))?;
         }
-        for name in &self.names {
-            if !self.config.is_empty() || !self.delete_config.is_empty() {
-                client.alter_settings(name, &self.config, &self.delete_config)?;
-                client.wait_until_seen(|client| {
-                    let Some(settings) = client.topic_settings(name)? else { return Ok(true) };
-                    let set = self.config.iter().all(|(name, value)| settings.get(name) == Some(value));
-                    Ok(set && self.delete_config.iter().all(|name| !settings.contains_key(name)))
-                })?;
-            }
-            if let Some(partitions) = self.partitions {
-                client.add_partitions(name, partitions)?;
-                client.wait_until_seen(|client| Ok(client.topic(name)?.partitions.len() >= partitions as usize))?;
-            }
-        }
-        if !output.is_json() {
-            self.names.iter().for_each(|name| eprintln!("altered: {name}"));
-            return Ok(());
-        }
-        let mut described = Vec::new();
-        for name in &self.names {
-            described.push(describe(&mut client, name)?);
-        }
-        output.document(&Topics { topics: &described })
+        let lines = self.names.iter().map(|name| format!("altered: {name}"));
+        api.report(&to_json(&fetch_all(&api, &self.names)?, node_id), lines)
     }
-}
-
-#[derive(Serialize)]
-struct Trimmed<'a> {
-    topic: &'a str,
-    partitions: Vec<TrimmedPartition>,
-}
-
-#[derive(Serialize)]
-struct TrimmedPartition {
-    partition: i32,
-    start_offset: i64,
-    /// How many offsets are gone.
-    deleted: i64,
 }
 
 impl Trim {
     fn run(&self) -> Result<(), CommandError> {
-        let place = read_place(&self.before, now_ms()).map_err(CommandError::usage)?;
-        let mut client = self.broker.connect()?;
-        let mut output = Output::new(self.broker.json);
-        let topic = client.topic(&self.name)?;
-        let chosen = chosen_partitions(&topic, &self.partition)?;
-        let bounds = client.bounds(&topic)?;
-        let mut before = resolve(&mut client, &topic, &chosen, place, &bounds)?;
-        for (partition, offset) in &mut before {
-            let (start, end) = bounds.get(partition).copied().unwrap_or_default();
-            *offset = (*offset).clamp(start, end);
-        }
-        let start_of = |partition: &i32| bounds.get(partition).map_or(0, |bounds| bounds.0);
-        let count: i64 = before.iter().map(|(partition, offset)| offset - start_of(partition)).sum();
+        let (anchor, value) = match read_place(&self.before, now_ms()).map_err(CommandError::usage)? {
+            Place::Earliest => (Anchor::Start, 0),
+            Place::Latest => (Anchor::End, 0),
+            Place::Offset(offset) => (Anchor::Offset, offset),
+            Place::BeforeEnd(count) => (Anchor::End, -count),
+            Place::Time(time_ms) => (Anchor::Time, time_ms),
+        };
+        let ((api, _), name) = (self.node.connect()?, &self.name);
+        fetch(&api, name)?;
+        let trim = |anchor, value, partitions: &[u32], dry_run: bool| {
+            let before = Position { anchor, value: Some(value) };
+            let body = json!({ "before": before, "partitions": partitions, "dry_run": dry_run });
+            parse::<Moves>(api.call(&subject(name), "POST", &(path(name) + "/trim"), Some(&body))?)
+        };
+        let deleted = |step: &Move| step.to_offset.saturating_sub(step.from_offset.unwrap_or(0));
+        let Moves { moves } = trim(anchor, value, &self.partition, !self.yes)?;
+        let count = moves.iter().map(deleted).sum();
         if !self.yes && count > 0 {
-            confirm(&format!("Delete {} of {}?", counted(count.unsigned_abs(), "record"), topic.name))?;
+            confirm(&format!("Delete {} of {name}?", counted(count, "record")))?;
+            // Records may have arrived during the question, so the trim names the confirmed offsets.
+            for step in &moves {
+                trim(Anchor::Offset, step.to_offset as i64, &[step.partition], false)?;
+            }
         }
-        let starts = client.trim(&topic, &before)?;
-        let partitions: Vec<TrimmedPartition> = starts
-            .into_iter()
-            .map(|(partition, start_offset)| TrimmedPartition {
-                partition,
-                start_offset,
-                deleted: start_offset - start_of(&partition),
-            })
-            .collect();
-        if output.is_json() {
-            return output.document(&Trimmed { topic: &topic.name, partitions });
-        }
-        for partition in partitions {
-            eprintln!("trimmed: {}-{} begins at {}", topic.name, partition.partition, partition.start_offset);
-        }
-        Ok(())
+        let row =
+            |it: &Move| json!({ "partition": it.partition, "start_offset": it.to_offset, "deleted": deleted(it) });
+        let lines = moves.iter().map(|step| format!("trimmed: {name}-{} begins at {}", step.partition, step.to_offset));
+        api.report(&json!({ "topic": name, "partitions": moves.iter().map(row).collect::<Value>() }), lines)
     }
 }
 
 impl Delete {
     fn run(&self) -> Result<(), CommandError> {
-        let mut client = self.broker.connect()?;
-        let mut output = Output::new(self.broker.json);
-        // Looked up first: nothing is deleted when one name is wrong.
-        for name in &self.names {
-            client.topic(name)?;
-        }
+        let (api, _) = self.node.connect()?;
+        // One wrong name stops the command before any deletion.
+        fetch_all(&api, &self.names)?;
         if !self.yes {
-            confirm(&format!("Delete {} and all records in it?", self.names.join(", ")))?;
+            confirm(&format!("Delete {} with all records?", self.names.join(", ")))?;
         }
-        let mut names = self.names.clone();
-        let tries = Tries::within(client.timeout());
-        let (mut deleted, mut refused) = (Vec::new(), Vec::new());
-        let mut again = false;
-        while !names.is_empty() {
-            // By name in either layout.
-            let state = |name: &String| DeleteTopicState { name: Some(name.as_str().into()), topic_id: [0; 16] };
-            let request = DeleteTopicsRequest {
-                topics: names.iter().map(state).collect(),
-                topic_names: names.iter().map(|name| name.as_str().into()).collect(),
-                timeout_ms: millis(client.timeout()),
-            };
-            let answer = client.call(&request)?;
-            names.clear();
-            for topic in &answer.responses {
-                let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
-                // Asked again, one that is gone was deleted the first time.
-                let gone = again && topic.error_code == ErrorCode::UnknownTopicOrPartition.number();
-                if is_ok(topic.error_code) || gone {
-                    deleted.push(name);
-                } else if tries.again_after(topic.error_code) {
-                    names.push(name);
-                } else {
-                    refused.push(Refused::new("topic", &name, topic.error_code, topic.error_message.as_ref(), ""));
-                }
-            }
-            again = true;
-        }
-        for name in &deleted {
-            client.wait_until_seen(|client| match client.topic(name) {
-                Err(ClientError::NotFound { .. }) => Ok(true),
-                topic => topic.map(|_| false),
-            })?;
-        }
-        if output.is_json() {
-            output.document(&Deleted { deleted: &deleted })?;
-        } else {
-            deleted.iter().for_each(|name| eprintln!("deleted: {name}"));
-        }
-        Refused::all(refused)
+        api.delete_each("topic", &self.names)
     }
 }
 
-/// The wall clock.
-pub fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as i64)
+fn path(name: &str) -> String {
+    format!("topics/{}", encoded(name))
 }
 
-/// One thing of several that was refused.
-pub struct Refused {
-    exit: u8,
-    text: String,
+fn subject(name: &str) -> String {
+    format!("topic {name:?}")
 }
 
-impl Refused {
-    pub fn new(what: &str, name: &str, error_code: i16, message: Option<&Text>, hint: &str) -> Refused {
-        let message = message.map(|message| format!(": {message}")).unwrap_or_default();
-        let text = format!("{what} {name:?}: {}{message}{hint}", name_of(error_code));
-        Refused { exit: exit_of(error_code), text }
+fn change(partition_count: Option<i32>, set: &[(String, String)], delete: &[String]) -> Value {
+    let mut settings: SettingChanges = delete.iter().map(|name| (name.clone(), None)).collect();
+    settings.extend(set.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
+    json!({ "partition_count": partition_count, "settings": settings })
+}
+
+/// Gets a topic with all its partitions.
+pub fn fetch(api: &Api, name: &str) -> Result<TopicAnswer, CommandError> {
+    let page = |after: &str| {
+        let found = api.find::<TopicAnswer>(&subject(name), &format!("{}?limit=1000{after}", path(name)))?;
+        found.ok_or_else(|| api.missing("topic", "name", name))
+    };
+    let mut topic = page("")?;
+    while let Some(after) = topic.next_after {
+        let next = page(&format!("&after={after}"))?;
+        topic.partitions.extend(next.partitions);
+        topic.next_after = next.next_after;
     }
-
-    /// All in one; the exit code is the first one's.
-    pub fn all(refused: Vec<Refused>) -> Result<(), CommandError> {
-        let Some(first) = refused.first() else { return Ok(()) };
-        let exit = first.exit;
-        let lines: Vec<String> = refused.into_iter().map(|refused| refused.text).collect();
-        Err(CommandError::new(exit, lines.join("\npolylog: ")))
-    }
+    Ok(topic)
 }
 
-/// Asks whoever sits there; a script has to say `--yes`.
-pub fn confirm(question: &str) -> Result<(), CommandError> {
-    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
-        return Err(CommandError::usage(format!("{question} Nobody is there to be asked: say --yes")));
-    }
-    eprint!("{question} [y/N] ");
-    std::io::stderr().flush()?;
-    let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer)?;
-    if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(()) } else { Err(CommandError::failed("nothing was done")) }
+fn fetch_all(api: &Api, names: &[String]) -> Result<Vec<TopicAnswer>, CommandError> {
+    names.iter().map(|name| fetch(api, name)).collect()
 }
 
-/// `1 partition`, `3 partitions`.
-pub fn counted(number: u64, one: &str) -> String {
-    format!("{number} {one}{}", if number == 1 { "" } else { "s" })
+fn stored_bytes(topic: &TopicAnswer) -> u64 {
+    topic.partitions.iter().map(|partition| partition.stored_bytes).sum()
 }
 
-/// Brokers of old tell none.
-fn id_of(topic: &Topic) -> Option<String> {
-    (topic.id != [0; 16]).then(|| base64::write_id(&topic.id))
+fn to_json(topics: &[TopicAnswer], node_id: i32) -> Value {
+    let row = |topic: &TopicAnswer| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            json!({
+                "partition": partition.partition,
+                "leader": node_id,
+                "replicas": [node_id],
+                "in_sync": [node_id],
+                "start_offset": partition.start_offset,
+                "end_offset": partition.end_offset,
+                "size_bytes": partition.stored_bytes,
+            })
+        });
+        json!({
+            "name": topic.name,
+            "id": topic.topic_id,
+            "internal": false,
+            "size_bytes": stored_bytes(topic),
+            "settings": topic.settings.set,
+            "partitions": partitions.collect::<Value>(),
+        })
+    };
+    json!({ "topics": topics.iter().map(row).collect::<Value>() })
 }
 
-/// The partitions that were asked for, or all.
-pub fn chosen_partitions(topic: &Topic, chosen: &[i32]) -> Result<Vec<i32>, ClientError> {
-    let known = topic.indexes();
-    if chosen.is_empty() {
-        return Ok(known);
+fn to_text(topic: &TopicAnswer, node_id: i32) -> String {
+    let size = bytes(stored_bytes(topic));
+    let mut text = format!("topic     {}\nid        {}\nsize      {size}\n", plain(&topic.name), topic.topic_id);
+    for (at, (name, value)) in topic.settings.set.iter().enumerate() {
+        text += &format!("{:<8}  {name}={}\n", if at == 0 { "settings" } else { "" }, plain(value));
     }
-    match chosen.iter().find(|index| !known.contains(index)) {
-        None => Ok(chosen.to_vec()),
-        Some(index) => Err(ClientError::NotFound {
-            what: "partition",
-            name: format!("{}-{index}", topic.name),
-            nearest: known.last().map(|last| format!("{}-{last}", topic.name)),
-        }),
+    let mut table = Table::new(&["PARTITION", "LEADER", "START", "END", "RECORDS", "SIZE"].map(Column::Number));
+    for partition in &topic.partitions {
+        table.row([
+            partition.partition.to_string(),
+            node_id.to_string(),
+            partition.start_offset.to_string(),
+            partition.end_offset.to_string(),
+            partition.end_offset.saturating_sub(partition.start_offset).to_string(),
+            bytes(partition.stored_bytes),
+        ]);
     }
+    text + "\n" + &table.to_text()
 }

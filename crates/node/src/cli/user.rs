@@ -3,12 +3,13 @@
 //!
 //! JSON: `list` {"users": [{name, tags, …}]}, the others {"done": [name]}. Passwords are read from standard input and stand on no command line.
 
-use super::management::{Management, read_password};
+use super::api::Api;
 use super::outcome::CommandError;
 use super::output::Column;
-use super::topic::confirm;
-use crate::client::http::part;
+use super::prompt::{confirm, read_password};
+use crate::http::query::encoded;
 use clap::{Args, Subcommand};
+use ops::admin::users::User;
 use serde_json::json;
 
 #[derive(Subcommand, Debug)]
@@ -32,20 +33,20 @@ pub struct Create {
     #[arg(long, short, value_name = "TAG")]
     tag: Vec<String>,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 #[derive(Args, Debug)]
 pub struct List {
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 #[derive(Args, Debug)]
 pub struct Password {
     name: String,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 #[derive(Args, Debug)]
@@ -54,7 +55,7 @@ pub struct Tag {
     #[arg(value_name = "TAG")]
     tags: Vec<String>,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 #[derive(Args, Debug)]
@@ -65,51 +66,50 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 fn path(name: &str) -> String {
-    format!("users/{}", part(name))
+    format!("users/{}", encoded(name))
 }
 
 impl UserCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
-            UserCommand::Create(Create { name, tag, management }) => {
-                if management.find(name, "GET", &path(name), None)?.is_some() {
-                    return Err(CommandError::failed(format!("there is a user {name:?}")));
+            UserCommand::Create(Create { name, tag, api }) => {
+                if api.find::<User>(name, &path(name))?.is_some() {
+                    return Err(CommandError::failed(format!("user {name:?} already exists")));
                 }
-                let body = json!({ "password": read_password(name)?, "tags": tag.join(",") });
-                management.call(name, "PUT", &path(name), Some(&body))?;
-                management.say("made", std::slice::from_ref(name))?;
-                if !management.json {
-                    eprintln!("It may do nothing yet: polylog permission set {name}");
+                let body = json!({ "password": read_password(name)?, "tags": tag });
+                api.call(name, "PUT", &path(name), Some(&body))?;
+                api.say("made", std::slice::from_ref(name))?;
+                if !api.json {
+                    eprintln!("The user has no permission yet: polylog permission set {name}");
                 }
                 Ok(())
             }
-            UserCommand::List(List { management }) => {
-                management.list("users", "users", &[(Column::Text("NAME"), "name"), (Column::Text("TAGS"), "tags")])
+            UserCommand::List(List { api }) => {
+                api.list("users", "", &[(Column::Text("NAME"), "name"), (Column::Text("TAGS"), "tags")])
             }
-            UserCommand::Password(Password { name, management }) => {
-                let tags = management.call(name, "GET", &path(name), None)?["tags"].clone();
-                let body = json!({ "password": read_password(name)?, "tags": tags });
-                management.call(name, "PUT", &path(name), Some(&body))?;
-                management.say("changed", std::slice::from_ref(name))
+            UserCommand::Password(Password { name, api }) => {
+                api.call(name, "GET", &path(name), None)?;
+                let body = json!({ "password": read_password(name)? });
+                api.call(name, "PUT", &path(name), Some(&body))?;
+                api.say("changed", std::slice::from_ref(name))
             }
-            UserCommand::Tag(Tag { name, tags, management }) => {
-                let mut user = management.call(name, "GET", &path(name), None)?;
-                user["tags"] = tags.join(",").into();
-                management.call(name, "PUT", &path(name), Some(&user))?;
-                management.say("changed", std::slice::from_ref(name))
+            UserCommand::Tag(Tag { name, tags, api }) => {
+                api.call(name, "GET", &path(name), None)?;
+                api.call(name, "PUT", &path(name), Some(&json!({ "tags": tags })))?;
+                api.say("changed", std::slice::from_ref(name))
             }
-            UserCommand::Delete(Delete { names, yes, management }) => {
+            UserCommand::Delete(Delete { names, yes, api }) => {
                 if !yes {
                     confirm(&format!("Delete {}?", names.join(", ")))?;
                 }
                 for name in names {
-                    management.call(name, "DELETE", &path(name), None)?;
+                    api.call(name, "DELETE", &path(name), None)?;
                 }
-                management.say("deleted", names)
+                api.say("deleted", names)
             }
         }
     }

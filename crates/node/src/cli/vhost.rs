@@ -1,13 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog vhost`: places for exchanges and queues of their own; and `polylog queue`, `exchange`, `binding`: what is in them.
-//!
-//! JSON: lists {"vhosts" | "queues" | "exchanges" | "bindings": […]} with the fields of the management API, the others {"done": [name]}.
+//! `polylog vhost`, and the lists of a vhost's contents: `polylog queue`, `exchange` and `binding`.
 
-use super::management::{Management, Shown};
+use super::api::{Api, Shown, in_vhost};
 use super::outcome::CommandError;
 use super::output::Column;
-use super::topic::confirm;
-use crate::client::http::part;
+use super::prompt::confirm;
+use crate::http::query::encoded;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -26,13 +24,13 @@ pub struct Names {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 #[derive(Args, Debug)]
 pub struct All {
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 #[derive(Args, Debug)]
@@ -43,31 +41,31 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 impl VhostCommand {
     pub fn run(&self) -> Result<(), CommandError> {
-        let path = |name: &str| format!("vhosts/{}", part(name));
+        let path = |name: &str| format!("namespaces/{}", encoded(name));
         match self {
-            VhostCommand::Create(Names { names, management }) => {
+            VhostCommand::Create(Names { names, api }) => {
                 for name in names {
-                    management.call(name, "PUT", &path(name), Some(&json!({})))?;
+                    api.call(name, "PUT", &path(name), Some(&json!({})))?;
                 }
-                management.say("made", names)
+                api.say("made", names)
             }
-            VhostCommand::List(All { management }) => {
+            VhostCommand::List(All { api }) => {
                 let columns = [(Column::Text("NAME"), "name"), (Column::Text("DESCRIPTION"), "description")];
-                management.list("vhosts", "vhosts", &columns)
+                api.list("vhosts", "", &columns)
             }
-            VhostCommand::Delete(Delete { names, yes, management }) => {
+            VhostCommand::Delete(Delete { names, yes, api }) => {
                 if !yes {
                     confirm(&format!("Delete {} with all queues and messages in it?", names.join(", ")))?;
                 }
                 for name in names {
-                    management.call(name, "DELETE", &path(name), None)?;
+                    api.call(name, "DELETE", &path(name), None)?;
                 }
-                management.say("deleted", names)
+                api.say("deleted", names)
             }
         }
     }
@@ -86,7 +84,7 @@ pub struct Inside {
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
     #[command(flatten)]
-    management: Management,
+    api: Api,
 }
 
 /// What is shown of each kind.
@@ -115,8 +113,7 @@ pub const BINDINGS: &[Shown] = &[
 
 impl ListCommand {
     pub fn run(&self, name: &str, columns: &[Shown]) -> Result<(), CommandError> {
-        let ListCommand::List(Inside { vhost, management }) = self;
-        let path = vhost.as_ref().map_or_else(|| name.to_owned(), |vhost| format!("{name}/{}", part(vhost)));
-        management.list(name, &path, columns)
+        let ListCommand::List(Inside { vhost, api }) = self;
+        api.list(name, &in_vhost(vhost.as_ref()), columns)
     }
 }

@@ -1,17 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Groups from outside: which there are, what one has committed, and changing that.
+//! A group's coordinator: finding the coordinator, and fetching and committing offsets.
 //!
-//! Owns: who coordinates a group, and asking again while that moves. Must not know: being a member (`member.rs`).
+//! Owns: the retries while a coordinator moves. Must not know: membership (`member.rs`).
 
 use super::connection::Sent;
 use super::refusal::{ClientError, is_retriable};
 use super::request::Request;
 use super::{Client, Tries, is_ok};
-use crate::text::nearest::nearest;
-use head_kafka::wire::messages::delete_groups::DeleteGroupsRequest;
-use head_kafka::wire::messages::describe_groups::{DescribeGroupsRequest, DescribedGroup};
 use head_kafka::wire::messages::find_coordinator::FindCoordinatorRequest;
-use head_kafka::wire::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use head_kafka::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -91,64 +87,6 @@ impl Client {
         broker.receive_unless_interrupted::<R>(sent, longer)
     }
 
-    /// All groups of all brokers, by name.
-    pub fn groups(&mut self) -> Result<Vec<ListedGroup>, ClientError> {
-        let mut groups = Vec::new();
-        let request = ListGroupsRequest { states_filter: Vec::new(), types_filter: Vec::new() };
-        for broker in self.brokers_known()? {
-            let tries = Tries::within(self.timeout());
-            loop {
-                let answer = self.broker(broker)?.call(&request)?;
-                if is_ok(answer.error_code) {
-                    groups.extend(answer.groups);
-                    break;
-                }
-                if !tries.again_after(answer.error_code) {
-                    return Err(ClientError::refused("the list of groups", answer.error_code));
-                }
-            }
-        }
-        groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-        Ok(groups)
-    }
-
-    /// One group as its coordinator knows it; `None`: it does not.
-    pub fn group(&mut self, group: &str) -> Result<Option<DescribedGroup>, ClientError> {
-        let request = DescribeGroupsRequest { groups: vec![group.into()], include_authorized_operations: false };
-        let code = |answer: &<DescribeGroupsRequest as Request>::Response| {
-            answer.groups.first().map_or(0, |found| found.error_code)
-        };
-        let answer = self.ask_coordinator(group, &request, code)?;
-        let Some(found) = answer.groups.into_iter().next() else { return Ok(None) };
-        // Before version 6 a group that is not there is described as dead.
-        if found.error_code == ErrorCode::GroupIdNotFound.number() || found.group_state.as_str() == "Dead" {
-            return Ok(None);
-        }
-        if !is_ok(found.error_code) {
-            let message = found.error_message.map(|message| message.to_string());
-            let what = format!("group {group:?}");
-            return Err(ClientError::Refused { what, error_code: found.error_code, message });
-        }
-        Ok(Some(found))
-    }
-
-    /// That there is no such group, with the name that was meant if one is near; or that it is of a kind that is asked otherwise.
-    pub fn no_group(&mut self, group: &str) -> ClientError {
-        let groups = self.groups().unwrap_or_default();
-        if let Some(found) = groups.iter().find(|found| found.group_id.as_str() == group) {
-            return ClientError::Refused {
-                what: format!("group {group:?}"),
-                error_code: ErrorCode::GroupIdNotFound.number(),
-                message: Some(format!(
-                    "it is of the type {:?}, and only classic groups are told about",
-                    found.group_type
-                )),
-            };
-        }
-        let names: Vec<String> = groups.iter().map(|found| found.group_id.to_string()).collect();
-        ClientError::NotFound { what: "group", name: group.to_owned(), nearest: nearest(group, names) }
-    }
-
     /// Everything that a group has committed.
     pub fn committed(&mut self, group: &str) -> Result<BTreeMap<Place, OffsetFetchResponsePartition>, ClientError> {
         let request = OffsetFetchRequest {
@@ -220,16 +158,6 @@ impl Client {
             let mut codes =
                 answer.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
             codes.find(|code| !is_ok(*code)).unwrap_or(0)
-        };
-        let answer = self.ask_coordinator(group, &request, code)?;
-        Ok(code(&answer))
-    }
-
-    /// Deletes a group and what it committed.
-    pub fn delete_group(&mut self, group: &str) -> Result<i16, ClientError> {
-        let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
-        let code = |answer: &<DeleteGroupsRequest as Request>::Response| {
-            answer.results.first().map_or(0, |result| result.error_code)
         };
         let answer = self.ask_coordinator(group, &request, code)?;
         Ok(code(&answer))

@@ -85,19 +85,6 @@ fn joined(mut rest: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// A name as one part of a path.
-pub fn part(name: &str) -> String {
-    let mut out = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'~') {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,12 +99,5 @@ mod tests {
         for wrong in [&b""[..], b"SSH-2.0\r\n\r\n", b"HTTP/1.1\r\n\r\n", &pieces[..60]] {
             assert_eq!(read(wrong), None);
         }
-    }
-
-    #[test]
-    fn a_name_becomes_one_part_of_a_path() {
-        assert_eq!(part("/"), "%2F");
-        assert_eq!(part("a.b c-ä"), "a%2Eb%20c-%C3%A4");
-        assert_eq!(part(".."), "%2E%2E");
     }
 }

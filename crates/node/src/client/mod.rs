@@ -1,19 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A small blocking Kafka client, for the command line.
+//! The command line's blocking clients: a Kafka client for `produce` and `consume`, and an HTTP client (`http.rs`).
 //!
-//! Owns: connections to the brokers of one cluster, and who is asked what (any broker, a partition's leader, a group's
-//! coordinator). Must not know: flags, how results are shown.
-//! It speaks the published protocol and no more, so it works with any broker of that protocol, Apache Kafka included.
+//! The Kafka client speaks only the published protocol, so the client also works with Apache Kafka.
 //!
-//! Bounds: a response has at most `RESPONSE_BYTES_MAX`; every wait has a deadline; what may be tried again is, for as long as the
-//! deadline of the whole request allows, with a pause in between.
-//!
-//! `connection.rs` one socket · `request.rs` which response goes with which request · `topics.rs` names and offsets of topics ·
-//! `alteration.rs` their settings and sizes, and changing them · `producer.rs` batches out · `fetcher.rs` records in ·
-//! `groups.rs` groups from outside · `member.rs` being one of a group · `consumer_protocol.rs` what members tell each other ·
-//! `refusal.rs` what can go wrong.
+//! Owns: the connections to one cluster, and the choice of the broker for each request.
+//! Must not know: flags, or how results are printed.
+//! Bounds: a response has at most `RESPONSE_BYTES_MAX` bytes. Every wait and every series of retries has a deadline.
 
-pub mod alteration;
 pub mod connection;
 pub mod consumer_protocol;
 pub mod fetcher;

@@ -2,10 +2,8 @@
 //! Which response goes with which request.
 
 use head_kafka::wire::messages::{
-    api_versions, create_partitions, create_topics, delete_groups, delete_records, delete_topics, describe_configs,
-    describe_groups, describe_log_dirs, fetch, find_coordinator, heartbeat, incremental_alter_configs,
-    init_producer_id, join_group, leave_group, list_groups, list_offsets, metadata, offset_commit, offset_fetch,
-    produce, sync_group,
+    api_versions, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group, list_offsets,
+    metadata, offset_commit, offset_fetch, produce, sync_group,
 };
 use head_kafka::wire::{ApiKey, Field};
 
@@ -29,22 +27,12 @@ macro_rules! requests {
 
 requests! {
     ApiVersions: api_versions::ApiVersionsRequest => ApiVersionsResponse,
-    CreatePartitions: create_partitions::CreatePartitionsRequest => CreatePartitionsResponse,
-    CreateTopics: create_topics::CreateTopicsRequest => CreateTopicsResponse,
-    DeleteGroups: delete_groups::DeleteGroupsRequest => DeleteGroupsResponse,
-    DeleteRecords: delete_records::DeleteRecordsRequest => DeleteRecordsResponse,
-    DeleteTopics: delete_topics::DeleteTopicsRequest => DeleteTopicsResponse,
-    DescribeConfigs: describe_configs::DescribeConfigsRequest => DescribeConfigsResponse,
-    DescribeGroups: describe_groups::DescribeGroupsRequest => DescribeGroupsResponse,
-    DescribeLogDirs: describe_log_dirs::DescribeLogDirsRequest => DescribeLogDirsResponse,
     Fetch: fetch::FetchRequest => FetchResponse,
     FindCoordinator: find_coordinator::FindCoordinatorRequest => FindCoordinatorResponse,
     Heartbeat: heartbeat::HeartbeatRequest => HeartbeatResponse,
-    IncrementalAlterConfigs: incremental_alter_configs::IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse,
     InitProducerId: init_producer_id::InitProducerIdRequest => InitProducerIdResponse,
     JoinGroup: join_group::JoinGroupRequest => JoinGroupResponse,
     LeaveGroup: leave_group::LeaveGroupRequest => LeaveGroupResponse,
-    ListGroups: list_groups::ListGroupsRequest => ListGroupsResponse,
     ListOffsets: list_offsets::ListOffsetsRequest => ListOffsetsResponse,
     Metadata: metadata::MetadataRequest => MetadataResponse,
     // Topics by name: what a group has committed may be of topics that are gone.

@@ -17,15 +17,11 @@ pub const LATEST: i64 = -1;
 /// The first offset.
 pub const EARLIEST: i64 = -2;
 
-/// Brokers learn of changes within milliseconds.
-const SEEN_MS_MAX: u64 = 5_000;
-
 /// A topic as the cluster describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
     pub name: String,
     pub id: Uuid,
-    pub is_internal: bool,
     /// By index.
     pub partitions: Vec<Partition>,
 }
@@ -35,8 +31,6 @@ pub struct Partition {
     pub index: i32,
     /// -1: nobody, now.
     pub leader: i32,
-    pub replicas: Vec<i32>,
-    pub in_sync: Vec<i32>,
 }
 
 impl From<&MetadataTopic> for Topic {
@@ -44,17 +38,10 @@ impl From<&MetadataTopic> for Topic {
         let partition = |partition: &head_kafka::wire::messages::metadata::MetadataPartition| Partition {
             index: partition.partition_index,
             leader: partition.leader_id,
-            replicas: partition.replica_nodes.clone(),
-            in_sync: partition.isr_nodes.clone(),
         };
         let mut partitions: Vec<Partition> = topic.partitions.iter().map(partition).collect();
         partitions.sort_by_key(|partition| partition.index);
-        Topic {
-            name: topic.name.as_ref().map(ToString::to_string).unwrap_or_default(),
-            id: topic.topic_id,
-            is_internal: topic.is_internal,
-            partitions,
-        }
+        Topic { name: topic.name.as_ref().map(ToString::to_string).unwrap_or_default(), id: topic.topic_id, partitions }
     }
 }
 
@@ -99,32 +86,6 @@ impl Client {
                 return Err(ClientError::refused(format!("topic {name:?}"), found.error_code));
             }
         }
-    }
-
-    /// A topic that was made a moment ago: a broker may answer that before it sees the topic itself.
-    pub fn topic_just_made(&mut self, name: &str) -> Result<Topic, ClientError> {
-        let tries = Tries::within(self.timeout());
-        loop {
-            match self.topic(name) {
-                Err(ClientError::NotFound { .. }) if tries.again() => {}
-                topic => return topic,
-            }
-        }
-    }
-
-    /// Waits until a change that a broker has acknowledged is seen in its own answers. After [`SEEN_MS_MAX`] it goes on: whether it
-    /// was done is not in question.
-    pub fn wait_until_seen(
-        &mut self,
-        is_seen: impl Fn(&mut Client) -> Result<bool, ClientError>,
-    ) -> Result<(), ClientError> {
-        let tries = Tries::within(Duration::from_millis(SEEN_MS_MAX));
-        while !is_seen(self)? {
-            if !tries.again() {
-                break;
-            }
-        }
-        Ok(())
     }
 
     /// That there is no such topic, with the name that was meant if one is near.

@@ -1,44 +1,49 @@
 // SPDX-License-Identifier: Apache-2.0
-//! HTTP: health, readiness, metrics, the read-only API, and one plain page that says so.
+//! The HTTP listener: health, metrics, `/v1` and RabbitMQ's management API.
 //!
-//! Owns: the routes (made from `ops::api::Operation`, so that each is in the OpenAPI document) and the bounds of HTTP connections.
-//! Must not know: what is counted or what makes a node ready (`ops`).
-//! It listens before recovery begins, so that `/readyz` can say what the node is at. A connection lives `LIFE_MAX` at most and there
-//! are `CONNECTIONS_MAX` of them, so that peers who send half a request lock nobody out for long. Answers for which shards are asked
-//! are made `ASKERS_MAX` at a time, each within `PATIENCE`; who waits longer for its turn is told to come back.
+//! ```text
+//! request -> guard -> login -> v1/ or management/ -> ops::admin
+//! ```
+//! The listener opens before recovery, so that `/readyz` can report the node's progress.
 //!
-//! `about` is `/v1/node`; `topics`, `groups` what their names say, `lag` the groups on `/metrics`; `page`, `query` read what is asked for; `answer` writes.
+//! Owns: the router, the login, and the bounds on connections, bodies and concurrent operations.
+//! Must not know: rights, or how an operation works.
 
 mod about;
 mod answer;
-mod groups;
+mod guard;
 mod lag;
 mod management;
-mod page;
-mod query;
-mod topics;
+pub mod query;
+mod v1;
 
 pub use about::About;
-pub use management::resume_policies;
 
+use crate::access::logins;
+use crate::admin::{KafkaDialect, NodeHost};
 use crate::net::accept;
 use crate::node::Node;
-use crate::shards::asker::Asker;
 use crate::shards::disk_usage::DiskUsage;
 use answer::Refused;
 use axum::Router;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, RawQuery, Request, State};
-use axum::http::{StatusCode, header};
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
-use axum::routing::{MethodRouter, any, get};
+use axum::routing::{any, get};
 use axum::serve::Listener;
+use bytes::Bytes;
 use lag::Lag;
+use model::base64;
+use ops::admin::host::Host;
+use ops::admin::{Admin, AdminError, ErrorKind};
 use ops::api::shapes::ListenerShape;
-use ops::api::{self, Operation};
 use ops::health::Phase;
 use ops::metrics::{self, DiskLevels, Levels, ProtocolMetrics};
 use ops::{Health, Metrics};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -50,13 +55,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Sleep;
 
+/// Further connections wait in the listener's backlog.
 const CONNECTIONS_MAX: usize = 256;
+/// A connection ends after this time, so peers that send half a request cannot hold their places.
 const LIFE_MAX: Duration = Duration::from_secs(30);
 const REST_AFTER_ERROR: Duration = Duration::from_millis(20);
-/// Answers being made at once for which shards are asked.
-const ASKERS_MAX: usize = 4;
-/// How long such an answer may take, and how long may be waited for the turn to make it.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// A larger body is refused. Definitions are the largest bodies.
+const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// This many administrative operations run at once. A further request waits up to `TURN_WAIT_MAX` and then gets 503.
+const TURNS_MAX: usize = 4;
+const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// What the pages are made from.
 pub struct Pages {
@@ -68,15 +76,10 @@ pub struct Pages {
     /// Set once clients can connect.
     pub listeners: OnceLock<Vec<ListenerShape>>,
     /// Set once recovery is over.
-    pub node: OnceLock<Arc<Node>>,
+    node: OnceLock<Arc<Node>>,
+    host: OnceLock<Arc<dyn Host>>,
     turns: Semaphore,
     rates: management::Rates,
-}
-
-/// The right to ask shards, for one answer.
-pub struct Turn<'a> {
-    pub asker: Asker,
-    _permit: SemaphorePermit<'a>,
 }
 
 impl Pages {
@@ -89,21 +92,44 @@ impl Pages {
             lag: Lag::new(lag_series_max),
             listeners: OnceLock::new(),
             node: OnceLock::new(),
-            turns: Semaphore::new(ASKERS_MAX),
+            host: OnceLock::new(),
+            turns: Semaphore::new(TURNS_MAX),
             rates: management::Rates::default(),
         }
     }
 
-    /// The node, once it has recovered.
-    fn recovered(&self) -> Result<&Arc<Node>, Refused> {
-        self.node.get().ok_or_else(|| Refused::not_now(self.health.phase().to_string()))
+    /// Opens administration after recovery, and finishes interrupted policy changes in the background.
+    pub fn attach(&self, node: &Arc<Node>, default_partition_count: u32) {
+        let node = self.node.get_or_init(|| node.clone());
+        let kafka = KafkaDialect { node_id: self.about.node_id, default_partition_count };
+        let host = self.host.get_or_init(|| Arc::new(NodeHost::new(node.clone(), kafka))).clone();
+        node.runtime.spawn(async move {
+            for (vhost, error) in ops::admin::policies::resume(&host).await {
+                tracing::warn!(%vhost, %error, "some objects do not follow the policies: set a policy again");
+            }
+        });
     }
 
-    /// Waits for the turn to ask shards.
-    async fn turn(&self, node: &Arc<Node>) -> Result<Turn<'_>, Refused> {
-        match tokio::time::timeout(PATIENCE, self.turns.acquire()).await {
-            Ok(Ok(permit)) => Ok(Turn { asker: Asker::join(node, PATIENCE), _permit: permit }),
-            _ => Err(Refused::not_now("too many answers are being made; come back later")),
+    /// Verifies the request's credentials. A request without credentials gets an anonymous handle.
+    async fn log_in(&self, headers: &HeaderMap) -> Result<Admin, AdminError> {
+        let Some((node, host)) = self.node.get().zip(self.host.get()) else {
+            return Err(AdminError::unavailable(self.health.phase().to_string()));
+        };
+        let Some(header) = headers.get(header::AUTHORIZATION) else { return Ok(Admin::new(host.clone(), None)) };
+        let encoded = header.to_str().ok().and_then(|header| header.strip_prefix("Basic "));
+        let login = encoded.and_then(|encoded| String::from_utf8(base64::read(encoded.trim())?).ok());
+        if let Some((user, password)) = login.as_deref().and_then(|login| login.split_once(':'))
+            && logins::check(node, user, password.as_bytes()).await
+        {
+            return Ok(Admin::new(host.clone(), Some(user.into())));
+        }
+        Err(AdminError::new(ErrorKind::Unauthenticated, "Login failed"))
+    }
+
+    async fn turn(&self) -> Result<SemaphorePermit<'_>, AdminError> {
+        match tokio::time::timeout(TURN_WAIT_MAX, self.turns.acquire()).await {
+            Ok(Ok(permit)) => Ok(permit),
+            _ => Err(AdminError::unavailable("too many requests are running; try again later")),
         }
     }
 }
@@ -116,22 +142,15 @@ pub fn start(address: SocketAddr, pages: Arc<Pages>) -> Result<SocketAddr, Strin
     let wrong = |error: io::Error| format!("cannot listen on {address} for HTTP: {error}");
     let listener = accept::listen(address).map_err(wrong)?;
     let bound = listener.local_addr().map_err(wrong)?;
-    if !bound.ip().to_canonical().is_loopback() {
+    let is_loopback = bound.ip().to_canonical().is_loopback();
+    if !is_loopback {
         tracing::warn!(
             address = %bound,
-            "HTTP is not bound to a loopback address: whoever reaches it can read names, groups and figures of this node"
+            "HTTP is not bound to a loopback address: any peer can read topic names, groups and metrics"
         );
     }
     let metrics = pages.metrics.clone();
-    let mut router = Router::new().route("/", get(front));
-    for operation in Operation::ALL {
-        router = router.route(operation.path(), handler(operation));
-    }
-    let router = router
-        .route("/api/{*path}", any(management))
-        .fallback(|| async { Refused::missing("nothing is served here; /v1/openapi.json says what is") })
-        .method_not_allowed_fallback(|| async { Refused::method() })
-        .with_state(pages);
+    let router = router(pages, is_loopback);
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let listener = BoundedListener { listener, permits, metrics };
     tokio::spawn(async move {
@@ -144,49 +163,40 @@ pub fn start(address: SocketAddr, pages: Arc<Pages>) -> Result<SocketAddr, Strin
 
 type Shared = State<Arc<Pages>>;
 
-async fn management(State(pages): Shared, request: Request) -> Response {
-    management::answer(&pages, request).await
-}
-
-fn handler(operation: Operation) -> MethodRouter<Arc<Pages>> {
-    match operation {
-        Operation::Node => get(|State(pages): Shared| async move { answer::json(&about::node(&pages).await) }),
-        Operation::Topics => get(|State(pages): Shared, RawQuery(query)| async move {
-            told(topics::all(&pages, pages.recovered()?, &query.unwrap_or_default()).await)
-        }),
-        Operation::Topic => get(|State(pages): Shared, name: Named, RawQuery(query)| async move {
-            told(topics::one(&pages, pages.recovered()?, &named(name)?, &query.unwrap_or_default()).await)
-        }),
-        Operation::Groups => get(|State(pages): Shared, RawQuery(query)| async move {
-            told(groups::all(&pages, pages.recovered()?, &query.unwrap_or_default()).await)
-        }),
-        Operation::Group => get(|State(pages): Shared, id: Named| async move {
-            told(groups::one(&pages, pages.recovered()?, &named(id)?).await)
-        }),
-        Operation::Document => get(|| async { answer::json(&api::document(crate::VERSION)) }),
-        Operation::Metrics => get(metrics_text),
-        Operation::Alive => get(|| async { "alive\n" }),
-        Operation::Ready => get(readyz),
+fn router(pages: Arc<Pages>, is_loopback: bool) -> Router {
+    let mut router = Router::new().route("/", get(front));
+    for path in v1::ENDPOINTS.iter().map(|endpoint| endpoint.operation.path).collect::<BTreeSet<_>>() {
+        let serve = move |State(pages): Shared, request: Request| async move { v1::serve(&pages, path, request).await };
+        router = router.route(path, any(serve));
     }
+    let management = |State(pages): Shared, request: Request| async move { management::serve(&pages, request).await };
+    let guard = move |request: Request, next: Next| async move {
+        guard::check(request.method(), request.headers(), is_loopback)?;
+        Ok::<_, Refused>(next.run(request).await)
+    };
+    router
+        .route("/api/{*path}", any(management))
+        .fallback(|| async { Refused::new(StatusCode::NOT_FOUND, "unknown path; /v1/openapi.json lists all paths") })
+        .layer(middleware::from_fn(guard))
+        .with_state(pages)
 }
 
-fn told<T: serde::Serialize>(answer: Result<T, Refused>) -> Result<Response, Refused> {
-    answer.map(|answer| answer::json(&answer))
+async fn read_body(body: Body) -> Result<Bytes, AdminError> {
+    let read = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
+    read.map_err(|_| AdminError::invalid(format!("the body is incomplete or exceeds {BODY_BYTES_MAX} bytes")))
 }
 
-type Named = Result<Path<String>, PathRejection>;
-
-/// The name in a path, decoded.
-fn named(name: Named) -> Result<String, Refused> {
-    name.map(|Path(name)| name).map_err(|_| Refused::wrong("the name is not percent-encoded UTF-8"))
+/// An empty body stands for `{}`.
+fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+    let parsed = serde_json::from_slice(if body.is_empty() { b"{}" } else { body });
+    parsed.map_err(|error| AdminError::invalid(format!("invalid body: {error}")))
 }
 
 async fn front(State(pages): Shared) -> Html<String> {
-    let links: Vec<String> = Operation::ALL
+    let links: Vec<String> = v1::ENDPOINTS
         .iter()
-        .map(|operation| operation.path())
-        .filter(|path| !path.contains('{'))
-        .map(|path| format!("<a href=\"{path}\">{path}</a>"))
+        .filter(|endpoint| endpoint.operation.method == "GET" && !endpoint.operation.path.contains('{'))
+        .map(|endpoint| format!("<a href=\"{0}\">{0}</a>", endpoint.operation.path))
         .collect();
     Html(format!(
         "<!doctype html><title>Polylog</title><h1>Polylog {}</h1><p>{}</p><p>{}</p>\n",
@@ -200,14 +210,14 @@ fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-async fn readyz(State(pages): Shared) -> Response {
+fn readyz(pages: &Pages) -> Response {
     let phase = pages.health.phase();
     let status = if phase == Phase::Ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, format!("{phase}\n")).into_response()
 }
 
-async fn metrics_text(State(pages): Shared) -> Response {
-    match pages.metrics.text(levels(&pages).await) {
+async fn metrics_text(pages: &Pages) -> Response {
+    match pages.metrics.text(levels(pages).await) {
         Ok(text) => ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     }
@@ -216,8 +226,8 @@ async fn metrics_text(State(pages): Shared) -> Response {
 async fn levels(pages: &Pages) -> Levels {
     let disk = pages.disk.look().await;
     let node = pages.node.get();
-    let groups = match node {
-        Some(node) => pages.lag.look(node).await,
+    let groups = match pages.host.get() {
+        Some(host) => pages.lag.look(&Admin::new(host.clone(), None)).await,
         None => None,
     };
     Levels {

@@ -3,6 +3,8 @@
 //!
 //! Owns: splitting and decoding. Must not know: which names an operation takes.
 
+use ops::admin::AdminError;
+
 /// Reads `name=value&name=value`; only these names are taken.
 ///
 /// # Errors
@@ -35,9 +37,18 @@ pub fn all(query: &str) -> Result<Vec<(String, String)>, String> {
     read.collect::<Option<_>>().ok_or_else(|| "the query is not percent-encoded UTF-8".to_owned())
 }
 
-/// A part of a path, where `+` is itself.
-pub fn decoded_name(text: &str) -> Option<String> {
-    decoded(text, false)
+/// Decodes one segment of a path, where `+` stands for itself.
+pub fn path_name(text: &str) -> Result<String, AdminError> {
+    decoded(text, false).ok_or_else(|| AdminError::invalid("a name is not percent-encoded UTF-8"))
+}
+
+/// Encodes a name for a path or a query. Only letters, digits, `.`, `-` and `_` stay unchanged.
+pub fn encoded(name: &str) -> String {
+    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_') {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    name.bytes().map(encode).collect()
 }
 
 fn decoded(text: &str, plus_is_space: bool) -> Option<String> {
@@ -71,7 +82,8 @@ mod tests {
         assert_eq!(read(""), Ok(vec![]));
         assert_eq!(read("limit=5&after=a%2Fb+%C3%A4"), Ok(vec![("limit", "5".into()), ("after", "a/b ä".into())]));
         assert_eq!(read("after=a%3Db=c"), Ok(vec![("after", "a=b=c".into())]));
-        assert_eq!(decoded_name("a%2Fb+c"), Some("a/b+c".into()));
+        assert_eq!(path_name("a%2Fb+c"), Ok("a/b+c".into()));
+        assert_eq!(encoded("a.b/ ~ä"), "a.b%2F%20%7E%C3%A4");
         assert_eq!(all("x=1&y%3D=+"), Ok(vec![("x".into(), "1".into()), ("y=".into(), " ".into())]));
         for wrong in ["lmit=5", "limit=5&limit=6", "after=%", "after=%f", "after=%ff", "after=%+1", "after=%zz"] {
             assert!(read(wrong).is_err(), "{wrong}");

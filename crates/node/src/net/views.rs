@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn a_look_at_everybody_does_not_wait_for_the_page_that_asks() {
         let Rig { node, .. } = rig();
-        let _page = Asker::join(&node, Duration::from_secs(60));
+        let _page = Asker::join_as_system(&node, Duration::from_secs(60));
         assert!(matches!(ask_all(&node).try_recv(), Err(TryRecvError::Disconnected)));
     }
 }

@@ -70,11 +70,10 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
 
     let recovered = storage.recover(&parts.health, parts.clock)?;
     let node = Node::new(parts, recovered.shards);
-    let _ = pages.node.set(node.clone());
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
     start_tasks(&node);
     runtime.block_on(logins::set_up(&node));
-    runtime.spawn(http::resume_policies(node.clone()));
+    pages.attach(&node, loaded.values.get::<u64>("kafka.default_partitions") as u32);
 
     let shared = listeners::share(&node, settings, info, limits, open_files_max);
     let protocols = listeners::open(loaded, &shared)?;

@@ -41,17 +41,12 @@ pub struct Asker {
 }
 
 impl Asker {
-    /// Everything asked must be answered within `patience` from now.
-    pub fn join(node: &Arc<Node>, patience: Duration) -> Asker {
-        Asker::join_in(node, Principal::Anonymous, NamespaceId::DEFAULT, patience)
-    }
-
     /// For what the node itself has to change.
     pub fn join_as_system(node: &Arc<Node>, patience: Duration) -> Asker {
         Asker::join_in(node, Principal::System, NamespaceId::DEFAULT, patience)
     }
 
-    /// For somebody, in a namespace.
+    /// Acts as `principal` in `namespace`. Every answer must arrive within `patience` from now.
     pub fn join_in(node: &Arc<Node>, principal: Principal, namespace: NamespaceId, patience: Duration) -> Asker {
         let (holder, outbox) = node.holders.join();
         let ctx = Ctx { principal, namespace, holder };
@@ -63,11 +58,6 @@ impl Asker {
             deadline: Instant::now() + patience,
             deliveries: Vec::new(),
         }
-    }
-
-    /// Who asks: for looking at the catalog with the same eyes.
-    pub fn ctx(&self) -> &Ctx {
-        &self.ctx
     }
 
     /// Asks `count` times what `ask` says for each number from 0, and gives each answer with its number to `take`, in the order in
@@ -135,6 +125,14 @@ impl Asker {
         self.ask_each(1, |_| (shard, command.clone()), |_, reply| answer = Some(reply)).await?;
         answer.ok_or(Unanswered::Stopping)
     }
+
+    /// Sends a command that has no reply.
+    pub fn tell(&self, shard: ShardId, command: Command) {
+        if let Some(cell) = self.node.shard(shard) {
+            cell.put(Mail::Command { ctx: self.ctx.clone(), ticket: Ticket(0), command });
+            cell.drain(&self.node);
+        }
+    }
 }
 
 impl Drop for Asker {
@@ -161,7 +159,7 @@ mod tests {
     #[test]
     fn more_asks_than_go_out_at_once_are_all_answered_by_number() {
         let Rig { node, runtime } = rig();
-        let mut asker = Asker::join(&node, LONG);
+        let mut asker = Asker::join_as_system(&node, LONG);
         let mut answered = vec![0; 10 * AT_ONCE_MAX + 7];
         let count = answered.len();
         let take = |number: usize, reply| {
@@ -177,7 +175,7 @@ mod tests {
     #[test]
     fn every_ask_for_a_shard_that_is_not_here_is_answered_with_not_owner() {
         let Rig { node, runtime } = rig();
-        let mut asker = Asker::join(&node, LONG);
+        let mut asker = Asker::join_as_system(&node, LONG);
         let (count, mut replies) = (AT_ONCE_MAX + 1, Vec::new());
         let asks = asker.ask_each(count, |number| (ShardId(7), describe(number).1), |_, reply| replies.push(reply));
         assert_eq!(runtime.block_on(asks), Ok(()));
@@ -188,7 +186,7 @@ mod tests {
     fn what_is_not_answered_in_time_is_given_up() {
         let Rig { node, runtime } = rig();
         let _inside = runtime.enter();
-        let mut asker = Asker::join(&node, Duration::from_millis(1));
+        let mut asker = Asker::join_as_system(&node, Duration::from_millis(1));
         // Nobody answers for the log, so this is never durable.
         let declare = Command::DeclareTopic(DeclareTopic {
             topic: TopicId([7; 16]),
@@ -203,7 +201,7 @@ mod tests {
     #[test]
     fn a_node_that_closes_what_is_open_ends_the_asking() {
         let Rig { node, runtime } = rig();
-        let mut asker = Asker::join(&node, LONG);
+        let mut asker = Asker::join_as_system(&node, LONG);
         asker.outbox.ask_close();
         assert_eq!(runtime.block_on(asker.ask_each(1, describe, |_, _| {})), Err(Unanswered::Stopping));
     }

@@ -159,23 +159,15 @@ fn topics_are_made_listed_described_and_deleted() {
 
     let again = cli.run("topic create orders");
     assert_eq!((again.code, again.out.as_str()), (1, ""));
-    assert!(again.err.starts_with("polylog: topic \"orders\": TOPIC_ALREADY_EXISTS"), "{}", again.err);
+    assert!(again.err.starts_with("polylog: topic \"orders\": the topic already exists"), "{}", again.err);
     assert!(again.err.contains("--if-not-exists"), "{}", again.err);
     let again = cli.run("topic create orders refunds --if-not-exists");
     assert_eq!((again.code, again.err.as_str()), (0, "exists: orders (3 partitions)\nmade: refunds (1 partition)\n"));
     let wrong = cli.run("topic create bad/name good --config retention.ms=1000");
     assert_eq!(wrong.code, 1);
-    assert!(
-        wrong.err.contains("made: good") && wrong.err.contains("\"bad/name\": INVALID_TOPIC_EXCEPTION"),
-        "{}",
-        wrong.err
-    );
+    assert!(wrong.err.contains("made: good") && wrong.err.contains("\"bad/name\": a topic name has"), "{}", wrong.err);
     let wrong = cli.run("topic create other --config retention.md=1");
-    assert!(
-        wrong.code == 1 && wrong.err.contains("INVALID_CONFIG: Unknown topic config name: retention.md"),
-        "{}",
-        wrong.err
-    );
+    assert!(wrong.code == 1 && wrong.err.contains("Unknown topic config name: retention.md"), "{}", wrong.err);
 
     let listed = "TOPIC     PARTITIONS  REPLICAS\n\
                   good               1         1\n\
@@ -244,8 +236,8 @@ fn topics_are_altered_and_trimmed() {
     for (line, code, why) in [
         ("topic alter t", 2, "nothing to change"),
         ("topic alter s --partitions 3", 3, "there is no topic \"s\""),
-        ("topic alter t --partitions 2", 1, "INVALID_PARTITIONS"),
-        ("topic alter t --config retention.ms=soon", 1, "INVALID_CONFIG"),
+        ("topic alter t --partitions 2", 1, "has 3 partitions and cannot shrink"),
+        ("topic alter t --config retention.ms=soon", 1, "Invalid value soon"),
         ("topic alter t --config retention.md=1", 1, "Unknown topic config name: retention.md"),
         ("topic alter t --config retention.ms", 2, "NAME=VALUE"),
     ] {
@@ -640,7 +632,7 @@ fn members_share_the_partitions_and_one_that_leaves_is_replaced() {
     let refused = cli.run("group reset g --to-earliest --execute");
     assert!(refused.code == 1 && refused.err.contains("is in use (Stable, 2 members)"), "{}", refused.err);
     let refused = cli.run("group delete g --yes");
-    assert!(refused.code == 1 && refused.err.contains("NON_EMPTY_GROUP"), "{}", refused.err);
+    assert!(refused.code == 1 && refused.err.contains("the group is in use"), "{}", refused.err);
     let described = cli.run("group describe g").ok();
     assert!(described.contains("protocol     consumer, range\n") && described.contains("t:0,1"), "{described}");
 
@@ -739,4 +731,13 @@ fn polylog_with(arguments: &[&str]) -> Command {
     let mut command = polylog();
     command.args(arguments);
     command
+}
+
+#[test]
+fn a_command_for_one_broker_never_changes_another_broker() {
+    let (cli, other) = (Cli::new(), Cli::new());
+    cli.run("topic create t").ok();
+    let refused = cli.run(&format!("topic delete t --yes --server {}", other.node.kafka));
+    assert!(refused.code == 2 && refused.err.contains("different brokers"), "{refused:?}");
+    assert_eq!(cli.topics(), ["t"]);
 }

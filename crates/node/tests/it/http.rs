@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The read-only API: what it answers is what its document says, and is true.
+//! The reads of `/v1` that need no login: their answers follow the OpenAPI document and are true.
 
 use crate::client::Client;
 use crate::process::{LONG, Node, TestDir, serve};
@@ -47,12 +47,20 @@ fn every_route_is_in_the_document_and_answers_what_it_says() {
     let document = good(&node, "/v1/openapi.json");
     assert_eq!(document["openapi"], "3.1.1");
     let paths = document["paths"].as_object().unwrap();
-    assert_eq!(paths.len(), 9);
-    for (path, operations) in paths {
+    for (path, operations) in paths.iter().filter(|(_, operations)| operations.get("get").is_some()) {
         let answers = &operations["get"]["responses"];
-        let asked = path.replace("{name}", "t").replace("{id}", "no%20such%2Fgroup");
+        let asked = path.replace("{name}", "t").replace("{id}", "404");
         let (status, body) = node.get(&asked);
-        let content = &answers[status.to_string()]["content"];
+        let needs_login = operations["get"]["security"] == json!([{ "basic": [] }]);
+        let expected = if needs_login {
+            401
+        } else if path.contains("{id}") {
+            404
+        } else {
+            200
+        };
+        assert_eq!(status, expected, "{asked}: {body}");
+        let content = &answers[if status == 200 { "200" } else { "default" }]["content"];
         assert!(content.is_object(), "{asked} answered {status}, which the document does not know:\n{body}");
         if let Some(json) = content.get("application/json").or(content.get("application/problem+json")) {
             schema::check(&document, &json["schema"], &serde_json::from_str(&body).unwrap());
@@ -175,9 +183,9 @@ fn what_cannot_be_answered_is_a_problem_in_one_shape() {
         assert_eq!(problem["status"], status);
         assert!(problem["detail"].as_str().unwrap().contains(detail), "{path}: {problem}");
     }
-    let text = raw(&node, "DELETE /v1/topics/t HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    let text = raw(&node, "DELETE /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     assert!(text.starts_with("HTTP/1.1 405 ") && text.contains("content-type: application/problem+json"), "{text}");
-    let text = raw(&node, "GET /v1/topics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    let text = raw(&node, "GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     assert!(text.starts_with("HTTP/1.1 200 ") && text.contains("content-type: application/json"), "{text}");
 }
 

@@ -3,6 +3,7 @@
 //!
 //! Nodes listen on port 0 and say where in their ready line; tests wait on events (a line, an answer, an end), never on time.
 
+mod admin;
 mod amqp;
 mod amqp_client;
 mod bad_peers;

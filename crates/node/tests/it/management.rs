@@ -23,7 +23,8 @@ pub fn ask(node: &Node, request: &str, user: &str) -> (u16, Value) {
     let length = body.len();
     write!(
         stream,
-        "{verb} /api/{path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAuthorization: Basic {user}\r\nContent-Length: {length}\r\n\r\n{body}"
+        "{verb} /api/{path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAuthorization: Basic {user}\r\n\
+         Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
     )
     .unwrap();
     let mut text = String::new();

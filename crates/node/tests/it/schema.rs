@@ -47,7 +47,7 @@ fn fits(document: &Value, schema: &Value, value: &Value, place: &str) -> Result<
             "enum" if !rule.as_array().unwrap().contains(value) => return wrong(format!("is none of {rule}")),
             "enum" => {}
             "items" => {
-                for (number, item) in value.as_array().unwrap().iter().enumerate() {
+                for (number, item) in value.as_array().into_iter().flatten().enumerate() {
                     fits(document, rule, item, &format!("{place}[{number}]"))?;
                 }
             }
@@ -66,7 +66,7 @@ fn fits(document: &Value, schema: &Value, value: &Value, place: &str) -> Result<
                 }
             }
             "additionalProperties" => {
-                for (name, field) in value.as_object().unwrap() {
+                for (name, field) in value.as_object().into_iter().flatten() {
                     if schema["properties"].get(name).is_some() {
                         continue;
                     }

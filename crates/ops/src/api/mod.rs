@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The read-only API of a node: what is answered where, and the document that says so.
+//! The means to describe an HTTP API in code.
 //!
-//! Owns: the operations with their paths and parameters (`operation.rs`), the shapes of the answers (`shapes.rs`), the OpenAPI
-//! document made from both (`document.rs`). Must not know: sockets, HTTP libraries, where the figures come from.
+//! `shape.rs` derives a type and its JSON schema from one declaration, `operation.rs` describes an endpoint, and
+//! `document.rs` turns both into OpenAPI. `shapes.rs` holds the shapes that do not belong to `admin`.
 //!
-//! A shape is declared once; its JSON and its schema come from that one declaration (`shape.rs`), so neither can say what the other
-//! does not.
+//! Must not know: sockets, HTTP libraries, which endpoints exist.
 
 pub mod document;
 pub mod operation;
-mod shape;
+pub mod shape;
 pub mod shapes;
 
 pub use document::document;

@@ -1,18 +1,47 @@
 // SPDX-License-Identifier: Apache-2.0
-//! From one declaration, a type that is written as JSON and the JSON schema (2020-12, as OpenAPI 3.1 has it) of what is written.
+//! Derives a Rust type, its JSON form and its JSON schema (2020-12, as in OpenAPI 3.1) from one declaration.
 //!
-//! Owns: the trait, the schemas of plain values, the two macros. Must not know: which shapes there are.
-//! Every field is always written (`null` where there is nothing), so every field is `required` and nothing else is allowed.
+//! An answer always writes every field, with null for an absent value. A request may omit its optional fields, and an
+//! unknown field in a request is an error.
+//!
+//! Owns: the trait, the schemas of plain values, the macros. Must not know: which shapes exist.
 
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-/// A type that stands in answers.
+/// A type that appears in requests or answers.
 pub trait Shape {
-    /// How a field of this type is described: in place, or by the name it is defined under.
+    /// A request may omit a field of this type.
+    const IS_OPTIONAL: bool = false;
+    /// An answer of this type has no body.
+    const IS_EMPTY: bool = false;
+
+    /// Returns the schema of a field of this type, either inline or as a reference.
     fn schema() -> Value;
-    /// Adds the definitions that `schema` refers to, by name.
+
+    /// Adds the definitions to which `schema` refers.
     fn define(_definitions: &mut Map<String, Value>) {}
+}
+
+impl Shape for () {
+    const IS_EMPTY: bool = true;
+
+    fn schema() -> Value {
+        json!({ "type": "null" })
+    }
+}
+
+/// A document whose layout another specification defines.
+impl Shape for Value {
+    fn schema() -> Value {
+        json!({ "type": "object" })
+    }
+}
+
+impl Shape for Map<String, Value> {
+    fn schema() -> Value {
+        json!({ "type": "object" })
+    }
 }
 
 impl Shape for bool {
@@ -58,6 +87,8 @@ impl Shape for i64 {
 }
 
 impl<T: Shape> Shape for Option<T> {
+    const IS_OPTIONAL: bool = true;
+
     fn schema() -> Value {
         json!({ "anyOf": [T::schema(), { "type": "null" }] })
     }
@@ -92,30 +123,51 @@ pub fn reference(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
-/// A field's name as it is written: without the mark of a name that is a word of the language.
-pub fn plain(field: &'static str) -> &'static str {
-    field.strip_prefix("r#").unwrap_or(field)
-}
-
-/// A field's schema with its meaning. Beside a `$ref` a description is allowed since OpenAPI 3.1.
-pub fn described(mut schema: Value, meaning: &[&str]) -> Value {
-    if let Value::Object(fields) = &mut schema {
-        let meaning = meaning.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ");
-        fields.insert("description".to_owned(), Value::String(meaning));
+/// Returns the schema of an object. Each field is its name, its schema, whether it is required, and its meaning.
+pub fn object_schema(meaning: &str, fields: Vec<(&str, Value, bool, &str)>) -> Value {
+    let (mut properties, mut required) = (Map::new(), Vec::new());
+    for (name, mut schema, is_required, meaning) in fields {
+        let name = name.trim_start_matches("r#");
+        schema["description"] = meaning.trim().into();
+        properties.insert(name.to_owned(), schema);
+        required.extend(is_required.then_some(name));
     }
-    schema
+    json!({
+        "type": "object",
+        "description": meaning.trim(),
+        "properties": properties,
+        "required": required,
+        "additionalProperties": false,
+    })
 }
 
-/// Declares objects: comments become descriptions, so each needs one.
+/// Declares the objects of answers. Every comment becomes a description, so the macro demands a comment on each item.
 macro_rules! objects {
-    ($(
-        $(#[doc = $meaning:literal])+
-        $name:ident {
-            $( $(#[doc = $field_meaning:literal])+ $field:ident: $type:ty, )+
+    ($( $(#[doc = $meaning:literal])+ $name:ident $fields:tt )+) => { $(
+        $crate::api::shape::object! {
+            [#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]]
+            all_required: true, [$($meaning)+] $name $fields
         }
-    )+) => { $(
+    )+ };
+}
+
+/// Declares the objects of requests. These types lack `Debug`, so that no password reaches a log.
+macro_rules! requests {
+    ($( $(#[doc = $meaning:literal])+ $name:ident $fields:tt )+) => { $(
+        $crate::api::shape::object! {
+            [#[derive(Clone, serde::Serialize, serde::Deserialize)] #[serde(deny_unknown_fields)]]
+            all_required: false, [$($meaning)+] $name $fields
+        }
+    )+ };
+}
+
+macro_rules! object {
+    (
+        [$($attribute:tt)+] all_required: $all_required:literal, [$($meaning:literal)+]
+        $name:ident { $( $(#[doc = $field_meaning:literal])+ $field:ident: $type:ty, )+ }
+    ) => {
         $(#[doc = $meaning])+
-        #[derive(Clone, Debug, PartialEq, serde::Serialize)]
+        $($attribute)+
         pub struct $name {
             $( $(#[doc = $field_meaning])+ pub $field: $type, )+
         }
@@ -126,24 +178,19 @@ macro_rules! objects {
             }
 
             fn define(definitions: &mut serde_json::Map<String, serde_json::Value>) {
-                if definitions.contains_key(stringify!($name)) {
-                    return;
+                let fields = vec![$((
+                    stringify!($field),
+                    <$type>::schema(),
+                    $all_required || !<$type>::IS_OPTIONAL,
+                    concat!($($field_meaning),+),
+                )),+];
+                let schema = $crate::api::shape::object_schema(concat!($($meaning),+), fields);
+                if definitions.insert(stringify!($name).to_owned(), schema).is_none() {
+                    $( <$type>::define(definitions); )+
                 }
-                let mut properties = serde_json::Map::new();
-                $( properties.insert(
-                    $crate::api::shape::plain(stringify!($field)).to_owned(),
-                    $crate::api::shape::described(<$type as $crate::api::shape::Shape>::schema(), &[$($field_meaning),+]),
-                ); )+
-                let required: Vec<&str> = vec![$($crate::api::shape::plain(stringify!($field))),+];
-                let schema = serde_json::json!({
-                    "type": "object", "properties": properties, "required": required, "additionalProperties": false,
-                });
-                let schema = $crate::api::shape::described(schema, &[$($meaning),+]);
-                definitions.insert(stringify!($name).to_owned(), schema);
-                $( <$type as $crate::api::shape::Shape>::define(definitions); )+
             }
         }
-    )+ };
+    };
 }
 
 /// Declares sets of words, of which a field holds one.
@@ -153,7 +200,7 @@ macro_rules! words {
         $name:ident { $( $(#[doc = $word_meaning:literal])+ $variant:ident = $word:literal, )+ }
     )+) => { $(
         $(#[doc = $meaning])+
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
         pub enum $name {
             $( $(#[doc = $word_meaning])+ #[serde(rename = $word)] $variant, )+
         }
@@ -174,4 +221,4 @@ macro_rules! words {
     )+ };
 }
 
-pub(crate) use {objects, words};
+pub(crate) use {object, objects, requests, words};

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The shapes of all answers. Their comments are what the document says of them.
+//! The shapes that do not belong to `admin`. Their comments become descriptions in the OpenAPI document.
 
 use super::shape::{objects, words};
-use std::collections::BTreeMap;
 
 words! {
     /// Where a node is in its life.
@@ -119,149 +118,10 @@ objects! {
         fetch_bytes: u64,
     }
 
-    /// Topics in the order of their names.
-    TopicsAnswer {
-        /// How many there are in all.
-        total: u64,
-        /// Those of this page.
-        topics: Vec<TopicSummary>,
-        /// What to give as `after` for the next page; null on the last.
-        next_after: Option<String>,
-    }
-
-    /// A topic in a list.
-    TopicSummary {
-        /// Its name.
-        name: String,
-        /// Its id, as Kafka's tools show it.
-        topic_id: String,
-        /// How many partitions it has.
-        partition_count: u32,
-        /// Offsets between start and end of all partitions: the records, for topics that are only appended to and trimmed.
-        records: u64,
-        /// What the records take, as stored.
-        stored_bytes: u64,
-        /// What cannot be freed yet because of them: see a partition's.
-        pinned_bytes: u64,
-    }
-
-    /// A topic.
-    TopicAnswer {
-        /// Its name.
-        name: String,
-        /// Its id, as Kafka's tools show it.
-        topic_id: String,
-        /// How many partitions it has.
-        partition_count: u32,
-        /// Its settings.
-        settings: TopicSettingsShape,
-        /// The partitions of this page, by number.
-        partitions: Vec<PartitionShape>,
-        /// What to give as `after` for the next page of partitions; null on the last.
-        next_after: Option<u32>,
-    }
-
-    /// What acts, and what was set.
-    TopicSettingsShape {
-        /// Records older than this are removed; null: never for their age.
-        retention_ms: Option<u64>,
-        /// The oldest records of a partition beyond this are removed; null: never for their size.
-        retention_bytes: Option<u64>,
-        /// Largest batch.
-        batch_bytes_max: u32,
-        /// Names and values as they were given; what is not here has its default.
-        set: BTreeMap<String, String>,
-    }
-
-    /// A partition.
-    PartitionShape {
-        /// Its number in the topic.
-        partition: u32,
-        /// The shard that owns it.
-        shard: u32,
-        /// Its leader epoch.
-        leader_epoch: i32,
-        /// The first offset that can be read.
-        start_offset: u64,
-        /// The offset that the next record will get.
-        end_offset: u64,
-        /// What its records take, as stored.
-        stored_bytes: u64,
-        /// What cannot be freed yet because of it: what was trimmed of it and lies beside what was not, and its part of the dead
-        /// bytes in segments that it has records in.
-        pinned_bytes: u64,
-    }
-
-    /// Consumer groups in the order of their ids.
-    GroupsAnswer {
-        /// How many there are in all.
-        total: u64,
-        /// Those of this page.
-        groups: Vec<GroupSummary>,
-        /// What to give as `after` for the next page; null on the last.
-        next_after: Option<String>,
-    }
-
-    /// A group in a list.
-    GroupSummary {
-        /// Its id.
-        group_id: String,
-        /// What kind of group its members say it is: `consumer` for consumers, empty for one that only commits offsets.
-        protocol_type: String,
-        /// As Kafka's tools show it: Empty, PreparingRebalance, CompletingRebalance, Stable, Dead.
-        state: String,
-    }
-
-    /// A group.
-    GroupAnswer {
-        /// Its id.
-        group_id: String,
-        /// As Kafka's tools show it: Empty, PreparingRebalance, CompletingRebalance, Stable, Dead.
-        state: String,
-        /// What kind of group its members say it is.
-        protocol_type: String,
-        /// How partitions are assigned, as its members agreed; empty while they have not.
-        protocol_name: String,
-        /// Grows with each rebalance.
-        generation_id: i32,
-        /// Who is in it.
-        members: Vec<MemberShape>,
-        /// What is committed, by topic and partition.
-        offsets: Vec<CommittedShape>,
-        /// False when there are more committed offsets than are looked at for one answer.
-        offsets_complete: bool,
-        /// Sum of the lags in `offsets`.
-        lag_total: u64,
-    }
-
-    /// A member of a group.
-    MemberShape {
-        /// Given by the node.
-        member_id: String,
-        /// Given by the client, if it wants to keep its place when it restarts.
-        group_instance_id: Option<String>,
-        /// What the client calls itself.
-        client_id: String,
-        /// Where it connected from.
-        client_host: String,
-        /// The partitions it got, by topic; empty for a group whose members tell each other something else than consumers do.
-        assigned: BTreeMap<String, Vec<i32>>,
-    }
-
-    /// A committed offset.
-    CommittedShape {
-        /// The topic's name.
-        topic: String,
-        /// The partition's number.
-        partition: u32,
-        /// The next offset that the group will read.
-        committed_offset: i64,
-        /// The first offset that can be read; null when the partition did not answer.
-        start_offset: Option<u64>,
-        /// The offset that the next record will get.
-        end_offset: Option<u64>,
-        /// Records from the committed offset (or the start, if that is later) to the end.
-        lag: Option<u64>,
+    /// The result of importing definitions.
+    Imported {
+        /// The parts of the document that the import did not apply.
+        skipped: Vec<String>,
     }
 
     /// What went wrong (RFC 9457, `application/problem+json`).

@@ -12,7 +12,7 @@ use crate::reply::Reply;
 use crate::routing::{Binding, Destination, Place};
 use crate::shard::queues::{QueueOps, Queues};
 use crate::state::State;
-use crate::survey::{BindingFigures, ConsumerFigures, Flow, QueueFigures, Survey, Surveyed};
+use crate::survey::{BindingFigures, ConsumerFigures, Flow, QueueFigures, QueueMeasure, Survey, Surveyed};
 use model::batch::Batch;
 use model::{Now, PartitionId, Ticket};
 use std::sync::Arc;
@@ -102,6 +102,7 @@ impl QueueOps<'_> {
                     .map(|figures| Surveyed { queues: vec![figures], ..Surveyed::default() })
             }
             Survey::Queues { from } => Ok(self.piece_of_queues(now, ctx, *from)),
+            Survey::QueueIndex { from, measure } => Ok(self.piece_of_index(ctx, *from, *measure)),
             Survey::Topic { name } => {
                 let is_seen = may_see(ctx, Resource::Topic { namespace: ctx.namespace, name });
                 let topic = self.journal.state().routes.named(ctx.namespace, name).filter(|_| is_seen).cloned();
@@ -121,10 +122,30 @@ impl QueueOps<'_> {
         self.journal.reply_after(after, ctx.holder, ticket, Reply::Surveyed(surveyed));
     }
 
-    fn piece_of_queues(&self, now: Now, ctx: &Ctx, from: PartitionId) -> Surveyed {
+    /// Returns every id from `from` on that may belong to a queue.
+    fn queue_ids_from(&self, from: PartitionId) -> impl Iterator<Item = PartitionId> {
         // Volatile ones come after all others; their ids are given out one after the other.
         let volatile = from.0.max(VOLATILE_FROM)..VOLATILE_FROM + self.queues.volatile_next;
-        let ids = self.journal.state().partitions.ids_from(from).chain(volatile.map(PartitionId));
+        self.journal.state().partitions.ids_from(from).chain(volatile.map(PartitionId))
+    }
+
+    fn piece_of_index(&self, ctx: &Ctx, from: PartitionId, measure: Option<QueueMeasure>) -> Surveyed {
+        let mut ids = self.queue_ids_from(from);
+        // Each pass follows few pointers in a short loop, so the processor overlaps the cache misses of many queues.
+        let queues: Vec<&LiveQueue> = ids.by_ref().take(LOOKED_AT_MAX).filter_map(|id| self.queue(id)).collect();
+        let local = queues.into_iter().filter(|live| live.namespace == ctx.namespace);
+        let named: Vec<(&str, &LiveQueue)> = local.map(|live| (&*live.queue.name, live)).collect();
+        let mut piece = Surveyed { next: ids.next(), ..Surveyed::default() };
+        for (name, LiveQueue { ledger, .. }) in named {
+            if may_see(ctx, Resource::Queue { namespace: ctx.namespace, name }) {
+                piece.index.push(name, measure.map_or(0, |by| by.of(&ledger.depth(), ledger.consumer_count() as u64)));
+            }
+        }
+        piece
+    }
+
+    fn piece_of_queues(&self, now: Now, ctx: &Ctx, from: PartitionId) -> Surveyed {
+        let ids = self.queue_ids_from(from);
         let mut queues = Vec::new();
         for (looked_at, id) in ids.enumerate() {
             if looked_at == LOOKED_AT_MAX || queues.len() == QUEUES_MAX {

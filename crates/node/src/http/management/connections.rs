@@ -1,169 +1,128 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Connections, their channels and consumers: each connection is asked, so a new one is there at once.
+//! `/api/connections`, `/api/channels` and `/api/consumers`. These paths show AMQP clients only.
 
-use super::refusal::Refusal;
-use super::{Answer, Asked, Vhost, gone};
-use crate::http::PATIENCE;
-use crate::net::views;
-use contract::view::{ChannelView, ConnectionView as Look, ConsumerView as Tagged};
-use kernel::subscription::ConsumerId;
-use kernel::survey::ConsumerFigures;
-use model::HolderId;
-use serde_json::{Value, json as object};
-use std::collections::HashMap;
+use super::{Answer, Request, done, not_found};
+use ops::admin::connections::{Channel, Connection, Consumer};
+use ops::admin::listing::NameFilter;
+use ops::admin::{Query, Result};
+use serde_json::{Value, json};
 
-/// Who is connected, by the number that the kernel knows them by.
-pub type Looks = HashMap<HolderId, Look>;
+pub const AMQP: Option<&str> = Some("amqp");
 
-impl Asked<'_> {
-    /// Everybody who speaks AMQP. Who does not answer in time is left out.
-    pub async fn looks(&self) -> Looks {
-        let views = views::collect(self.node, PATIENCE).await.into_iter();
-        views.filter(|view| view.protocol == "amqp").map(|view| (view.holder, view)).collect()
-    }
-
-    fn vhost_of(&self, look: &Look) -> Option<String> {
-        let catalog = self.node.catalog.load();
-        catalog.access.namespaces().find(|(_, known)| known.id == look.namespace).map(|(name, _)| name.to_string())
-    }
-
-    /// Those in a vhost, or in any that the asker may come into; by name.
-    async fn connected(&self, vhost: Option<Vhost>) -> Vec<Look> {
-        let vhosts = vhost.map_or_else(|| self.vhosts(), |vhost| vec![vhost]);
-        let is_there = |look: &Look| vhosts.iter().any(|vhost| look.namespace == vhost.namespace);
-        let mut looks: Vec<Look> = self.looks().await.into_values().filter(is_there).collect();
-        looks.sort_by_key(Look::name);
-        looks
-    }
-
-    async fn named(&self, name: &str) -> Result<Look, Refusal> {
-        self.connected(None).await.into_iter().find(|look| look.name() == name).ok_or_else(Refusal::missing)
-    }
-
-    pub async fn connections(&self, vhost: Option<Vhost>) -> Result<Vec<Value>, Refusal> {
-        Ok(self.connected(vhost).await.iter().map(|look| self.connection_row(look)).collect())
-    }
-
-    pub async fn connection(&self, name: &str) -> Answer {
-        self.one(self.connection_row(&self.named(name).await?))
-    }
-
-    /// The client is told the reason, if there is one.
-    pub async fn close_connection(&self, name: &str) -> Answer {
-        let look = self.named(name).await?;
-        views::close(self.node, look.holder, self.reason.as_deref().unwrap_or("Closed via management plugin"));
-        Ok(gone())
-    }
-
-    pub async fn channels(&self, vhost: Option<Vhost>) -> Result<Vec<Value>, Refusal> {
-        let looks = self.connected(vhost).await;
-        Ok(looks.iter().flat_map(|look| self.channel_rows(look)).collect())
-    }
-
-    pub async fn channels_of(&self, connection: &str) -> Result<Vec<Value>, Refusal> {
-        Ok(self.channel_rows(&self.named(connection).await?))
-    }
-
-    pub async fn consumers(&self, vhosts: Vec<Vhost>) -> Result<Vec<Value>, Refusal> {
-        let looks = self.looks().await;
-        let mut rows = Vec::new();
-        for vhost in vhosts {
-            for queue in self.surveyed_queues(&vhost).await? {
-                let shown = queue
-                    .consumers
-                    .iter()
-                    .map(|consumer| self.consumer_row(&looks, &vhost, &queue.queue.name, consumer));
-                rows.extend(shown);
-            }
+pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
+    let (admin, vhost) = (request.admin, path.get(1).copied());
+    match (request.verb, path) {
+        ("GET", ["connections"] | ["vhosts", _, "connections"]) => {
+            let fetch = |query| async move { admin.connections(vhost, AMQP, &query).await };
+            request.listing.list(&[], fetch, |connection| row(request, connection)).await
         }
-        Ok(rows)
-    }
-
-    fn connection_row(&self, look: &Look) -> Value {
-        let figures = &look.client;
-        let properties = &figures.properties;
-        object!({
-            "name": look.name(),
-            "user_provided_name": properties.get("connection_name"),
-            "user": look.user.as_deref(),
-            "vhost": self.vhost_of(look),
-            "node": self.node_name(),
-            "type": "network",
-            "protocol": "AMQP 0-9-1",
-            "state": if figures.is_blocked { "blocked" } else { "running" },
-            "auth_mechanism": figures.mechanism.to_string(),
-            "ssl": look.is_tls,
-            "peer_host": look.peer.ip().to_canonical().to_string(),
-            "peer_port": look.peer.port(),
-            "host": look.local.ip().to_canonical().to_string(),
-            "port": look.local.port(),
-            "connected_at": look.since_ms,
-            "channels": figures.channels.len(),
-            "channel_max": figures.tuned("channel_max"),
-            "frame_max": figures.tuned("frame_max"),
-            "timeout": figures.tuned("heartbeat_s"),
-            "client_properties": properties,
-        })
-    }
-
-    fn channel_rows(&self, look: &Look) -> Vec<Value> {
-        look.client.channels.iter().map(|channel| self.channel_row(look, channel)).collect()
-    }
-
-    fn channel_row(&self, look: &Look, channel: &ChannelView) -> Value {
-        object!({
-            "name": format!("{} ({})", look.name(), channel.number),
-            "number": channel.number,
-            "node": self.node_name(),
-            "user": look.user.as_deref(),
-            "vhost": self.vhost_of(look),
-            "connection_details": end_of(look),
-            "state": "running",
-            "confirm": channel.is_confirming,
-            "transactional": channel.is_transactional,
-            "consumer_count": channel.consumers,
-            "messages_unacknowledged": channel.unacked,
-            "messages_unconfirmed": channel.unconfirmed,
-            "prefetch_count": channel.prefetch,
-            "global_prefetch_count": channel.shared_prefetch,
-        })
-    }
-
-    pub fn consumer_row(&self, looks: &Looks, vhost: &Vhost, queue: &str, consumer: &ConsumerFigures) -> Value {
-        let ConsumerFigures { holder, consumer: id, no_ack, exclusive, records_max, is_active, .. } = consumer;
-        let look = looks.get(holder);
-        let tagged = look.and_then(|look| tagged(look, *id));
-        let channel = look.zip(tagged).map(|(look, tagged)| {
-            object!({
-                "name": format!("{} ({})", look.name(), tagged.channel),
-                "number": tagged.channel,
-                "connection_name": look.name(),
-                "node": self.node_name(),
-                "peer_host": look.peer.ip().to_canonical().to_string(),
-                "peer_port": look.peer.port(),
-                "user": look.user.as_deref(),
-            })
-        });
-        object!({
-            "queue": { "name": queue, "vhost": &*vhost.name },
-            "consumer_tag": tagged.map(|tagged| tagged.tag.to_string()).unwrap_or_default(),
-            "channel_details": channel.unwrap_or_else(|| object!({})),
-            "ack_required": !no_ack,
-            "exclusive": exclusive,
-            "active": is_active,
-            "activity_status": if *is_active { "up" } else { "waiting" },
-            "prefetch_count": records_max.unwrap_or(0),
-            "arguments": {},
-        })
+        ("GET", ["connections", name]) => request.listing.one(row(request, &find(request, name).await?)),
+        ("DELETE", ["connections", name]) => {
+            let reason = request.headers.get("x-reason").and_then(|reason| reason.to_str().ok());
+            let id = find(request, name).await?.id;
+            admin.close_connection(id, reason.unwrap_or("Closed via management plugin")).await.map(done)
+        }
+        ("GET", ["connections", name, "channels"]) => channels(request, &[find(request, name).await?]).await,
+        ("GET", ["channels"] | ["vhosts", _, "channels"]) => {
+            channels(request, &admin.connections(vhost, AMQP, &Query::all()).await?.rows).await
+        }
+        ("GET", ["consumers"] | ["consumers", _]) => {
+            let fetch = |query| async move { admin.consumers(vhost, None, &query).await };
+            request.listing.list(&[], fetch, |consumer| consumer_row(request, consumer)).await
+        }
+        _ => Err(not_found()),
     }
 }
 
-/// The consumer as its connection knows it.
-fn tagged(look: &Look, id: ConsumerId) -> Option<&Tagged> {
-    look.client.consumers.iter().find(|tagged| tagged.id == id)
+async fn find(request: &Request<'_>, name: &str) -> Result<Connection> {
+    let query = Query { filter: NameFilter::Contains(name.to_owned()), ..Query::all() };
+    let candidates = request.admin.connections(None, AMQP, &query).await?.rows;
+    candidates.into_iter().find(|connection| connection.name == name).ok_or_else(not_found)
 }
 
-/// The client's end of a connection, as it stands in rows of what belongs to it.
-pub fn end_of(look: &Look) -> Value {
-    object!({ "name": look.name(), "peer_host": look.peer.ip().to_canonical().to_string(), "peer_port": look.peer.port() })
+async fn channels(request: &Request<'_>, connections: &[Connection]) -> Answer {
+    let mut named = Vec::new();
+    for connection in connections {
+        let channels = connection.channels.iter();
+        named.extend(channels.map(|channel| (channel_name(&connection.name, channel.number), (connection, channel))));
+    }
+    request.listing.list_named(&named, |(connection, channel)| channel_row(request, connection, channel)).await
+}
+
+fn channel_name(connection: &str, number: u16) -> String {
+    format!("{connection} ({number})")
+}
+
+fn row(request: &Request<'_>, connection: &Connection) -> Value {
+    json!({
+        "name": connection.name,
+        "user_provided_name": connection.client_properties.get("connection_name"),
+        "user": connection.user,
+        "vhost": connection.namespace,
+        "node": request.node_name(),
+        "type": "network",
+        "protocol": "AMQP 0-9-1",
+        "state": if connection.blocked { "blocked" } else { "running" },
+        "auth_mechanism": connection.mechanism,
+        "ssl": connection.tls,
+        "peer_host": connection.peer.host,
+        "peer_port": connection.peer.port,
+        "host": connection.local.host,
+        "port": connection.local.port,
+        "connected_at": connection.connected_at_ms,
+        "channels": connection.channels.len(),
+        "channel_max": connection.tuning.get("channel_max"),
+        "frame_max": connection.tuning.get("frame_max"),
+        "timeout": connection.tuning.get("heartbeat_s"),
+        "client_properties": connection.client_properties,
+    })
+}
+
+/// Returns the short form by which other rows refer to a connection.
+pub fn details(connection: &Connection) -> Value {
+    json!({ "name": connection.name, "peer_host": connection.peer.host, "peer_port": connection.peer.port })
+}
+
+fn channel_row(request: &Request<'_>, connection: &Connection, channel: &Channel) -> Value {
+    json!({
+        "name": channel_name(&connection.name, channel.number),
+        "number": channel.number,
+        "node": request.node_name(),
+        "user": connection.user,
+        "vhost": connection.namespace,
+        "connection_details": details(connection),
+        "state": "running",
+        "confirm": channel.confirming,
+        "transactional": channel.transactional,
+        "consumer_count": channel.consumers,
+        "messages_unacknowledged": channel.unacknowledged,
+        "messages_unconfirmed": channel.unconfirmed,
+        "prefetch_count": channel.prefetch,
+        "global_prefetch_count": channel.shared_prefetch,
+    })
+}
+
+pub fn consumer_row(request: &Request<'_>, consumer: &Consumer) -> Value {
+    let channel = consumer.client.as_ref().map(|client| {
+        json!({
+            "name": channel_name(&client.connection_name, client.channel),
+            "number": client.channel,
+            "connection_name": client.connection_name,
+            "node": request.node_name(),
+            "peer_host": client.peer.host,
+            "peer_port": client.peer.port,
+            "user": client.user,
+        })
+    });
+    json!({
+        "queue": { "name": consumer.queue, "vhost": consumer.namespace },
+        "consumer_tag": consumer.tag,
+        "channel_details": channel.unwrap_or_else(|| json!({})),
+        "ack_required": consumer.acknowledges,
+        "exclusive": consumer.exclusive,
+        "active": consumer.active,
+        "activity_status": if consumer.active { "up" } else { "waiting" },
+        "prefetch_count": consumer.prefetch.unwrap_or(0),
+        "arguments": {},
+    })
 }

@@ -1,144 +1,206 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Everything that is set up, as one document: given out, and taken in again. RabbitMQ's own documents are taken in, too.
+//! RabbitMQ's definitions document: users, vhosts, permissions, limits, policies, exchanges, queues and bindings.
 //!
-//! What is there already stays as it is if it is the same; a queue that differs stops the import with what a client would be told. Everything before it is in then, so that the
-//! corrected document can be given again. Parameters and limits of RabbitMQ are passed over, and named in the log; but those parameters that are operators' policies.
+//! An import stops at the first object that it cannot create and keeps the objects before that one. Importing the
+//! corrected document completes the work. The log names every part that Polylog does not support.
+//!
+//! Owns: the document's layout and the order of an import. `/v1/definitions` serves the same document.
 
-use super::refusal::Refusal;
-use super::{Answer, Asked, Vhost, exchanges, gone, json};
-use head_amqp::stored_policies::OPERATORS;
-use kernel::queue::{BindTo, Life};
-use kernel::survey::BindingFigures;
-use serde_json::{Map, Value, json as object};
+use super::{
+    Answer, Body, Request, bindings, done, exchanges, limits, merged, not_found, permissions, policies, queues, users,
+    vhosts,
+};
+use crate::http::answer;
+use ops::admin::bindings::{DestinationKind, Ends};
+use ops::admin::limits::Limited;
+use ops::admin::policies::PolicyKind;
+use ops::admin::{Admin, AdminError, Query, Result, Right};
+use ops::api::shapes::Imported;
+use serde_json::{Value, json};
 use std::collections::HashSet;
 
-/// Parts of a document that nothing here acts on yet.
-const PASSED_OVER: [&str; 2] = ["parameters", "global_parameters"];
-/// What operators' policies are among the parameters.
-const OPERATORS_POLICY: &str = "operator_policy";
+const OPERATOR_POLICY: &str = "operator_policy";
+const VHOST_LIMITS: &str = "vhost-limits";
+/// An import into one vhost skips these lists.
+const BROKER_PARTS: [&str; 4] = ["users", "vhosts", "permissions", "topic_permissions"];
+const VHOST_PARTS: [&str; 5] = ["policies", "parameters", "exchanges", "queues", "bindings"];
+const PASSWORD_NOTE: &str = "Users with polylog_credentials have no password_hash, because RabbitMQ cannot verify \
+                             Polylog's hashes. Set their passwords after an import into RabbitMQ.";
 
-impl Asked<'_> {
-    pub async fn export(&self, only: Option<Vhost>) -> Answer {
-        let vhosts = only.clone().map_or_else(|| self.vhosts(), |vhost| vec![vhost]);
-        let (mut queues, mut exchanges, mut bindings): (Vec<Value>, Vec<Value>, Vec<Value>) = Default::default();
-        for vhost in &vhosts {
-            let surveyed = self.surveyed_queues(vhost).await?;
-            let kept =
-                surveyed.iter().map(|figures| &figures.queue).filter(|queue| queue.settings.life == Life::Durable);
-            queues.extend(kept.clone().map(|queue| self.queue_definition(vhost, queue)));
-            let streams = self.streams(vhost);
-            queues.extend(streams.iter().map(|stream| self.stream_definition(vhost, stream)));
-            let queue_names = kept.map(|queue| &*queue.name).chain(streams.iter().map(|stream| &*stream.name));
-            let queue_names: HashSet<&str> = queue_names.collect();
-            let surveyed = self.surveyed_exchanges(vhost).await?;
-            let kept = surveyed.iter().filter(|exchange| exchange.settings.life == Life::Durable);
-            let exchange_names: HashSet<&str> = kept.clone().map(|exchange| &*exchange.name).collect();
-            for exchange in kept {
-                if !exchange.name.starts_with("amq.") {
-                    exchanges.push(exchanges::row(vhost, exchange));
-                }
-                // A binding to what is not exported leads nowhere.
-                let leads_somewhere = |binding: &&BindingFigures| match &binding.destination {
-                    BindTo::Queue(name) => queue_names.contains(&**name),
-                    BindTo::Topic(name) => exchange_names.contains(&**name),
+pub(super) async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
+    let vhost = path.first().copied();
+    match (request.verb, path) {
+        ("GET", [] | [_]) => Ok(answer::json(&export(request.admin, vhost).await?)),
+        ("POST", [] | [_]) => import(request.admin, vhost, request.body.0).await.map(|_| done(())),
+        _ => Err(not_found()),
+    }
+}
+
+/// Returns the durable objects of one vhost, or of the whole broker together with its users.
+pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
+    let all = &Query::all();
+    let access = if vhost.is_none() { export_access(admin)? } else { json!({}) };
+    let mut queues = admin.queues(vhost, all).await?.rows;
+    let mut routes = admin.routes(vhost, all).await?.rows;
+    let mut bindings = admin.bindings(vhost, Ends::default(), all).await?.rows;
+    queues.retain(|queue| queue.durable);
+    routes.retain(|route| route.durable && !route.name.is_empty());
+    let queue_names: HashSet<_> = queues.iter().map(|queue| (&queue.namespace, &queue.name)).collect();
+    let route_names: HashSet<_> = routes.iter().map(|route| (&route.namespace, &route.name)).collect();
+    bindings.retain(|binding| {
+        let destinations = if binding.destination_type == DestinationKind::Queue { &queue_names } else { &route_names };
+        route_names.contains(&(&binding.namespace, &binding.source))
+            && destinations.contains(&(&binding.namespace, &binding.destination))
+    });
+    routes.retain(|route| !route.name.starts_with("amq."));
+    let version = head_amqp::Settings::default().version;
+    let objects = json!({
+        "rabbit_version": &*version,
+        "rabbitmq_version": &*version,
+        "product_name": "Polylog",
+        "product_version": crate::VERSION,
+        "queues": rows(&queues, queues::definition),
+        "exchanges": rows(&routes, exchanges::definition),
+        "bindings": rows(&bindings, bindings::definition),
+        "policies": rows(&admin.policies(vhost, PolicyKind::Regular, all)?.rows, policies::row),
+        "parameters": export_parameters(admin, vhost)?,
+    });
+    Ok(merged(objects, access))
+}
+
+fn rows<T>(objects: &[T], row: fn(&T) -> Value) -> Value {
+    objects.iter().map(row).collect()
+}
+
+fn export_access(admin: &Admin) -> Result<Value> {
+    let all = &Query::all();
+    let users = admin.users(all)?.map(|user| Ok(users::definition(&user, &admin.credentials(&user.name)?)));
+    let users: Vec<Value> = users.rows.into_iter().collect::<Result<_>>()?;
+    let mut access = json!({
+        "users": users,
+        "vhosts": rows(&admin.namespaces(all)?.rows, vhosts::definition),
+        "permissions": rows(&admin.permissions(None, None, all)?.rows, permissions::row),
+        "topic_permissions": rows(&admin.key_permissions(None, None, all)?.rows, permissions::topic_row),
+        "global_parameters": [],
+    });
+    if users.iter().any(|user| user.get(users::OWN_CREDENTIALS).is_some()) {
+        access["polylog_note"] = PASSWORD_NOTE.into();
+    }
+    Ok(access)
+}
+
+fn parameter(vhost: &str, component: &str, name: &str, value: Value) -> Value {
+    json!({ "vhost": vhost, "component": component, "name": name, "value": value })
+}
+
+fn export_parameters(admin: &Admin, only: Option<&str>) -> Result<Vec<Value>> {
+    let policies = admin.policies(only, PolicyKind::Operator, &Query::all())?;
+    let mut rows = policies
+        .map(|policy| parameter(&policy.namespace, OPERATOR_POLICY, &policy.name, policies::value(&policy)))
+        .rows;
+    for vhost in admin.namespaces(&Query::all())?.rows {
+        if vhost.limits.connections_max.is_some() && only.is_none_or(|only| only == vhost.name) {
+            rows.push(parameter(&vhost.name, VHOST_LIMITS, "limits", limits::value(&vhost.limits)));
+        }
+    }
+    Ok(rows)
+}
+
+/// Creates the objects of a document, either in their own vhosts or all in `vhost`.
+pub async fn import(admin: &Admin, vhost: Option<&str>, document: &Value) -> Result<Imported> {
+    admin.require(Right::Administer)?;
+    vhost.map(|name| admin.namespace(name)).transpose()?;
+    let parts = document.as_object().ok_or_else(|| AdminError::invalid("the definitions are not a JSON object"))?;
+    let mut import = Import { admin, vhost, skipped: Vec::new() };
+    let order = if vhost.is_none() { [&BROKER_PARTS[..], &VHOST_PARTS].concat() } else { VHOST_PARTS.to_vec() };
+    for (part, rows) in parts {
+        if !order.contains(&part.as_str()) && rows.as_array().is_some_and(|rows| !rows.is_empty()) {
+            import.skip(part.clone());
+        }
+    }
+    // The document may take the administrator tag from the importing user, so that user's row comes last.
+    let caller = admin.whoami()?.name;
+    let mut own_rows = Vec::new();
+    for part in order {
+        for row in Body(document).rows(part) {
+            if part == "users" && row.text("name") == Some(&caller) {
+                own_rows.push(row);
+            } else {
+                import.row(part, row).await?;
+            }
+        }
+    }
+    for row in own_rows {
+        import.row("users", row).await?;
+    }
+    Ok(Imported { skipped: import.skipped })
+}
+
+struct Import<'a> {
+    admin: &'a Admin,
+    vhost: Option<&'a str>,
+    skipped: Vec<String>,
+}
+
+impl Import<'_> {
+    async fn row(&mut self, part: &str, row: Body<'_>) -> Result<()> {
+        let admin = self.admin;
+        let (vhost, name) = (self.vhost.map_or_else(|| row.required("vhost"), Ok), row.required("name"));
+        match (part, row.text("component").unwrap_or_default()) {
+            ("users", _) => {
+                users::save(admin, name.clone()?, row).await?;
+                self.limits(Limited::User(name?), row.child("limits")).await
+            }
+            ("vhosts", _) => {
+                admin.save_namespace(name.clone()?, &vhosts::read(row)).await?;
+                self.limits(Limited::Namespace(name?), row.child("limits")).await
+            }
+            ("permissions", _) => {
+                admin.set_permission(vhost?, row.required("user")?, &permissions::read(row)?).await.map(drop)
+            }
+            ("topic_permissions", _) => {
+                admin.set_key_permission(vhost?, row.required("user")?, &permissions::read_topic(row)?).await.map(drop)
+            }
+            ("policies", _) => {
+                admin.set_policy(vhost?, PolicyKind::Regular, name?, policies::read(row)?).await.map(drop)
+            }
+            ("parameters", OPERATOR_POLICY) => admin
+                .set_policy(vhost?, PolicyKind::Operator, name?, policies::read(row.child("value"))?)
+                .await
+                .map(drop),
+            ("parameters", VHOST_LIMITS) => self.limits(Limited::Namespace(vhost?), row.child("value")).await,
+            ("exchanges", _) => admin.declare_route(vhost?, name?, &exchanges::read(row)?).await.map(drop),
+            ("queues", _) => admin.declare_queue(vhost?, name?, &queues::read(row)?).await.map(drop),
+            ("bindings", _) => {
+                let kind = if row.required("destination_type")? == "queue" {
+                    DestinationKind::Queue
+                } else {
+                    DestinationKind::Route
                 };
-                let from = self.bindings_from(vhost, &exchange.name).await?;
-                let from = from.iter().filter(leads_somewhere);
-                bindings.extend(from.map(|binding| exchanges::binding_row(vhost, binding)));
+                let binding = bindings::read(row, kind, row.required("destination")?)?;
+                admin.bind(vhost?, row.required("source")?, &binding).await.map(drop)
+            }
+            (_, component) => {
+                self.skip(format!("{component} parameter {:?}", name.unwrap_or_default()));
+                Ok(())
             }
         }
-        for row in exchanges.iter_mut().chain(&mut bindings).filter_map(Value::as_object_mut) {
-            row.retain(|name, _| name != "policy" && name != "properties_key");
-        }
-        let parameters = self.kept_policies(OPERATORS, &vhosts, |vhost, name, written| {
-            object!({ "vhost": vhost, "component": OPERATORS_POLICY, "name": name, "value": written })
-        });
-        let version = head_amqp::Settings::default().version;
-        let mut all = object!({
-            "rabbit_version": &*version, "rabbitmq_version": &*version,
-            "product_name": "Polylog", "product_version": crate::VERSION,
-            "queues": queues, "exchanges": exchanges, "bindings": bindings,
-            "policies": self.policy_rows("policies", &vhosts), "parameters": parameters,
-        });
-        if only.is_none() {
-            self.check_administrator()?;
-            all["users"] = self.user_rows(|_| true)?.into();
-            all["vhosts"] = self.vhost_rows().into();
-            all["permissions"] = self.permission_rows(|_, _| true)?.into();
-            all["topic_permissions"] = self.topic_permission_rows(|_, _| true)?.into();
-            all["global_parameters"] = Vec::<Value>::new().into();
-        }
-        Ok(json(&all))
     }
 
-    fn queue_definition(&self, vhost: &Vhost, queue: &kernel::queue::Queue) -> Value {
-        let (_, arguments) = head_amqp::queue_arguments(&queue.settings);
-        object!({
-            "name": &*queue.name, "vhost": &*vhost.name, "durable": true, "auto_delete": queue.settings.auto_delete,
-            "arguments": super::tables::to_json(&arguments),
-        })
+    async fn limits(&mut self, limited: Limited<'_>, values: Body<'_>) -> Result<()> {
+        let Some(given) = values.0.as_object() else { return Ok(()) };
+        let (Limited::User(owner) | Limited::Namespace(owner)) = limited;
+        for name in given.keys() {
+            match name.as_str() {
+                limits::CONNECTIONS_MAX => self.admin.set_limits(limited, &limits::read(values, name)?).await?,
+                _ => self.skip(format!("limit {name} of {owner:?}")),
+            }
+        }
+        Ok(())
     }
 
-    pub async fn import(&self, only: Option<Vhost>) -> Answer {
-        self.check_administrator()?;
-        for part in PASSED_OVER {
-            if self.rows(part).any(|row| !is_policy(row)) {
-                tracing::warn!(part, "definitions were imported without these: nothing here acts on them yet");
-            }
-        }
-        if only.is_none() {
-            for row in self.rows("users") {
-                self.put_user(text(row, "name")?, row).await?;
-            }
-            for row in self.rows("vhosts") {
-                self.put_vhost(text(row, "name")?, row).await?;
-            }
-        }
-        // Those that came a moment ago are seen from now on.
-        let asked = self.again();
-        if only.is_none() {
-            for row in self.rows("permissions") {
-                asked.put_permission(text(row, "vhost")?, text(row, "user")?, row).await?;
-            }
-            for row in self.rows("topic_permissions") {
-                asked.put_topic_permission(text(row, "vhost")?, text(row, "user")?, row).await?;
-            }
-        }
-        let asked = self.again();
-        let vhost = |row: &Map<String, Value>| match &only {
-            Some(vhost) => Ok(vhost.clone()),
-            None => asked.vhost(text(row, "vhost")?),
-        };
-        for row in self.rows("policies") {
-            asked.put_policy("policies", &vhost(row)?, text(row, "name")?, row).await?;
-        }
-        for row in self.rows("parameters").filter(|row| is_policy(row)) {
-            let value =
-                row.get("value").and_then(Value::as_object).ok_or_else(|| Refusal::wrong("a policy has no value"))?;
-            asked.put_policy(OPERATORS, &vhost(row)?, text(row, "name")?, value).await?;
-        }
-        for row in self.rows("exchanges") {
-            asked.declare_exchange(&vhost(row)?, text(row, "name")?, row).await?;
-        }
-        for row in self.rows("queues") {
-            asked.declare_queue(&vhost(row)?, text(row, "name")?, row).await?;
-        }
-        for row in self.rows("bindings") {
-            let to = if text(row, "destination_type")? == "queue" { "q" } else { "e" };
-            asked.bind(&vhost(row)?, (text(row, "source")?, to, text(row, "destination")?), row).await?;
-        }
-        Ok(gone())
+    fn skip(&mut self, part: String) {
+        tracing::warn!(part, "the import skips a part of the definitions");
+        self.skipped.push(part);
     }
-
-    fn rows(&self, part: &str) -> impl Iterator<Item = &Map<String, Value>> {
-        self.body.get(part).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_object)
-    }
-}
-
-fn is_policy(parameter: &Map<String, Value>) -> bool {
-    parameter.get("component").is_some_and(|component| component == OPERATORS_POLICY)
-}
-
-fn text<'a>(row: &'a Map<String, Value>, name: &str) -> Result<&'a str, Refusal> {
-    row.get(name).and_then(Value::as_str).ok_or_else(|| Refusal::wrong(format!("something has no {name}")))
 }

@@ -1,63 +1,49 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Limits on vhosts and users: so far on the number of connections. Others are refused, because nobody would look at them.
+//! `/api/vhost-limits` and `/api/user-limits`. A limit that the node would not enforce is refused.
 
-use super::refusal::Refusal;
-use super::vhosts::change_vhost;
-use super::{Answer, Asked, gone, put};
-use crate::access::connection_limits::{CONNECTIONS_MAX, limit};
-use kernel::auth::facts::{Account, Fact, FactKey, Settings};
-use serde_json::{Value, json as object};
+use super::body::missing;
+use super::{Answer, Body, Request, done, not_found};
+use ops::admin::limits::{Limited, Limits, NewLimits};
+use ops::admin::{AdminError, Query, Result};
+use serde_json::{Value, json};
 
-/// As the API shows them.
-pub fn shown(settings: &Settings) -> Value {
-    limit(settings).map_or_else(|| object!({}), |limit| object!({ CONNECTIONS_MAX: limit }))
+pub const CONNECTIONS_MAX: &str = "max-connections";
+
+pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
+    let (admin, is_user) = (request.admin, path.first() == Some(&"user-limits"));
+    match (request.verb, path) {
+        ("GET", [_] | [_, _]) => {
+            let (owner, all) = match is_user {
+                true => ("user", admin.users(&Query::all())?.map(|user| (user.name, user.limits))),
+                false => ("vhost", admin.namespaces(&Query::all())?.map(|vhost| (vhost.name, vhost.limits))),
+            };
+            let mut rows = Vec::new();
+            for (name, limits) in all.rows {
+                if limits.connections_max.is_some() && path.get(1).is_none_or(|only| *only == name) {
+                    rows.push((name.clone(), json!({ owner: name, "value": value(&limits) })));
+                }
+            }
+            request.listing.list_named(&rows, Value::clone).await
+        }
+        ("PUT" | "DELETE", [_, name, CONNECTIONS_MAX]) => {
+            let limits =
+                if request.verb == "PUT" { read(request.body, "value")? } else { NewLimits { connections_max: None } };
+            let limited = if is_user { Limited::User(name) } else { Limited::Namespace(name) };
+            admin.set_limits(limited, &limits).await.map(done)
+        }
+        ("PUT" | "DELETE", [_, _, other]) => {
+            Err(AdminError::invalid(format!("{other} is not supported: the only limit is {CONNECTIONS_MAX}")))
+        }
+        _ => Err(not_found()),
+    }
 }
 
-fn rows<'a>(of: &str, all: impl Iterator<Item = (&'a str, &'a Settings)>) -> Vec<Value> {
-    let limited = all.filter(|(_, settings)| limit(settings).is_some());
-    limited.map(|(name, settings)| object!({ of: name, "value": shown(settings) })).collect()
+/// Reads the connection limit from `field`. A negative number means no limit.
+pub fn read(body: Body<'_>, field: &str) -> Result<NewLimits> {
+    let value: i64 = body.scalar(field)?.ok_or_else(|| missing(field))?;
+    Ok(NewLimits { connections_max: value.try_into().ok() })
 }
 
-impl Asked<'_> {
-    pub fn vhost_limit_rows(&self, only: Option<&str>) -> Vec<Value> {
-        let all = self.catalog.access.namespaces().filter(|(name, _)| only.is_none_or(|only| ***name == *only));
-        rows("vhost", all.map(|(name, namespace)| (&**name, &namespace.settings)))
-    }
-
-    pub fn user_limit_rows(&self, only: Option<&str>) -> Vec<Value> {
-        let all = self.catalog.access.users().filter(|(name, _)| only.is_none_or(|only| ***name == *only));
-        rows("user", all.map(|(name, account)| (&**name, &account.settings)))
-    }
-
-    /// Sets a limit, or takes it away.
-    pub async fn change_limit(&self, of: &str, name: &str, limit: &str, is_set: bool) -> Answer {
-        self.check_administrator()?;
-        if limit != CONNECTIONS_MAX {
-            return Err(Refusal::wrong(format!("{limit} is no limit here: there is {CONNECTIONS_MAX}")));
-        }
-        let value = match (is_set, self.body.get("value").and_then(Value::as_i64)) {
-            (false, _) => None,
-            // RabbitMQ's way of saying: none.
-            (true, Some(..0)) => None,
-            (true, Some(value)) => Some(value),
-            (true, None) => return Err(Refusal::wrong("value must be given, as a number")),
-        };
-        let change = |settings: &mut Settings| match value {
-            Some(value) => drop(settings.insert(CONNECTIONS_MAX.into(), value.to_string().into())),
-            None => drop(settings.remove(CONNECTIONS_MAX)),
-        };
-        if of == "vhost-limits" {
-            let _turn = self.node.policies.turn.lock().await;
-            change_vhost(self.node, &name.into(), |settings| {
-                change(settings);
-                Ok(())
-            })
-            .await?;
-        } else {
-            let mut account = Account::clone(self.catalog.access.user(name).ok_or_else(Refusal::missing)?);
-            change(&mut account.settings);
-            self.change(&[(FactKey::User(name.into()), Some(Fact::User(account)))]).await?;
-        }
-        Ok(if is_set { put(false) } else { gone() })
-    }
+pub fn value(limits: &Limits) -> Value {
+    limits.connections_max.map_or_else(|| json!({}), |max| json!({ CONNECTIONS_MAX: max }))
 }

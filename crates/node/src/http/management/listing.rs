@@ -1,79 +1,172 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Lists as RabbitMQ's API gives them: sorted, filtered, with some of their columns, whole or a page at a time.
+//! RabbitMQ's list parameters, translated into queries of `ops::admin`.
 //!
-//! Owns: `sort`, `sort_reverse`, `columns`, `page`, `page_size`, `name`, `use_regex`. Others are left alone: tools send some that only say how graphs are drawn.
+//! A page that is sorted by name, vhost or a queue's size builds only its own rows. Any other column exists only in
+//! finished rows, so such a sort walks the list in steps and keeps the best rows.
+//!
+//! Owns: `sort`, `sort_reverse`, `columns`, `page`, `page_size`, `name` and `use_regex`. Other parameters are ignored,
+//! because tools send parameters that only shape RabbitMQ's graphs.
 
-use crate::http::query;
-use kernel::auth::Pattern;
-use serde_json::{Map, Value, json};
+use super::Answer;
+use crate::http::{answer, query};
+use axum::http::header;
+use axum::response::IntoResponse;
+use kernel::survey::QueueMeasure;
+use ops::admin::listing::{Key, NameFilter, Selector, Sort};
+use ops::admin::{AdminError, Page, Query, Result};
+use serde_json::{Map, Value};
 use std::cmp::Ordering;
+use std::future::ready;
 
-const PAGE_SIZE: usize = 100;
+const PAGE_SIZE_DEFAULT: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
+/// A walk fetches or skips this many rows at a time. Each step scans all names, so a smaller step costs time.
+const STEP_ROWS: usize = 20_000;
 
-/// The rows as they were asked for: a list, or an object around a page of it.
-///
-/// # Errors
-/// What of the query cannot be read, for people.
-pub fn list(mut rows: Vec<Value>, asked: &str) -> Result<Value, String> {
-    let asked = query::all(asked)?;
-    let get = |name: &str| asked.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
-    let is = |name: &str| get(name) == Some("true");
-    let total = rows.len();
-    if let Some(name) = get("name").filter(|name| !name.is_empty()) {
-        if is("use_regex") {
-            let pattern = Pattern::expression(name).map_err(|error| error.to_string())?;
-            rows.retain(|row| pattern.matches(text(row, "name").as_bytes()));
-        } else {
-            rows.retain(|row| text(row, "name").contains(name));
+/// The query parameters of one request.
+pub struct Listing(Vec<(String, String)>);
+
+impl Listing {
+    pub fn new(query: &str) -> Result<Listing> {
+        query::all(query).map(Listing).map_err(AdminError::invalid)
+    }
+
+    pub fn flag(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Answers with the requested columns of one row.
+    pub fn one(&self, row: Value) -> Answer {
+        Ok(answer::json(&self.project(row)))
+    }
+
+    /// Answers with the whole list, or with one page if the request names a page.
+    pub async fn list<T, F: Future<Output = Result<Page<T>>>>(
+        &self,
+        measures: &[(&str, QueueMeasure)],
+        fetch: impl Fn(Query) -> F,
+        row: impl Fn(&T) -> Value,
+    ) -> Answer {
+        let (query, column) = self.query(measures)?;
+        let Some(number) = self.number("page", usize::MAX / PAGE_SIZE_MAX)? else {
+            let rows = self.walk(query, column, usize::MAX, fetch, row).await?.rows;
+            return raw_json(format!("[{}]\n", rows.join(",")));
+        };
+        let size = self.number("page_size", PAGE_SIZE_MAX)?.unwrap_or(PAGE_SIZE_DEFAULT);
+        let skip = (number - 1) * size;
+        let (Page { total, matched, rows, .. }, first) = match column {
+            Some(_) => (self.walk(query, column, skip + size, fetch, row).await?, skip),
+            None => {
+                let page = seek(Query { skip, limit: size, ..query }, fetch).await?;
+                (page.map(|object| self.project(row(&object)).to_string()), 0)
+            }
+        };
+        let page_count = (matched as usize).div_ceil(size).max(1);
+        if number > page_count {
+            return Err(AdminError::invalid(format!("page {number} is beyond the last page, {page_count}")));
+        }
+        let rows = rows.get(first..).unwrap_or_default();
+        let counts = format!(r#""total_count":{total},"filtered_count":{matched},"item_count":{}"#, rows.len());
+        let position = format!(r#""page":{number},"page_size":{size},"page_count":{page_count}"#);
+        raw_json(format!("{{{counts},{position},\"items\":[{}]}}\n", rows.join(",")))
+    }
+
+    /// Answers like [`Listing::list`] for named objects that are already in memory and in their default order.
+    pub async fn list_named<T>(&self, objects: &[(String, T)], row: impl Fn(&T) -> Value) -> Answer {
+        let select = |query: Query| {
+            let mut selector = Selector::new(&query)?;
+            for (at, (name, _)) in objects.iter().enumerate() {
+                selector.offer(Key { measure: at as u64, ..Key::named(name) }, at);
+            }
+            Ok(selector.finish())
+        };
+        self.list(&[], |query| ready(select(query)), |at: &usize| row(&objects[*at].1)).await
+    }
+
+    /// Builds every row and returns the first `count` rows as JSON text, which is far smaller than a tree of values.
+    async fn walk<T, F: Future<Output = Result<Page<T>>>>(
+        &self,
+        mut query: Query,
+        column: Option<&str>,
+        count: usize,
+        fetch: impl Fn(Query) -> F,
+        row: impl Fn(&T) -> Value,
+    ) -> Result<Page<String>> {
+        let mut kept: Vec<(Option<Value>, String)> = Vec::new();
+        loop {
+            let Page { total, matched, rows, next_after } = fetch(query.clone()).await?;
+            for object in rows {
+                let row = row(&object);
+                kept.push((column.and_then(|column| at(&row, column)).cloned(), self.project(row).to_string()));
+            }
+            kept.sort_by(|(one, _), (other, _)| {
+                let order = compare(one.as_ref(), other.as_ref());
+                if query.descending { order.reverse() } else { order }
+            });
+            kept.truncate(count);
+            if next_after.is_none() {
+                return Ok(Page { total, matched, rows: kept, next_after }.map(|(_, text)| text));
+            }
+            query.after = next_after;
         }
     }
-    if let Some(column) = get("sort") {
-        rows.sort_by(|one, other| compare(at(one, column), at(other, column)));
+
+    /// Returns the query, and the sort column if the query cannot express that order.
+    fn query(&self, measures: &[(&str, QueueMeasure)]) -> Result<(Query, Option<&str>)> {
+        let filter = match self.get("name") {
+            None => NameFilter::Any,
+            Some(regex) if self.flag("use_regex") => NameFilter::regex(regex)?,
+            Some(part) => NameFilter::Contains(part.to_owned()),
+        };
+        let sort = match self.get("sort") {
+            None | Some("vhost") => Some(Sort::Namespace),
+            Some("name") => Some(Sort::Name),
+            Some(column) => measures.iter().find(|(name, _)| *name == column).map(|(_, by)| Sort::Measure(*by)),
+        };
+        let descending = self.flag("sort_reverse");
+        let query =
+            Query { filter, sort: sort.unwrap_or_default(), descending, after: None, skip: 0, limit: STEP_ROWS };
+        Ok((query, self.get("sort").filter(|_| sort.is_none())))
     }
-    if is("sort_reverse") {
-        rows.reverse();
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(known, value)| known == name && !value.is_empty()).map(|(_, value)| value.as_str())
     }
-    let filtered = rows.len();
-    let columns: Vec<&str> = get("columns").map_or_else(Vec::new, |columns| columns.split(',').collect());
-    let shown = |row: Value| if columns.is_empty() { row } else { only(&row, &columns) };
-    let Some(page) = get("page") else { return Ok(rows.into_iter().map(shown).collect()) };
-    let number = |name: &str, text: &str, max: usize| match text.parse() {
-        Ok(number) if (1..=max).contains(&number) => Ok(number),
-        _ => Err(format!("{name} is 1 to {max}, not {text:?}")),
-    };
-    let page: usize = number("page", page, usize::MAX)?;
-    let page_size = get("page_size").map_or(Ok(PAGE_SIZE), |size| number("page_size", size, PAGE_SIZE_MAX))?;
-    let page_count = filtered.div_ceil(page_size).max(1);
-    if page > page_count {
-        return Err(format!("page {page} of {page_count} was asked for"));
+
+    fn number(&self, name: &str, max: usize) -> Result<Option<usize>> {
+        match self.get(name).map(str::parse).transpose() {
+            Ok(number) if number.is_none_or(|number| (1..=max).contains(&number)) => Ok(number),
+            _ => Err(AdminError::invalid(format!("{name} is 1 to {max}"))),
+        }
     }
-    let items: Vec<Value> = rows.into_iter().skip((page - 1) * page_size).take(page_size).map(shown).collect();
-    Ok(json!({
-        "total_count": total, "item_count": items.len(), "filtered_count": filtered,
-        "page": page, "page_size": page_size, "page_count": page_count, "items": items,
-    }))
+
+    fn project(&self, row: Value) -> Value {
+        match self.get("columns") {
+            Some(columns) => only(&row, &columns.split(',').collect::<Vec<_>>()),
+            None => row,
+        }
+    }
 }
 
-/// One row, with the columns that were asked for.
-///
-/// # Errors
-/// The query cannot be read.
-pub fn one(row: Value, asked: &str) -> Result<Value, String> {
-    let columns = query::all(asked)?.into_iter().find(|(name, _)| name == "columns");
-    Ok(match &columns {
-        Some((_, columns)) => only(&row, &columns.split(',').collect::<Vec<_>>()),
-        None => row,
-    })
+/// Fetches a page. A long skip advances the cursor in steps, so a late page needs no more memory than an early page.
+async fn seek<T, F: Future<Output = Result<Page<T>>>>(mut query: Query, fetch: impl Fn(Query) -> F) -> Result<Page<T>> {
+    while query.skip > STEP_ROWS {
+        let step = fetch(Query { skip: STEP_ROWS - 1, limit: 1, ..query.clone() }).await?;
+        if step.next_after.is_none() {
+            return Ok(Page { rows: Vec::new(), ..step });
+        }
+        (query.after, query.skip) = (step.next_after, query.skip - STEP_ROWS);
+    }
+    fetch(query).await
 }
 
-/// What stands under a name with dots: `message_stats.publish`.
+fn raw_json(text: String) -> Answer {
+    Ok(([(header::CONTENT_TYPE, answer::JSON_TYPE)], text).into_response())
+}
+
+/// Looks up a dotted column, such as `message_stats.publish`.
 fn at<'a>(row: &'a Value, column: &str) -> Option<&'a Value> {
     column.split('.').try_fold(row, |value, name| value.get(name))
-}
-
-fn text<'a>(row: &'a Value, column: &str) -> &'a str {
-    at(row, column).and_then(Value::as_str).unwrap_or_default()
 }
 
 fn compare(one: Option<&Value>, other: Option<&Value>) -> Ordering {
@@ -106,6 +199,7 @@ fn only(row: &Value, columns: &[&str]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     fn rows() -> Vec<Value> {
         [("b", 10), ("a", 9), ("ab", 100)]
@@ -113,8 +207,25 @@ mod tests {
             .into()
     }
 
+    fn list(rows: Vec<Value>, query: &str) -> Result<Value> {
+        let named: Vec<_> = rows.into_iter().map(|row| (row["name"].as_str().unwrap().to_owned(), row)).collect();
+        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+            let response = Listing::new(query)?.list_named(&named, Value::clone).await?;
+            crate::http::parse_body(&crate::http::read_body(response.into_body()).await?)
+        })
+    }
+
+    #[test]
+    fn lists_longer_than_one_step_lose_and_repeat_nothing() {
+        let rows = || (0..STEP_ROWS + 2).map(|n| json!({ "name": n.to_string(), "n": n })).collect::<Vec<_>>();
+        assert_eq!(list(rows(), "").unwrap(), Value::from(rows()));
+        for query in [&format!("page={}&page_size=1", STEP_ROWS + 2), "page=1&page_size=1&sort=n&sort_reverse=true"] {
+            assert_eq!(list(rows(), query).unwrap()["items"][0]["n"], STEP_ROWS + 1, "{query}");
+        }
+    }
+
     fn names(answer: &Value) -> Vec<&str> {
-        answer.as_array().unwrap().iter().map(|row| text(row, "name")).collect()
+        answer.as_array().unwrap().iter().map(|row| row["name"].as_str().unwrap()).collect()
     }
 
     #[test]

@@ -1,47 +1,75 @@
 // SPDX-License-Identifier: Apache-2.0
-//! How fast counts of queues grow, from one look at them to a later one.
+//! `message_stats`: counters with their growth per second since the previous request.
 //!
-//! Dashboards look every few seconds, so the rate they are shown is that since they last looked. A first look has none: it is told as 0.
-//! Bound: `QUEUES_MAX` queues are remembered; beyond, all are forgotten.
+//! Dashboards ask every few seconds, so the node needs no sampling timer. A first request shows the rate 0.
 
-use kernel::survey::Flow;
-use model::PartitionId;
+use ops::admin::queues::Traffic;
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-const QUEUES_MAX: usize = 100_000;
-/// Looks closer to each other show the same rate.
+/// The table forgets all subjects when a further subject arrives.
+const SUBJECTS_MAX: usize = 100_000;
+/// Requests that follow each other more closely show the same rate.
 const APART_MIN: Duration = Duration::from_secs(1);
+const COUNTERS: usize = 8;
 
-struct Seen {
-    at: Instant,
-    flow: Flow,
-    rate: [f64; Flow::COUNTS],
+#[derive(PartialEq, Eq, Hash)]
+pub enum Subject {
+    Queue {
+        vhost: String,
+        name: String,
+    },
+    /// The sum over the queues that this user sees.
+    Overview {
+        user: String,
+    },
 }
 
-/// See the module.
+struct Sample {
+    at: Instant,
+    counts: [u64; COUNTERS],
+    rates: [f64; COUNTERS],
+}
+
 #[derive(Default)]
-pub struct Rates(Mutex<HashMap<PartitionId, Seen>>);
+pub struct Rates(Mutex<HashMap<Subject, Sample>>);
 
 impl Rates {
-    /// A second's growth of each count, in their order.
-    pub fn look(&self, queue: PartitionId, flow: Flow, at: Instant) -> [f64; Flow::COUNTS] {
-        let mut queues = self.0.lock();
-        if queues.len() >= QUEUES_MAX && !queues.contains_key(&queue) {
-            queues.clear();
+    pub(super) fn message_stats(&self, subject: Subject, traffic: &Traffic, at: Instant) -> Value {
+        let counters = [
+            ("publish", traffic.published),
+            ("deliver", traffic.delivered),
+            ("deliver_no_ack", traffic.delivered_no_ack),
+            ("get", traffic.taken),
+            ("get_no_ack", traffic.taken_no_ack),
+            ("deliver_get", traffic.delivered + traffic.delivered_no_ack + traffic.taken + traffic.taken_no_ack),
+            ("redeliver", traffic.redelivered),
+            ("ack", traffic.acked),
+        ];
+        let mut stats = json!({});
+        for ((name, count), rate) in
+            counters.into_iter().zip(self.sample(subject, counters.map(|(_, count)| count), at))
+        {
+            stats[name] = count.into();
+            stats[format!("{name}_details")] = json!({ "rate": rate });
         }
-        let seen = queues.entry(queue).or_insert(Seen { at, flow, rate: [0.0; Flow::COUNTS] });
-        let apart = at.saturating_duration_since(seen.at);
+        stats
+    }
+
+    fn sample(&self, subject: Subject, counts: [u64; COUNTERS], at: Instant) -> [f64; COUNTERS] {
+        let mut samples = self.0.lock();
+        if samples.len() >= SUBJECTS_MAX && !samples.contains_key(&subject) {
+            samples.clear();
+        }
+        let last = samples.entry(subject).or_insert(Sample { at, counts, rates: [0.0; COUNTERS] });
+        let apart = at.saturating_duration_since(last.at);
         if apart >= APART_MIN {
-            let mut grown = flow.counts().into_iter().zip(seen.flow.counts());
-            let rate = seen.rate.map(|_| {
-                let (now, then) = grown.next().unwrap_or((0, 0));
-                now.saturating_sub(then) as f64 / apart.as_secs_f64()
-            });
-            *seen = Seen { at, flow, rate };
+            let rate = |index: usize| counts[index].saturating_sub(last.counts[index]) as f64 / apart.as_secs_f64();
+            *last = Sample { at, counts, rates: std::array::from_fn(rate) };
         }
-        seen.rate
+        last.rates
     }
 }
 
@@ -50,14 +78,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_what_came_since_the_last_look() {
-        let (rates, start, queue) = (Rates::default(), Instant::now(), PartitionId(1));
-        let look = |published, ms| {
-            rates.look(queue, Flow { published, ..Flow::default() }, start + Duration::from_millis(ms))[0]
+    fn a_rate_is_the_growth_since_the_previous_sample() {
+        let (rates, start) = (Rates::default(), Instant::now());
+        let rate = |count, ms| {
+            rates.sample(
+                Subject::Overview { user: String::new() },
+                [count; COUNTERS],
+                start + Duration::from_millis(ms),
+            )[0]
         };
-        assert_eq!(
-            [look(100, 0), look(150, 500), look(300, 2_000), look(400, 2_500), look(300, 4_000)],
-            [0.0, 0.0, 100.0, 100.0, 0.0]
-        );
+        let found = [rate(100, 0), rate(150, 500), rate(300, 2_000), rate(400, 2_500), rate(300, 4_000)];
+        assert_eq!(found, [0.0, 0.0, 100.0, 100.0, 0.0]);
     }
 }

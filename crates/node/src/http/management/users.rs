@@ -1,169 +1,121 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Users: administrators see and change them.
+//! `/api/users`, and the forms in which password hashes enter and leave.
 //!
-//! A hash that RabbitMQ exported is taken in. What is given out is a credential of ours, with an algorithm of its own name: only this broker can take it in again.
+//! RabbitMQ cannot verify Polylog's hashes. An export therefore carries them in a field that RabbitMQ ignores.
 
-use super::limits;
-use super::refusal::Refusal;
-use super::{Answer, Asked, gone, json, put};
-use crate::access::logins;
+use super::body::missing;
+use super::{Answer, Body, Request, done, limits, merged, not_found, saved};
 use crate::access::passwords;
-use kernel::auth::facts::{Account, Fact, FactKey};
-use kernel::auth::registry::{Change, Changed};
 use model::base64;
-use serde_json::{Map, Value, json as object};
+use ops::admin::users::{Secret, User};
+use ops::admin::{Admin, AdminError, ErrorKind, Query, Result, Right, Saved};
+use serde_json::{Value, json};
+use std::collections::HashSet;
+use std::future::ready;
 use std::sync::Arc;
 
-/// The algorithm by which our own credentials are told.
-const OURS: &str = "polylog";
+/// The `hashing_algorithm` of Polylog's own credentials in `/api/users`.
+const OWN_ALGORITHM: &str = "polylog";
+/// The field of an exported user that holds Polylog's own credentials.
+pub const OWN_CREDENTIALS: &str = "polylog_credentials";
 
-pub fn whoami(name: &str, account: &Account) -> Value {
-    object!({ "name": name, "tags": tags(account), "is_internal_user": true })
-}
-
-fn tags(account: &Account) -> Vec<&str> {
-    account.tags.iter().map(|tag| &**tag).collect()
-}
-
-fn row(name: &str, account: &Account) -> Value {
-    object!({
-        "name": name,
-        "password_hash": base64::write(account.credentials.join("\n").as_bytes()),
-        "hashing_algorithm": OURS,
-        "tags": tags(account),
-        "limits": limits::shown(&account.settings),
-    })
-}
-
-/// A user as a body describes it.
-///
-/// # Errors
-/// What of it cannot be.
-pub fn account(body: &Map<String, Value>, before: Option<&Account>) -> Result<Account, Refusal> {
-    let text = |name: &str| body.get(name).and_then(Value::as_str);
-    let tags: Vec<Arc<str>> = match body.get("tags") {
-        Some(Value::String(tags)) => {
-            tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Arc::from).collect()
+pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
+    let Request { admin, listing, .. } = request;
+    let row = |user: &User| row(admin, user);
+    match (request.verb, path) {
+        ("GET", []) => listing.list(&[], |query| ready(admin.users(&query)), row).await,
+        ("GET", ["without-permissions"]) => {
+            let permitted: HashSet<String> =
+                HashSet::from_iter(admin.permissions(None, None, &Query::all())?.map(|found| found.user).rows);
+            let mut users = admin.users(&Query::all())?.map(|user| (user.name.clone(), user)).rows;
+            users.retain(|(name, _)| !permitted.contains(name));
+            listing.list_named(&users, row).await
         }
-        Some(Value::Array(tags)) => tags.iter().filter_map(Value::as_str).map(Arc::from).collect(),
-        _ => return Err(Refusal::wrong("tags must be given")),
+        ("POST", ["bulk-delete"]) => delete_all(admin, request.body).await.map(done),
+        ("GET", [name]) => listing.one(row(&admin.user(name)?)),
+        ("PUT", [name]) => save(admin, name, request.body).await.map(saved),
+        ("DELETE", [name]) => admin.delete_user(name).await.map(done),
+        _ => Err(not_found()),
+    }
+}
+
+pub async fn save(admin: &Admin, name: &str, body: Body<'_>) -> Result<Saved> {
+    admin.save_user(name, secret(body)?, Some(body.words("tags").ok_or_else(|| missing("tags"))?)).await
+}
+
+/// Returns a user for an export. The row has a `password_hash` only if RabbitMQ can use that hash.
+pub fn definition(user: &User, credentials: &[Arc<str>]) -> Value {
+    let secret = match credentials.iter().find_map(|credential| passwords::to_rabbitmq(credential)) {
+        Some((algorithm, hash)) => json!({ "password_hash": hash, "hashing_algorithm": algorithm }),
+        None if credentials.is_empty() => json!({ "password_hash": "" }),
+        None => json!({ OWN_CREDENTIALS: pack(credentials) }),
     };
-    let credentials = match (text("password"), text("password_hash")) {
-        (Some(""), _) => {
-            return Err(Refusal::wrong("a password is not empty; an empty password_hash is for a user without one"));
+    merged(without_secret(user), secret)
+}
+
+/// Tools compare `password_hash` to detect a new password, and send the hash back to keep the old password.
+fn row(admin: &Admin, user: &User) -> Value {
+    let hash = admin.credentials(&user.name).ok().map(|credentials| pack(&credentials));
+    merged(without_secret(user), json!({ "password_hash": hash, "hashing_algorithm": OWN_ALGORITHM }))
+}
+
+fn without_secret(user: &User) -> Value {
+    json!({ "name": user.name, "tags": user.tags, "limits": limits::value(&user.limits) })
+}
+
+async fn delete_all(admin: &Admin, body: Body<'_>) -> Result<()> {
+    let caller = admin.require(Right::Administer)?;
+    let mut names = body.words("users").ok_or_else(|| missing("users"))?;
+    // The caller goes last, because a deleted user cannot delete further users.
+    names.sort_by_key(|name| **name == **caller);
+    for name in names {
+        match admin.delete_user(&name).await {
+            Err(error) if error.kind != ErrorKind::NotFound => return Err(error),
+            _ => {}
         }
-        (Some(password), _) => passwords::credentials(password.as_bytes()),
-        (None, Some("")) => Vec::new(),
-        (None, Some(hash)) => {
-            let algorithm = text("hashing_algorithm").unwrap_or("rabbit_password_hashing_sha256");
-            credentials(algorithm, hash).ok_or_else(|| {
-                Refusal::wrong(format!("password_hash is none of {algorithm}: give a password instead"))
-            })?
-        }
-        (None, None) => {
-            before.ok_or_else(|| Refusal::wrong("neither password nor password_hash is given"))?.credentials.clone()
-        }
+    }
+    Ok(())
+}
+
+fn secret(body: Body<'_>) -> Result<Option<Secret>> {
+    if let Some(password) = body.owned("password") {
+        return Ok(Some(Secret::Password(password)));
+    }
+    let algorithm = body.text("hashing_algorithm").unwrap_or("rabbit_password_hashing_sha256");
+    let credentials = match (body.text("password_hash"), body.text(OWN_CREDENTIALS)) {
+        (None, None) => return Ok(None),
+        (None, Some(packed)) => unpack(packed),
+        (Some(packed), _) if packed.is_empty() || algorithm == OWN_ALGORITHM => unpack(packed),
+        (Some(hash), _) => passwords::from_rabbitmq(algorithm, hash).map(|credential| vec![credential]),
     };
-    Ok(Account { credentials, tags, settings: before.map(|before| before.settings.clone()).unwrap_or_default() })
+    let unusable = || AdminError::invalid(format!("the hash is not a supported {algorithm} hash: give a password"));
+    Ok(Some(Secret::Credentials(credentials.ok_or_else(unusable)?)))
 }
 
-fn credentials(algorithm: &str, hash: &str) -> Option<Vec<Arc<str>>> {
-    if algorithm != OURS {
-        return passwords::from_rabbitmq(algorithm, hash).map(|credential| vec![credential]);
-    }
-    let texts = String::from_utf8(base64::read(hash)?).ok()?;
-    Some(texts.lines().map(Arc::from).collect())
+fn pack(credentials: &[Arc<str>]) -> String {
+    base64::write(credentials.join("\n").as_bytes())
 }
 
-impl Asked<'_> {
-    /// Changes who there is and what they may do.
-    ///
-    /// # Errors
-    /// The asker may not, or it cannot be.
-    pub async fn change(&self, changes: &[Change]) -> Result<Vec<Changed>, Refusal> {
-        self.check_administrator()?;
-        logins::change_access(self.node, &[], changes).await.map_err(Refusal::wrong)
-    }
-
-    /// Removes one thing, which must be there.
-    pub async fn remove(&self, key: FactKey) -> Answer {
-        match self.change(&[(key, None)]).await?.first() {
-            Some(Changed::Missing) => Err(Refusal::missing()),
-            _ => Ok(gone()),
-        }
-    }
-
-    pub fn user_rows(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Value>, Refusal> {
-        self.check_administrator()?;
-        let users = self.catalog.access.users().filter(|(name, _)| is_wanted(name));
-        Ok(users.map(|(name, account)| row(name, account)).collect())
-    }
-
-    pub fn has_permissions(&self, user: &str) -> bool {
-        self.catalog.access.grants().any(|(_, whose, grant)| **whose == *user && grant.names.is_some())
-    }
-
-    pub fn user_page(&self, name: &str) -> Answer {
-        self.check_administrator()?;
-        let account = self.catalog.access.user(name).ok_or_else(Refusal::missing)?;
-        Ok(json(&row(name, account)))
-    }
-
-    pub async fn put_user(&self, name: &str, body: &Map<String, Value>) -> Answer {
-        self.check_administrator()?;
-        let before = self.catalog.access.user(name).cloned();
-        let body = body.clone();
-        // A password's hashes take their time.
-        let account = tokio::task::spawn_blocking(move || account(&body, before.as_deref())).await;
-        let account = account.map_err(|error| Refusal::failed(error.to_string()))??;
-        let changed = self.change(&[(FactKey::User(name.into()), Some(Fact::User(account)))]).await?;
-        Ok(put(changed.first() == Some(&Changed::Made)))
-    }
-
-    pub async fn delete_user(&self, name: &str) -> Answer {
-        self.remove(FactKey::User(name.into())).await
-    }
-
-    pub async fn delete_users(&self) -> Answer {
-        let names =
-            self.body.get("users").and_then(Value::as_array).ok_or_else(|| Refusal::wrong("no users are given"))?;
-        let names = names.iter().filter_map(Value::as_str);
-        let changes: Vec<Change> = names.map(|name| (FactKey::User(name.into()), None)).collect();
-        self.change(&changes).await.map(|_| gone())
-    }
+fn unpack(packed: &str) -> Option<Vec<Arc<str>>> {
+    Some(String::from_utf8(base64::read(packed)?).ok()?.lines().map(Arc::from).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ops::admin::limits::Limits;
 
     #[test]
-    fn a_user_that_was_exported_is_the_same_when_it_comes_back() {
-        let body = object!({ "password": "secret", "tags": "administrator, monitoring" });
-        let made = account(body.as_object().unwrap(), None).unwrap();
-        let exported = row("ann", &made);
-        assert_eq!(exported["tags"], object!(["administrator", "monitoring"]));
-        assert_eq!(account(exported.as_object().unwrap(), None).unwrap(), made);
-        assert!(!exported.to_string().contains("secret"));
-    }
-
-    #[test]
-    fn a_user_is_made_with_a_hash_of_rabbitmq_or_without_any_and_keeps_its_own() {
-        let of = |body: Value, before: Option<&Account>| account(body.as_object().unwrap(), before);
-        // The example of RabbitMQ's documentation: "test12".
-        let hash = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR";
-        let imported = of(object!({ "password_hash": hash, "tags": [] }), None).unwrap();
-        assert!(passwords::check(&imported.credentials, b"test12"));
-        assert_eq!(of(object!({ "password_hash": "", "tags": "" }), None).unwrap(), Account::default());
-        let kept = of(object!({ "tags": "management" }), Some(&imported)).unwrap();
-        assert_eq!(kept.credentials, imported.credentials);
-        for wrong in [
-            object!({ "password": "a" }),
-            object!({ "tags": "" }),
-            object!({ "tags": "", "password_hash": "x" }),
-            object!({ "tags": "", "password": "" }),
-        ] {
-            assert!(of(wrong.clone(), None).is_err(), "{wrong}");
+    fn an_export_restores_every_form_of_credentials_and_shows_only_usable_hashes() {
+        let user = User { name: "ann".into(), tags: Vec::new(), limits: Limits { connections_max: None } };
+        for (credentials, has_hash) in
+            [(passwords::credentials(b"a"), false), (vec![passwords::quick(b"a")], true), (Vec::new(), true)]
+        {
+            let exported = definition(&user, &credentials);
+            assert_eq!(exported.get("password_hash").is_some(), has_hash);
+            assert_ne!(exported["hashing_algorithm"], OWN_ALGORITHM);
+            assert!(matches!(secret(Body(&exported)), Ok(Some(Secret::Credentials(read))) if read == credentials));
         }
+        assert!(secret(Body(&json!({ "password_hash": "x" }))).is_err());
     }
 }

@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+//! AMQP's rules for callers without a connection: an operator meets the same checks and texts as a client.
+//!
+//! Owns: running one verb, or translating one message, outside a session. Must not know: how commands reach a shard.
+
+use crate::errors::Refusal;
+use crate::map::record::Writer;
+use crate::session::{ChannelKey, Publish, PublishTicket, publish_checks};
+use crate::verbs::{self, Cx, Finished, Names, Running, STRANGE_REPLY, Started};
+use crate::wire::methods::BasicPublish;
+use crate::wire::{Method, ShortString};
+use crate::{Policies, map};
+use bytes::BytesMut;
+use kernel::auth::Principal;
+use kernel::queue::{Delivery, Route};
+use kernel::{Catalog, Command, Ctx, Reply};
+use model::Now;
+use model::random::Random;
+
+pub use crate::map::record::Message;
+
+/// Runs methods that declare, delete, purge, bind or unbind. Every command goes to the vhost's shard.
+pub struct Operator<'a> {
+    who: &'a Ctx,
+    vhost: ShortString,
+    user: ShortString,
+    policies: &'a Policies,
+    random: Random,
+    running: Option<Box<dyn Running>>,
+}
+
+impl<'a> Operator<'a> {
+    pub fn new(who: &'a Ctx, vhost: &str, policies: &'a Policies, seed: u64) -> Operator<'a> {
+        Operator { who, vhost: vhost.into(), user: user_name(who), policies, random: Random::new(seed), running: None }
+    }
+
+    /// Returns the method's first command, or `None` if the method needs no command.
+    ///
+    /// # Errors
+    /// The refusal that a client would get.
+    pub fn start(&mut self, method: Method) -> Result<Option<Command>, Refusal> {
+        match verbs::start(&mut self.cx(None), &mut Names::default(), method)? {
+            Started::Answered(_) => Ok(None),
+            Started::Asked(command, running) => {
+                self.running = Some(running);
+                Ok(Some(command))
+            }
+        }
+    }
+
+    /// Returns the next command, or `None` when the method has succeeded.
+    ///
+    /// # Errors
+    /// The refusal that a client would get.
+    pub fn handle_reply(&mut self, catalog: &Catalog, reply: Reply) -> Result<Option<Command>, Refusal> {
+        match self.running.take().ok_or(STRANGE_REPLY)?.finish(&mut self.cx(Some(catalog)), reply)? {
+            Finished::Answer(_) => Ok(None),
+            Finished::Got(_) => Err(STRANGE_REPLY),
+            Finished::Asked(command, running) => {
+                self.running = Some(running);
+                Ok(Some(command))
+            }
+        }
+    }
+
+    fn cx<'b>(&'b mut self, catalog: Option<&'b Catalog>) -> Cx<'b> {
+        let Operator { who, vhost, user, policies, random, .. } = self;
+        Cx { who, vhost, user, policies, random, catalog }
+    }
+}
+
+/// Returns the commands that declare the `amq.*` exchanges.
+pub fn built_in_exchanges(policies: &Policies, seed: u64) -> Vec<Command> {
+    map::predeclare(&mut Random::new(seed), policies).collect()
+}
+
+/// Translates one publish for the kernel.
+///
+/// # Errors
+/// The refusal that a client would get.
+pub fn encode_message(now: Now, who: &Ctx, message: Message) -> Result<Route, Refusal> {
+    let Message { exchange, routing_key, content } = message;
+    let method = BasicPublish { exchange, routing_key, mandatory: false, immediate: false };
+    let properties = publish_checks::check(&method, content.properties.clone(), &user_name(who))?;
+    if properties.reply_to.as_ref().is_some_and(|queue| *queue == verbs::queue_declare::REPLY_TO) {
+        return Err(Refusal::NoReplyConsumer);
+    }
+    let channel = ChannelKey { number: 0, life: 0 };
+    let ticket = PublishTicket { channel, confirm: None, count: 1, bytes: content.bytes() };
+    let mut writer = Writer::default();
+    writer.put(now, &Publish { ticket, method, properties, content }, None)?;
+    writer.finish().ok_or(Refusal::Internal { what: "a publish produced no record" })
+}
+
+/// Returns a delivery as a consumer would see it, or `None` if the record cannot be read.
+pub fn decode_message(delivery: &Delivery) -> Option<Message> {
+    map::record::message(delivery, &mut BytesMut::new())
+}
+
+fn user_name(who: &Ctx) -> ShortString {
+    match &who.principal {
+        Principal::User(user) => (*user.name).into(),
+        Principal::Anonymous | Principal::System => ShortString::default(),
+    }
+}

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Kafka's rules for topics, for callers without a connection: an operator meets the same checks as a client.
+//!
+//! Owns: no rule of its own. Must not know: how commands reach a shard.
+
+use crate::config::change::{self, Change, Given, Operation};
+use crate::config::{TopicConfig, topic};
+use crate::map;
+use crate::verbs::topic_defaults;
+use bytes::Bytes;
+use kernel::command::TopicSettings;
+use kernel::{Catalog, Command, Ctx};
+use std::collections::BTreeMap;
+
+/// Checks the name of a new topic.
+///
+/// # Errors
+/// A sentence that says why Kafka clients could not use the name.
+pub fn check_topic_name(catalog: &Catalog, who: &Ctx, name: &str) -> Result<(), String> {
+    if !map::is_topic_name(name) {
+        return Err("a topic name has 1 to 249 letters, digits, dots, underscores and dashes".to_owned());
+    }
+    match map::colliding(catalog, who, name) {
+        Some(other) => Err(format!("the name differs from {:?} only in dots and underscores", other.name)),
+        None => Ok(()),
+    }
+}
+
+/// Returns the command that asks the namespace's shard for the defaults of topic settings.
+pub fn ask_defaults(catalog: &Catalog, who: &Ctx, node_id: i32) -> Command {
+    map::configs(catalog, who, &topic_defaults::question(node_id)).1
+}
+
+/// Returns a topic's settings after `changes`, where `None` restores a default. `defaults` answers [`ask_defaults`].
+///
+/// # Errors
+/// A sentence that names the unknown setting or the wrong value.
+pub fn topic_settings(
+    defaults: Bytes,
+    current: Option<&TopicSettings>,
+    changes: &BTreeMap<String, Option<String>>,
+) -> Result<TopicSettings, String> {
+    let defaults = topic_defaults::read(Ok(defaults)).map_err(|code| format!("cannot read the defaults: {code:?}"))?;
+    let given: Given = current.iter().flat_map(|settings| settings.stored.iter().cloned()).collect();
+    let changes = changes.iter().map(|(name, value)| {
+        let operation = if value.is_some() { Operation::Set } else { Operation::Delete };
+        Change { name, operation, value: value.as_deref() }
+    });
+    let given = change::apply(&given, &changes.collect::<Vec<_>>(), false, &topic::RULES).map_err(|(_, text)| text)?;
+    let config = TopicConfig::of(&given)?.under(&defaults);
+    Ok(map::topic_settings(&config, current.is_some_and(|settings| settings.is_queue)))
+}

@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The dialect of topic settings and consumer groups, served by the Kafka head.
+//!
+//! Owns: the translation between administration's shapes and the group coordinator's messages.
+//! Must not know: rights, paging, lag.
+
+use crate::client::consumer_protocol::read_assignment;
+use crate::client::refusal::name_of;
+use head_kafka::coordinator::GROUPS;
+use head_kafka::coordinator::messages::{
+    Answer, Ask, Commit, CommitPartition, CommitTopic, Delete, Describe, FetchOffsets, List,
+};
+use head_kafka::wire::{ErrorCode, Text};
+use kernel::catalog::Topic;
+use kernel::command::TopicSettings;
+use kernel::{Command, Reply};
+use model::TopicId;
+use ops::admin::dialect::{Commits, LogDialect, SettingChanges};
+use ops::admin::groups::{GroupAnswer, GroupSummary, MemberShape};
+use ops::admin::host::Pending;
+use ops::admin::{AdminError, Result, Scope};
+use std::sync::Arc;
+
+pub struct KafkaDialect {
+    pub node_id: i32,
+    pub default_partition_count: u32,
+}
+
+impl LogDialect for KafkaDialect {
+    fn default_partition_count(&self) -> u32 {
+        self.default_partition_count
+    }
+
+    fn check_topic_name(&self, scope: &Scope, name: &str) -> Result<()> {
+        head_kafka::admin::check_topic_name(&scope.catalog(), &scope.ctx, name).map_err(AdminError::invalid)
+    }
+
+    fn topic_settings<'a>(
+        &'a self,
+        scope: &'a Scope,
+        current: Option<&'a TopicSettings>,
+        changes: &'a SettingChanges,
+    ) -> Pending<'a, Result<TopicSettings>> {
+        Box::pin(async move {
+            let command = head_kafka::admin::ask_defaults(&scope.catalog(), &scope.ctx, self.node_id);
+            let Reply::Coordinated(defaults) = scope.ask(command).await? else { return Err(AdminError::wrong_reply()) };
+            head_kafka::admin::topic_settings(defaults?, current, changes).map_err(AdminError::invalid)
+        })
+    }
+
+    fn groups<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<Vec<GroupSummary>>> {
+        Box::pin(async move {
+            let list = Ask::List(List { states: Vec::new(), types: Vec::new() });
+            let Answer::Listed(listed) = ask(scope, list).await? else { return Err(AdminError::wrong_reply()) };
+            check(listed.error_code, "")?;
+            let groups = listed.groups.into_iter().map(|group| GroupSummary {
+                group_id: group.group.to_string(),
+                protocol_type: group.protocol_type.to_string(),
+                state: group.state.to_string(),
+            });
+            Ok(groups.collect())
+        })
+    }
+
+    fn group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<GroupAnswer>> {
+        Box::pin(async move {
+            let describe = Ask::Describe(Describe { group: group_id(id)? });
+            let Answer::Described(group) = ask(scope, describe).await? else { return Err(AdminError::wrong_reply()) };
+            check(group.error_code, id)?;
+            let members = group.members.into_iter().map(|member| MemberShape {
+                member_id: member.member_id.to_string(),
+                group_instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
+                client_id: member.client_id.to_string(),
+                client_host: member.client_host.to_string(),
+                // A client wrote these bytes, and only consumers use this layout.
+                assigned: read_assignment(member.assignment).unwrap_or_default(),
+            });
+            Ok(GroupAnswer {
+                group_id: id.to_owned(),
+                state: group.state.to_string(),
+                protocol_type: group.protocol_type.to_string(),
+                protocol_name: group.protocol_name.to_string(),
+                generation_id: group.generation_id,
+                members: members.collect(),
+                offsets: Vec::new(),
+                offsets_complete: false,
+                lag_total: 0,
+            })
+        })
+    }
+
+    fn commits<'a>(&'a self, scope: &'a Scope, ids: &'a [&'a str]) -> Pending<'a, Result<Vec<Result<Commits>>>> {
+        let fetch =
+            |id: &str| FetchOffsets { group: id.into(), topics: None, member_id: Text::EMPTY, member_epoch: -1 };
+        let commands = ids.iter().map(|id| command(&Ask::FetchOffsets(fetch(id)))).collect();
+        Box::pin(async move { Ok(scope.ask_all(commands).await?.into_iter().map(commits).collect()) })
+    }
+
+    fn commit<'a>(
+        &'a self,
+        scope: &'a Scope,
+        id: &'a str,
+        offsets: &'a [(Arc<Topic>, u32, u64)],
+    ) -> Pending<'a, Result<()>> {
+        let partition = |(_, partition, offset): &(_, u32, u64)| CommitPartition {
+            partition: *partition as i32,
+            offset: *offset as i64,
+            leader_epoch: -1,
+            metadata: Text::EMPTY,
+        };
+        let topics = offsets.chunk_by(|one, other| one.0.id == other.0.id).map(|run| {
+            let (topic, ..) = &run[0];
+            CommitTopic {
+                topic_id: topic.id.0,
+                name: (*topic.name).into(),
+                partitions: run.iter().map(partition).collect(),
+            }
+        });
+        let topics = topics.collect();
+        Box::pin(async move {
+            let commit = Commit {
+                group: group_id(id)?,
+                generation_id: -1,
+                member_id: Text::EMPTY,
+                group_instance_id: None,
+                topics,
+            };
+            let Answer::Committed(done) = ask(scope, Ask::Commit(commit)).await? else {
+                return Err(AdminError::wrong_reply());
+            };
+            done.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|result| check(result.error_code, id))
+        })
+    }
+
+    fn delete_group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<()>> {
+        Box::pin(async move {
+            match ask(scope, Ask::Delete(Delete { group: group_id(id)? })).await? {
+                Answer::Deleted(done) => check(done.error_code, id),
+                _ => Err(AdminError::wrong_reply()),
+            }
+        })
+    }
+}
+
+/// Refuses an id that a string of Kafka's protocol cannot carry.
+fn group_id(id: &str) -> Result<Text> {
+    match i16::try_from(id.len()) {
+        Ok(_) => Ok(id.into()),
+        Err(_) => Err(AdminError::invalid(format!("a group id has at most {} bytes", i16::MAX))),
+    }
+}
+
+fn command(ask: &Ask) -> Command {
+    Command::Coordinator { which: GROUPS, input: ask.encode() }
+}
+
+fn answer(reply: Reply) -> Result<Answer> {
+    let Reply::Coordinated(bytes) = reply else { return Err(AdminError::wrong_reply()) };
+    Answer::decode(bytes?).map_err(|_| AdminError::wrong_reply())
+}
+
+async fn ask(scope: &Scope, ask: Ask) -> Result<Answer> {
+    answer(scope.ask(command(&ask)).await?)
+}
+
+fn commits(reply: Reply) -> Result<Commits> {
+    let Answer::FetchedOffsets(fetched) = answer(reply)? else { return Err(AdminError::wrong_reply()) };
+    if fetched.error_code != ErrorCode::GroupIdNotFound.number() {
+        check(fetched.error_code, "")?;
+    }
+    let commits = fetched.topics.iter().flat_map(|topic| {
+        // The offset -1 means that nothing is committed.
+        topic.partitions.iter().filter_map(|found| {
+            Some((TopicId(topic.topic_id), found.partition.try_into().ok()?, found.offset.try_into().ok()?))
+        })
+    });
+    Ok(commits.collect())
+}
+
+fn check(error_code: i16, group: &str) -> Result<()> {
+    match ErrorCode::from_number(error_code) {
+        Some(ErrorCode::None) => Ok(()),
+        Some(ErrorCode::GroupIdNotFound) => Err(AdminError::not_found("group", group)),
+        Some(ErrorCode::InvalidGroupId) => Err(AdminError::invalid("the group id is invalid")),
+        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress) => {
+            Err(AdminError::conflict("the group is in use: stop its members first"))
+        }
+        _ => Err(AdminError::unavailable(format!("the group coordinator answered {}", name_of(error_code)))),
+    }
+}

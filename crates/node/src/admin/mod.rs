@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Connects `ops::admin` to the running node.
+//!
+//! Owns: the node's [`Host`], and the choice of dialects: AMQP's words for queues, Kafka's words for topics and groups.
+//! Must not know: who calls, or what the caller may do.
+
+mod amqp;
+mod kafka;
+
+pub use kafka::KafkaDialect;
+
+use crate::access::{logins, passwords};
+use crate::net::views;
+use crate::node::Node;
+use crate::process::random;
+use crate::shards::asker::{Asker, Unanswered};
+use contract::view::ConnectionView;
+use head_amqp::stored_policies::PolicyCache;
+use kernel::auth::facts::Namespace;
+use kernel::auth::registry::{Change, Changed};
+use kernel::{Catalog, Command, Ctx, Reply};
+use model::{HolderId, Now, ShardId};
+use ops::admin::dialect::{LogDialect, QueueDialect};
+use ops::admin::host::{Host, Link, Lock, Pending};
+use ops::admin::{AdminError, Result};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// Shards and connections have this long to answer.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A node has exactly one host, because the host holds the locks.
+pub struct NodeHost {
+    node: Arc<Node>,
+    kafka: KafkaDialect,
+    policies: PolicyCache,
+    policies_lock: Mutex<()>,
+    registry_lock: Mutex<()>,
+}
+
+impl NodeHost {
+    pub fn new(node: Arc<Node>, kafka: KafkaDialect) -> NodeHost {
+        NodeHost {
+            node,
+            kafka,
+            policies: PolicyCache::default(),
+            policies_lock: Mutex::new(()),
+            registry_lock: Mutex::new(()),
+        }
+    }
+}
+
+impl Host for NodeHost {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.node.catalog.load_full()
+    }
+
+    fn now(&self) -> Now {
+        self.node.clock.now()
+    }
+
+    fn random_bytes(&self) -> [u8; 16] {
+        random::bytes()
+    }
+
+    fn connect(&self, ctx: &Ctx) -> Box<dyn Link> {
+        Box::new(Asker::join_in(&self.node, ctx.principal.clone(), ctx.namespace, PATIENCE))
+    }
+
+    fn lock(&self, lock: Lock) -> Pending<'_, Box<dyn Send + '_>> {
+        let mutex = match lock {
+            Lock::Policies => &self.policies_lock,
+            Lock::Registry => &self.registry_lock,
+        };
+        Box::pin(async { Box::new(mutex.lock().await) as Box<dyn Send> })
+    }
+
+    fn change_registry(&self, seen: Vec<Change>, changes: Vec<Change>) -> Pending<'_, Result<Vec<Changed>>> {
+        Box::pin(async move { logins::change_access(&self.node, &seen, &changes).await })
+    }
+
+    fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>> {
+        let hashing = self.node.runtime.spawn_blocking(move || passwords::credentials(password.as_bytes()));
+        Box::pin(async { hashing.await.map_err(|_| Unanswered::Stopping.into()) })
+    }
+
+    fn connections(&self) -> Pending<'_, Vec<ConnectionView>> {
+        Box::pin(views::collect(&self.node, PATIENCE))
+    }
+
+    fn close_connection(&self, holder: HolderId, reason: &str) {
+        views::close(&self.node, holder, reason);
+    }
+
+    fn queue_dialect(&self, namespace: &Arc<Namespace>) -> Arc<dyn QueueDialect> {
+        let policies = self.policies.of(namespace, |cause| tracing::warn!(cause, "skipping an unreadable policy"));
+        Arc::new(amqp::AmqpDialect { policies })
+    }
+
+    fn log_dialect(&self) -> &dyn LogDialect {
+        &self.kafka
+    }
+}
+
+impl Link for Asker {
+    fn ask<'a>(&'a mut self, commands: &'a [(ShardId, Command)]) -> Pending<'a, Result<Vec<Reply>>> {
+        Box::pin(async move {
+            let mut replies = vec![None; commands.len()];
+            self.ask_each(commands.len(), |at| commands[at].clone(), |at, reply| replies[at] = Some(reply)).await?;
+            replies.into_iter().collect::<Option<_>>().ok_or_else(AdminError::wrong_reply)
+        })
+    }
+
+    fn tell(&self, shard: ShardId, command: Command) {
+        Asker::tell(self, shard, command);
+    }
+}
+
+impl From<Unanswered> for AdminError {
+    fn from(cause: Unanswered) -> AdminError {
+        AdminError::unavailable(match cause {
+            Unanswered::TooLate => "the shards did not answer in time",
+            Unanswered::Stopping => "the node is stopping",
+        })
+    }
+}

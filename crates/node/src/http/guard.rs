@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Keeps foreign web pages from using an operator's browser against the node.
+//!
+//! - A browser names the calling page in `Origin` and `Sec-Fetch-Site`, so a change refuses foreign values.
+//! - An HTML form cannot send `application/json`, so a change accepts no other media type.
+//! - DNS rebinding makes a foreign page look local but keeps the foreign `Host`, which a loopback listener refuses.
+//!
+//! Owns: these checks, which run before every handler. Must not know: users and rights.
+
+use super::answer::{JSON_TYPE, Refused};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, Method, StatusCode};
+use std::net::IpAddr;
+
+/// # Errors
+/// 403 for a foreign host or origin, 415 for a change that is not JSON.
+pub fn check(method: &Method, headers: &HeaderMap, is_loopback_listener: bool) -> Result<(), Refused> {
+    if is_loopback_listener && !text(headers, "host").is_none_or(is_loopback_name) {
+        return Err(Refused::new(StatusCode::FORBIDDEN, "a loopback listener accepts only a loopback name as Host"));
+    }
+    if method.is_safe() {
+        return Ok(());
+    }
+    if is_foreign(headers) {
+        return Err(Refused::new(StatusCode::FORBIDDEN, "a page of another origin cannot change anything"));
+    }
+    let has_body = headers.contains_key("transfer-encoding")
+        || text(headers, "content-length").is_some_and(|length| length != "0");
+    let media_type = text(headers, "content-type").and_then(|value| value.split(';').next()).unwrap_or_default();
+    // Tools send PUT and DELETE without a body and without a type. A form can send neither method.
+    if (has_body || method == Method::POST) && !media_type.trim().eq_ignore_ascii_case(JSON_TYPE) {
+        return Err(Refused::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "a change needs Content-Type: application/json"));
+    }
+    Ok(())
+}
+
+/// Returns true if a browser sent the request for a page of another origin.
+pub fn is_foreign(headers: &HeaderMap) -> bool {
+    let is_own = |origin: &str| {
+        let ends = origin.split_once("://").zip(text(headers, "host"));
+        ends.is_some_and(|((_, authority), host)| authority.eq_ignore_ascii_case(host))
+    };
+    !text(headers, "origin").is_none_or(is_own)
+        || !matches!(text(headers, "sec-fetch-site"), None | Some("same-origin" | "none"))
+}
+
+/// A header that is not ASCII reads as empty, which no check accepts.
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+fn is_loopback_name(host: &str) -> bool {
+    host.parse::<Authority>().is_ok_and(|authority| {
+        let name = authority.host().trim_matches(['[', ']']);
+        name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+    })
+}

@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One request to `/v1`: its path names, query parameters and body.
+//!
+//! Owns: the query parameters, each with its description and its reader. Must not know: the operations.
+
+use crate::http::{Pages, query};
+use axum::http::Uri;
+use bytes::Bytes;
+use kernel::auth::registry::DEFAULT_NAMESPACE;
+use kernel::survey::QueueMeasure;
+use ops::admin::bindings::{DestinationKind, Ends};
+use ops::admin::listing::{NameFilter, Sort};
+use ops::admin::policies::PolicyKind;
+use ops::admin::{Admin, AdminError, Query, Result};
+use ops::api::Operation;
+use ops::api::operation::Parameter;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use std::str::FromStr;
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1_000;
+
+const SORTS: [(&str, Sort); 7] = [
+    ("namespace", Sort::Namespace),
+    ("name", Sort::Name),
+    ("messages", Sort::Measure(QueueMeasure::Records)),
+    ("ready", Sort::Measure(QueueMeasure::Ready)),
+    ("unacknowledged", Sort::Measure(QueueMeasure::Unsettled)),
+    ("bytes", Sort::Measure(QueueMeasure::Bytes)),
+    ("consumers", Sort::Measure(QueueMeasure::Consumers)),
+];
+
+const LIMIT: Parameter = Parameter {
+    name: "limit",
+    schema: || json!({ "type": "integer", "minimum": 1, "maximum": LIMIT_MAX, "default": LIMIT_DEFAULT }),
+    meaning: "The largest number of rows.",
+};
+
+type Group = &'static [Parameter];
+
+pub const NAMESPACE: Group = &[Parameter::of::<String>("namespace", "The namespace. The default is `/`.")];
+pub const ANY_NAMESPACE: Group = &[Parameter::of::<String>("namespace", "Only this namespace, instead of all.")];
+pub const LIST: Group = &[
+    LIMIT,
+    Parameter::of::<String>("after", "The `next_after` of the previous page."),
+    Parameter::of::<String>("contains", "Only names that contain this text."),
+    Parameter::of::<String>("matches", "Only names that match this regular expression."),
+    Parameter::of::<bool>("descending", "Reverses the order."),
+];
+pub const SORT: Group = &[Parameter {
+    name: "sort",
+    schema: || json!({ "type": "string", "enum": SORTS.map(|(name, _)| name), "default": SORTS[0].0 }),
+    meaning: "The order. `messages` is the sum of `ready` and `unacknowledged`.",
+}];
+pub const PARTITIONS: Group = &[LIMIT, Parameter::of::<u32>("after", "The `next_after` of the previous page.")];
+pub const RECORDS: Group = &[
+    LIMIT,
+    Parameter::of::<u32>("partition", "The partition's number. The default is 0."),
+    Parameter::of::<u64>("offset", "The first offset. The default is the partition's start."),
+];
+pub const ENDS: Group = &[
+    Parameter::of::<String>("source", "Only bindings from this route."),
+    Parameter::of::<String>("to_queue", "Only bindings to this queue."),
+    Parameter::of::<String>("to_route", "Only bindings to this route."),
+];
+pub const IF_UNUSED: Group =
+    &[Parameter::of::<bool>("if_unused", "Keeps a queue with consumers or a route with bindings.")];
+pub const IF_EMPTY: Group = &[Parameter::of::<bool>("if_empty", "Keeps a queue with messages.")];
+pub const OPERATOR: Group = &[Parameter::of::<bool>("operator", "Selects operator policies.")];
+pub const USER: Group = &[Parameter::of::<String>("user", "Only this user.")];
+pub const QUEUE: Group = &[Parameter::of::<String>("queue", "Only this queue.")];
+pub const PROTOCOL: Group = &[Parameter::of::<String>("protocol", "Only this protocol.")];
+pub const REASON: Group = &[Parameter::of::<String>("reason", "The text that the client gets.")];
+
+pub struct Call<'a> {
+    pub pages: &'a Pages,
+    admin: Option<Admin>,
+    /// The decoded parameters of the path, in their order.
+    pub names: Vec<String>,
+    parameters: Vec<(&'static str, String)>,
+    body: Bytes,
+}
+
+impl<'a> Call<'a> {
+    /// Returns the call of an operation that reads nothing from its request.
+    pub fn bare(pages: &'a Pages) -> Call<'a> {
+        Call { pages, admin: None, names: Vec::new(), parameters: Vec::new(), body: Bytes::new() }
+    }
+
+    pub fn new(pages: &'a Pages, admin: Admin, operation: &Operation, uri: &Uri, body: Bytes) -> Result<Call<'a>> {
+        let segments = operation.path.split('/').zip(uri.path().split('/'));
+        let names = segments.filter(|(template, _)| template.starts_with('{')).map(|(_, name)| query::path_name(name));
+        let known: Vec<&str> = operation.query_parameters().map(|parameter| parameter.name).collect();
+        let parameters = query::read(uri.query().unwrap_or_default(), &known).map_err(AdminError::invalid)?;
+        Ok(Call { pages, admin: Some(admin), names: names.collect::<Result<_>>()?, parameters, body })
+    }
+
+    pub fn admin(&self) -> Result<&Admin> {
+        self.admin.as_ref().ok_or_else(|| AdminError::forbidden("this operation takes no login"))
+    }
+
+    /// Returns the first parameter of the path.
+    pub fn name(&self) -> &str {
+        &self.names[0]
+    }
+
+    pub fn connection_id(&self) -> Result<u64> {
+        self.name().parse().map_err(|_| AdminError::not_found("connection", self.name()))
+    }
+
+    /// Parses the body. An empty body stands for `{}`.
+    pub fn body<T: DeserializeOwned>(&self) -> Result<T> {
+        crate::http::parse_body(&self.body)
+    }
+
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.parameters.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_str())
+    }
+
+    pub fn parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
+        let parse = |text: &str| text.parse().map_err(|_| AdminError::invalid(format!("{name} cannot be {text:?}")));
+        self.text(name).map(parse).transpose()
+    }
+
+    pub fn flag(&self, name: &str) -> Result<bool> {
+        Ok(self.parsed(name)?.unwrap_or(false))
+    }
+
+    pub fn namespace(&self) -> &str {
+        self.any_namespace().unwrap_or(DEFAULT_NAMESPACE)
+    }
+
+    pub fn any_namespace(&self) -> Option<&str> {
+        self.text("namespace")
+    }
+
+    pub fn limit(&self) -> Result<usize> {
+        match self.parsed("limit") {
+            Ok(None) => Ok(LIMIT_DEFAULT),
+            Ok(Some(limit @ 1..=LIMIT_MAX)) => Ok(limit),
+            _ => Err(AdminError::invalid(format!("limit is 1 to {LIMIT_MAX}"))),
+        }
+    }
+
+    pub fn query(&self) -> Result<Query> {
+        let filter = match (self.text("contains"), self.text("matches")) {
+            (None, None | Some("")) => NameFilter::Any,
+            (Some(part), None) => NameFilter::Contains(part.to_owned()),
+            (None, Some(regex)) => NameFilter::regex(regex)?,
+            (Some(_), Some(_)) => return Err(AdminError::invalid("contains and matches exclude each other")),
+        };
+        let Some(&(_, sort)) = SORTS.iter().find(|(name, _)| self.text("sort").is_none_or(|given| given == *name))
+        else {
+            return Err(AdminError::invalid(format!("sort is one of {}", SORTS.map(|(name, _)| name).join(", "))));
+        };
+        let after = self.text("after").map(str::to_owned);
+        Ok(Query { filter, sort, descending: self.flag("descending")?, after, skip: 0, limit: self.limit()? })
+    }
+
+    pub fn ends(&self) -> Result<Ends<'_>> {
+        let destination = match (self.text("to_queue"), self.text("to_route")) {
+            (None, None) => None,
+            (Some(queue), None) => Some((DestinationKind::Queue, queue)),
+            (None, Some(route)) => Some((DestinationKind::Route, route)),
+            (Some(_), Some(_)) => return Err(AdminError::invalid("to_queue and to_route exclude each other")),
+        };
+        Ok(Ends { source: self.text("source"), destination })
+    }
+
+    pub fn policy_kind(&self) -> Result<PolicyKind> {
+        Ok(if self.flag("operator")? { PolicyKind::Operator } else { PolicyKind::Regular })
+    }
+}

@@ -1,0 +1,274 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The table of all operations. The router and the OpenAPI document both come from this table.
+//!
+//! A row reads `id: METHOD path, login, [query parameters] (body) -> answer = handler;`. The compiler checks the
+//! handler against the body and answer types that the document publishes.
+
+use super::call::*;
+use super::{Answer, Endpoint, Text};
+use crate::http::management::definitions;
+use crate::http::{about, metrics_text, readyz};
+use axum::response::IntoResponse;
+use ops::admin::bindings::{Binding, Ends, NewBinding};
+use ops::admin::connections::{Connection, Consumer};
+use ops::admin::groups::{GroupAnswer, GroupSummary};
+use ops::admin::limits::{Limited, NewLimits};
+use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
+use ops::admin::namespaces::{Namespace, NamespaceChange};
+use ops::admin::offsets::{Moves, Reset, Trim};
+use ops::admin::permissions::{KeyPermission, NewKeyPermission, NewPermission, Permission};
+use ops::admin::policies::{NewPolicy, Policy};
+use ops::admin::queues::{NewQueue, Queue, Totals};
+use ops::admin::routes::{NewRoute, Route};
+use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
+use ops::admin::users::{Secret, User, UserChange};
+use ops::admin::{Page, Result, Saved};
+use ops::api::operation::{Content, Login};
+use ops::api::shapes::{Imported, NodeAnswer};
+use ops::api::{Operation, document};
+use serde_json::Value;
+
+macro_rules! endpoints {
+    (@request) => { Content::Empty };
+    (@request $request:ty) => { Content::of::<$request>() };
+    (|$call:ident| $(
+        #[doc = $summary:literal]
+        $id:ident: $method:ident $path:literal, $login:ident, [$($group:ident),*] $(($body:ident: $request:ty))?
+            -> $answer:ty = $handler:expr;
+    )+) => {
+        &[$(Endpoint {
+            operation: Operation {
+                id: stringify!($id),
+                summary: $summary,
+                method: stringify!($method),
+                path: $path,
+                login: Login::$login,
+                parameters: &[$($group),*],
+                request: endpoints!(@request $($request)?),
+                answer: <$answer as Answer>::CONTENT,
+            },
+            run: |$call| Box::pin(async move {
+                // Some handlers do not read the call.
+                let _ = $call;
+                $(let $body: $request = $call.body()?;)?
+                let answer: Result<$answer> = $handler;
+                answer.map(Answer::respond)
+            }),
+        }),+]
+    };
+}
+
+pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
+    /// Answers as long as the process runs.
+    alive: GET "/healthz", Ignored, [] -> Text = Ok(Text("alive\n".into_response()));
+    /// Answers 200 while the node serves clients, else 503 with the node's phase.
+    ready: GET "/readyz", Ignored, [] -> Text = Ok(Text(readyz(call.pages)));
+    /// Returns the metrics in the text format of Prometheus.
+    metrics: GET "/metrics", Ignored, [] -> Text = Ok(Text(metrics_text(call.pages).await));
+    /// Returns this document.
+    openapi: GET "/v1/openapi.json", Ignored, [] -> Value = Ok(openapi());
+    /// Describes the node: identity, listeners, disk and memory.
+    node: GET "/v1/node", Ignored, [] -> NodeAnswer = Ok(about::node(call.pages).await);
+    /// Sums the figures of all visible objects.
+    totals: GET "/v1/totals", Required, [ANY_NAMESPACE] -> Totals = call.admin()?.totals(call.any_namespace()).await;
+
+    /// Lists topics.
+    topics: GET "/v1/topics", Optional, [NAMESPACE, LIST] -> Page<TopicSummary> =
+        call.admin()?.topics(call.namespace(), &call.query()?).await;
+    /// Describes a topic with one page of its partitions.
+    topic: GET "/v1/topics/{name}", Optional, [NAMESPACE, PARTITIONS] -> TopicAnswer =
+        call.admin()?.topic(call.namespace(), call.name(), call.parsed("after")?, call.limit()?).await;
+    /// Creates a topic, or answers 409 if the topic exists.
+    create_topic: PUT "/v1/topics/{name}", Required, [NAMESPACE] (change: TopicChange) -> () =
+        call.admin()?.create_topic(call.namespace(), call.name(), change).await;
+    /// Changes a topic's settings or adds partitions.
+    alter_topic: PATCH "/v1/topics/{name}", Required, [NAMESPACE] (change: TopicChange) -> () =
+        call.admin()?.alter_topic(call.namespace(), call.name(), change).await;
+    /// Deletes a topic with its records.
+    delete_topic: DELETE "/v1/topics/{name}", Required, [NAMESPACE] -> () =
+        call.admin()?.delete_topic(call.namespace(), call.name()).await;
+    /// Deletes the oldest records of a topic.
+    trim_topic: POST "/v1/topics/{name}/trim", Required, [NAMESPACE] (trim: Trim) -> Moves =
+        call.admin()?.trim_topic(call.namespace(), call.name(), trim).await;
+    /// Reads records of one partition.
+    records: GET "/v1/topics/{name}/records", Required, [NAMESPACE, RECORDS] -> Records = {
+        let (partition, offset) = (call.parsed("partition")?.unwrap_or(0), call.parsed("offset")?);
+        call.admin()?.records(call.namespace(), call.name(), partition, offset, call.limit()?).await
+    };
+
+    /// Lists consumer groups.
+    groups: GET "/v1/groups", Optional, [NAMESPACE, LIST] -> Page<GroupSummary> =
+        call.admin()?.groups(call.namespace(), &call.query()?).await;
+    /// Describes a group with its members, committed offsets and lag.
+    group: GET "/v1/groups/{id}", Optional, [NAMESPACE] -> GroupAnswer =
+        call.admin()?.group(call.namespace(), call.name()).await;
+    /// Deletes a group without members.
+    delete_group: DELETE "/v1/groups/{id}", Required, [NAMESPACE] -> () =
+        call.admin()?.delete_group(call.namespace(), call.name()).await;
+    /// Sets the committed offsets of a group without members.
+    reset_group: POST "/v1/groups/{id}/reset", Required, [NAMESPACE] (reset: Reset) -> Moves =
+        call.admin()?.reset_group(call.namespace(), call.name(), reset).await;
+
+    /// Lists queues and streams.
+    queues: GET "/v1/queues", Required, [ANY_NAMESPACE, LIST, SORT] -> Page<Queue> =
+        call.admin()?.queues(call.any_namespace(), &call.query()?).await;
+    /// Describes a queue or a stream.
+    queue: GET "/v1/queues/{name}", Required, [NAMESPACE] -> Queue =
+        call.admin()?.queue(call.namespace(), call.name()).await;
+    /// Declares a queue or a stream.
+    declare_queue: PUT "/v1/queues/{name}", Required, [NAMESPACE] (queue: NewQueue) -> Saved =
+        call.admin()?.declare_queue(call.namespace(), call.name(), &queue).await;
+    /// Deletes a queue or a stream with its messages.
+    delete_queue: DELETE "/v1/queues/{name}", Required, [NAMESPACE, IF_UNUSED, IF_EMPTY] -> () = {
+        let (if_unused, if_empty) = (call.flag("if_unused")?, call.flag("if_empty")?);
+        call.admin()?.delete_queue(call.namespace(), call.name(), if_unused, if_empty).await
+    };
+    /// Deletes the ready messages of a queue.
+    purge_queue: DELETE "/v1/queues/{name}/messages", Required, [NAMESPACE] -> () =
+        call.admin()?.purge_queue(call.namespace(), call.name()).await;
+    /// Takes messages from a queue, and by default returns them to the queue.
+    take: POST "/v1/queues/{name}/take", Required, [NAMESPACE] (take: Take) -> Messages =
+        call.admin()?.take(call.namespace(), call.name(), &take).await;
+    /// Publishes one message.
+    publish: POST "/v1/messages", Required, [NAMESPACE] (message: NewMessage) -> Published =
+        call.admin()?.publish(call.namespace(), message).await;
+
+    /// Lists routes.
+    routes: GET "/v1/routes", Required, [ANY_NAMESPACE, LIST] -> Page<Route> =
+        call.admin()?.routes(call.any_namespace(), &call.query()?).await;
+    /// Describes a route.
+    route: GET "/v1/routes/{name}", Required, [NAMESPACE] -> Route =
+        call.admin()?.route(call.namespace(), call.name()).await;
+    /// Declares a route.
+    declare_route: PUT "/v1/routes/{name}", Required, [NAMESPACE] (route: NewRoute) -> Saved =
+        call.admin()?.declare_route(call.namespace(), call.name(), &route).await;
+    /// Deletes a route with its bindings.
+    delete_route: DELETE "/v1/routes/{name}", Required, [NAMESPACE, IF_UNUSED] -> () =
+        call.admin()?.delete_route(call.namespace(), call.name(), call.flag("if_unused")?).await;
+    /// Lists bindings. The name filters test the source.
+    bindings: GET "/v1/bindings", Required, [ANY_NAMESPACE, ENDS, LIST] -> Page<Binding> =
+        call.admin()?.bindings(call.any_namespace(), call.ends()?, &call.query()?).await;
+    /// Binds a queue or a route to this route.
+    bind: POST "/v1/routes/{name}/bindings", Required, [NAMESPACE] (binding: NewBinding) -> Binding =
+        call.admin()?.bind(call.namespace(), call.name(), &binding).await;
+    /// Removes a binding.
+    unbind: DELETE "/v1/routes/{name}/bindings/{id}", Required, [NAMESPACE] -> () = {
+        let ends = Ends { source: Some(call.name()), destination: None };
+        call.admin()?.unbind(call.namespace(), ends, &call.names[1]).await
+    };
+
+    /// Lists client connections.
+    connections: GET "/v1/connections", Required, [ANY_NAMESPACE, PROTOCOL, LIST] -> Page<Connection> =
+        call.admin()?.connections(call.any_namespace(), call.text("protocol"), &call.query()?).await;
+    /// Describes a connection with its channels.
+    connection: GET "/v1/connections/{id}", Required, [] -> Connection =
+        call.admin()?.connection(call.connection_id()?).await;
+    /// Closes a connection.
+    close_connection: DELETE "/v1/connections/{id}", Required, [REASON] -> () = {
+        let reason = call.text("reason").unwrap_or("closed by an operator");
+        call.admin()?.close_connection(call.connection_id()?, reason).await
+    };
+    /// Lists the consumers of queues. The name filters test the queue.
+    consumers: GET "/v1/consumers", Required, [ANY_NAMESPACE, QUEUE, LIST] -> Page<Consumer> =
+        call.admin()?.consumers(call.any_namespace(), call.text("queue"), &call.query()?).await;
+
+    /// Describes the calling user.
+    whoami: GET "/v1/whoami", Required, [] -> User = call.admin()?.whoami();
+    /// Lists users.
+    users: GET "/v1/users", Required, [LIST] -> Page<User> = call.admin()?.users(&call.query()?);
+    /// Describes a user.
+    user: GET "/v1/users/{name}", Required, [] -> User = call.admin()?.user(call.name());
+    /// Creates or changes a user.
+    save_user: PUT "/v1/users/{name}", Required, [] (change: UserChange) -> Saved =
+        call.admin()?.save_user(call.name(), change.password.map(Secret::Password), change.tags).await;
+    /// Deletes a user with the user's permissions.
+    delete_user: DELETE "/v1/users/{name}", Required, [] -> () = call.admin()?.delete_user(call.name()).await;
+    /// Replaces the limits of a user.
+    limit_user: PUT "/v1/users/{name}/limits", Required, [] (limits: NewLimits) -> () =
+        call.admin()?.set_limits(Limited::User(call.name()), &limits).await;
+
+    /// Lists namespaces.
+    namespaces: GET "/v1/namespaces", Required, [LIST] -> Page<Namespace> = call.admin()?.namespaces(&call.query()?);
+    /// Describes a namespace.
+    namespace: GET "/v1/namespaces/{name}", Required, [] -> Namespace = call.admin()?.namespace(call.name());
+    /// Creates or changes a namespace. The creator gets every permission in a new namespace.
+    save_namespace: PUT "/v1/namespaces/{name}", Required, [] (change: NamespaceChange) -> Saved =
+        call.admin()?.save_namespace(call.name(), &change).await;
+    /// Deletes a namespace with all its contents.
+    delete_namespace: DELETE "/v1/namespaces/{name}", Required, [] -> () =
+        call.admin()?.delete_namespace(call.name()).await;
+    /// Replaces the limits of a namespace.
+    limit_namespace: PUT "/v1/namespaces/{name}/limits", Required, [] (limits: NewLimits) -> () =
+        call.admin()?.set_limits(Limited::Namespace(call.name()), &limits).await;
+
+    /// Lists permissions. The name filters test the user.
+    permissions: GET "/v1/permissions", Required, [ANY_NAMESPACE, USER, LIST] -> Page<Permission> =
+        call.admin()?.permissions(call.any_namespace(), call.text("user"), &call.query()?);
+    /// Sets a user's permission in a namespace.
+    set_permission: PUT "/v1/permissions/{user}", Required, [NAMESPACE] (new: NewPermission) -> Saved =
+        call.admin()?.set_permission(call.namespace(), call.name(), &new).await;
+    /// Withdraws a user's permission in a namespace.
+    clear_permission: DELETE "/v1/permissions/{user}", Required, [NAMESPACE] -> () =
+        call.admin()?.clear_permission(call.namespace(), call.name()).await;
+    /// Lists key permissions. The name filters test the user.
+    key_permissions: GET "/v1/key-permissions", Required, [ANY_NAMESPACE, USER, LIST] -> Page<KeyPermission> =
+        call.admin()?.key_permissions(call.any_namespace(), call.text("user"), &call.query()?);
+    /// Restricts a user to some routing keys of one route.
+    set_key_permission: PUT "/v1/key-permissions/{user}", Required, [NAMESPACE] (new: NewKeyPermission) -> Saved =
+        call.admin()?.set_key_permission(call.namespace(), call.name(), &new).await;
+    /// Removes all key permissions of a user in a namespace.
+    clear_key_permissions: DELETE "/v1/key-permissions/{user}", Required, [NAMESPACE] -> () =
+        call.admin()?.clear_key_permissions(call.namespace(), call.name()).await;
+
+    /// Lists policies.
+    policies: GET "/v1/policies", Required, [ANY_NAMESPACE, OPERATOR, LIST] -> Page<Policy> =
+        call.admin()?.policies(call.any_namespace(), call.policy_kind()?, &call.query()?);
+    /// Describes a policy.
+    policy: GET "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] -> Policy =
+        call.admin()?.policy(call.namespace(), call.policy_kind()?, call.name());
+    /// Sets a policy and applies the policy to existing objects.
+    set_policy: PUT "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] (policy: NewPolicy) -> Saved =
+        call.admin()?.set_policy(call.namespace(), call.policy_kind()?, call.name(), policy).await;
+    /// Deletes a policy and updates existing objects.
+    delete_policy: DELETE "/v1/policies/{name}", Required, [NAMESPACE, OPERATOR] -> () =
+        call.admin()?.delete_policy(call.namespace(), call.policy_kind()?, call.name()).await;
+
+    /// Exports the definitions in RabbitMQ's format. The export of one namespace has no users.
+    export_definitions: GET "/v1/definitions", Required, [ANY_NAMESPACE] -> Value =
+        definitions::export(call.admin()?, call.any_namespace()).await;
+    /// Imports definitions in RabbitMQ's format.
+    import_definitions: POST "/v1/definitions", Required, [ANY_NAMESPACE] (document: Value) -> Imported =
+        definitions::import(call.admin()?, call.any_namespace(), &document).await;
+};
+
+fn openapi() -> Value {
+    document(crate::VERSION, ENDPOINTS.iter().map(|endpoint| &endpoint.operation))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_reference_resolves_and_every_field_has_a_description() {
+        let document = openapi();
+        let text = document.to_string();
+        let references: Vec<&str> =
+            text.split("\"$ref\":\"#").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+        assert!(references.len() > ENDPOINTS.len());
+        for pointer in references {
+            assert!(document.pointer(pointer).is_some(), "{pointer}");
+        }
+        for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
+            let fields = schema["properties"].as_object().into_iter().flat_map(|fields| fields.values());
+            assert!(fields.chain([schema]).all(|schema| schema["description"].is_string()), "{name}");
+        }
+    }
+
+    #[test]
+    fn every_change_requires_a_login() {
+        for Endpoint { operation, .. } in ENDPOINTS {
+            assert!(operation.method == "GET" || operation.login == Login::Required, "{}", operation.id);
+        }
+    }
+}

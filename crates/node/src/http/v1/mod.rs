@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Polylog's own HTTP API: `/v1`, the health checks and `/metrics`.
+//!
+//! `endpoints.rs` is the table of operations and `call.rs` reads their parameters. This file runs one row of the table.
+//!
+//! Must not know: rights, or how an operation works. Both belong to `ops::admin`.
+
+mod call;
+mod endpoints;
+
+pub use endpoints::ENDPOINTS;
+
+use super::answer::{self, Refused};
+use super::{Pages, read_body};
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use call::Call;
+use ops::admin::host::Pending;
+use ops::admin::{Result, Right};
+use ops::api::Operation;
+use ops::api::operation::{Content, Login};
+use ops::api::shape::Shape;
+use serde::Serialize;
+
+/// An operation's description and its handler.
+pub struct Endpoint {
+    pub operation: Operation,
+    run: for<'a> fn(&'a Call<'a>) -> Pending<'a, Result<Response>>,
+}
+
+/// A handler's result. The same type selects the response and the documented schema.
+trait Answer {
+    const CONTENT: Content;
+
+    fn respond(self) -> Response;
+}
+
+impl<T: Shape + Serialize> Answer for T {
+    const CONTENT: Content = Content::of::<T>();
+
+    fn respond(self) -> Response {
+        if T::IS_EMPTY { StatusCode::NO_CONTENT.into_response() } else { answer::json(&self) }
+    }
+}
+
+/// A plain-text answer with its own status.
+struct Text(Response);
+
+impl Answer for Text {
+    const CONTENT: Content = Content::Text;
+
+    fn respond(self) -> Response {
+        self.0
+    }
+}
+
+/// Answers a request whose path matched the template `path`.
+pub async fn serve(pages: &Pages, path: &'static str, request: Request) -> Response {
+    let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
+    let at_path: Vec<&Endpoint> = ENDPOINTS.iter().filter(|endpoint| endpoint.operation.path == path).collect();
+    let Some(endpoint) = at_path.iter().find(|endpoint| endpoint.operation.method == method) else {
+        let allowed = at_path.iter().map(|endpoint| endpoint.operation.method).collect::<Vec<_>>().join(", ");
+        let refused = Refused::new(StatusCode::METHOD_NOT_ALLOWED, format!("this path accepts {allowed}"));
+        return ([(header::ALLOW, allowed)], refused).into_response();
+    };
+    run(pages, endpoint, request).await.map_err(Refused::from).into_response()
+}
+
+async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Response> {
+    let operation = &endpoint.operation;
+    if operation.login == Login::Ignored {
+        return (endpoint.run)(&Call::bare(pages)).await;
+    }
+    let (head, body) = request.into_parts();
+    let admin = pages.log_in(&head.headers).await?;
+    let body = match operation.request {
+        Content::Empty => Default::default(),
+        Content::Text | Content::Json { .. } => {
+            // The operation checks its own right later. This check keeps strangers from filling memory with bodies.
+            admin.require(Right::Manage)?;
+            read_body(body).await?
+        }
+    };
+    let call = Call::new(pages, admin, operation, &head.uri, body)?;
+    let _turn = pages.turn().await?;
+    (endpoint.run)(&call).await
+}

@@ -1,0 +1,312 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Administration through `/v1` and the management API: results, rights, forged requests, and the cost of a page.
+
+use crate::amqp_client::AmqpClient;
+use crate::client::Client;
+use crate::process::{LONG, Node, TestDir};
+use crate::schema;
+use head_amqp::wire::methods::{ChannelOpen, QueueDeclare};
+use model::base64;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+const JSON: &str = "Host: localhost\r\nContent-Type: application/json";
+const EVERYTHING: &str = r#"{"configure":".*","write":".*","read":".*"}"#;
+
+struct Broker {
+    node: Node,
+    _dir: TestDir,
+}
+
+impl Broker {
+    fn start() -> Broker {
+        let dir = TestDir::new();
+        Broker { node: Node::start(&dir.data()), _dir: dir }
+    }
+
+    /// Sends `VERB path [body]`. A user's password is the user's name, and the empty user sends no credentials.
+    fn send(&self, user: &str, headers: &str, request: &str) -> (u16, Value) {
+        let mut words = request.splitn(3, ' ');
+        let (verb, path, body) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap_or(""));
+        let mut head = format!("{verb} {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n");
+        if !user.is_empty() {
+            head += &format!("Authorization: Basic {}\r\n", base64::write(format!("{user}:{user}").as_bytes()));
+        }
+        let mut stream = TcpStream::connect(self.node.http).unwrap();
+        stream.set_read_timeout(Some(LONG)).unwrap();
+        stream.write_all(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes()).unwrap();
+        let mut text = String::new();
+        stream.read_to_string(&mut text).unwrap();
+        let body = text.split_once("\r\n\r\n").unwrap().1;
+        (text[9..12].parse().unwrap(), if body.is_empty() { Value::Null } else { serde_json::from_str(body).unwrap() })
+    }
+
+    fn status(&self, user: &str, request: &str) -> u16 {
+        self.send(user, JSON, request).0
+    }
+
+    fn ok(&self, request: &str) -> Value {
+        let (status, answer) = self.send("guest", JSON, request);
+        assert!(status < 300, "{request}: {status} {answer}");
+        answer
+    }
+
+    fn add_user(&self, name: &str, tag: &str, permission: &str) {
+        self.ok(&format!("PUT /v1/users/{name} {}", json!({ "password": name, "tags": [tag] })));
+        self.ok(&format!("PUT /v1/permissions/{name} {permission}"));
+    }
+
+    /// Returns the answer, and how far the request raised the process's memory.
+    fn measured(&self, request: &str) -> (Value, u64) {
+        std::fs::write(format!("/proc/{}/clear_refs", self.node.pid()), "5").unwrap();
+        let before = self.node.resident_bytes();
+        let answer = self.ok(request);
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.node.pid())).unwrap();
+        let peak_kib: u64 = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap();
+        (answer, (peak_kib * 1024).saturating_sub(before))
+    }
+}
+
+/// Returns true if `found` has every field of `expected`. Arrays must have the same length.
+fn contains(found: &Value, expected: &Value) -> bool {
+    match (found, expected) {
+        (Value::Object(found), Value::Object(expected)) => {
+            expected.iter().all(|(name, value)| found.get(name).is_some_and(|found| contains(found, value)))
+        }
+        (Value::Array(found), Value::Array(expected)) => {
+            found.len() == expected.len() && found.iter().zip(expected).all(|(found, value)| contains(found, value))
+        }
+        _ => found == expected,
+    }
+}
+
+/// Finds the documented operation of a request.
+fn operation<'a>(document: &'a Value, request: &str) -> &'a Value {
+    let mut words = request.split([' ', '?']);
+    let (verb, path) = (words.next().unwrap().to_lowercase(), words.next().unwrap());
+    let fits = |template: &str| {
+        template.split('/').count() == path.split('/').count()
+            && template.split('/').zip(path.split('/')).all(|(part, given)| part.starts_with('{') || part == given)
+    };
+    &document["paths"].as_object().unwrap().iter().find(|(template, _)| fits(template)).unwrap().1[verb]
+}
+
+#[test]
+fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
+    const WEAKEST_FIRST: [&str; 6] = ["", "untagged", "outsider", "management", "policymaker", "guest"];
+    let broker = Broker::start();
+    broker.add_user("untagged", "sales", EVERYTHING);
+    broker.add_user("outsider", "management", r#"{"configure":"","write":"","read":""}"#);
+    broker.add_user("management", "management", EVERYTHING);
+    broker.add_user("policymaker", "policymaker", EVERYTHING);
+    let mut producer = Client::connect(broker.node.kafka);
+    producer.make_topic("log");
+    producer.produce("log", &[b"zero", b"one", b"\xff"]);
+    let mut consumer = AmqpClient::connect(broker.node.amqp());
+    consumer.declare("busy");
+    consumer.consume("busy", false);
+    let connection = broker.ok("GET /v1/connections?protocol=amqp")["connections"][0]["id"].to_string();
+
+    let document = broker.ok("GET /v1/openapi.json");
+    let (mut succeeded, mut binding) = (BTreeSet::new(), String::new());
+    for line in include_str!("testdata/v1.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let line = line.replace("CONNECTION", &connection).replace("BINDING", &binding);
+        let [user, request, status, expected] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
+            panic!("{line}")
+        };
+        for weaker in WEAKEST_FIRST.into_iter().take_while(|weaker| *weaker != user && status.starts_with('2')) {
+            let refusals: &[u16] = match weaker {
+                "" => &[401],
+                "untagged" => &[403],
+                // An object that a user may not see does not exist for that user.
+                _ => &[403, 404],
+            };
+            assert!(refusals.contains(&broker.status(weaker, request)), "{weaker:?} may {request}");
+        }
+        let (found, answer) = broker.send(user, JSON, request);
+        assert_eq!(found.to_string(), status, "{request}: {answer}");
+        assert!(expected.is_empty() || contains(&answer, &expected.parse().unwrap()), "{request}: {answer}");
+        let operation = operation(&document, request);
+        if found < 300 {
+            succeeded.insert(operation["operationId"].to_string());
+            let schema_of = |part: &Value| part["content"]["application/json"]["schema"].clone();
+            if operation["responses"][status].as_object().unwrap().contains_key("content") {
+                schema::check(&document, &schema_of(&operation["responses"][status]), &answer);
+            }
+            if let Some(body) = request.splitn(3, ' ').nth(2) {
+                schema::check(&document, &schema_of(&operation["requestBody"]), &body.parse().unwrap());
+            }
+        }
+        binding = answer["id"].as_str().map_or(binding, str::to_owned);
+    }
+    for operation in document["paths"].as_object().unwrap().values().flat_map(|at| at.as_object().unwrap().values()) {
+        let id = operation["operationId"].to_string();
+        assert!(operation["security"] == json!([]) || succeeded.contains(&id), "the script lacks {id}");
+    }
+}
+
+#[test]
+fn a_foreign_page_changes_nothing_and_a_foreign_host_reads_nothing() {
+    let broker = Broker::start();
+    for api in ["api", "v1"] {
+        let import =
+            format!("POST /{api}/definitions {}", json!({ "users": [{ "name": api, "password": "x", "tags": "" }] }));
+        for (headers, status) in [
+            ("Host: localhost\r\nContent-Type: text/plain", 415),
+            ("Host: localhost\r\nContent-Type: text/plain; application/json", 415),
+            ("Host: localhost", 415),
+            (&format!("{JSON}\r\nOrigin: http://localhost:8000"), 403),
+            (&format!("{JSON}\r\nOrigin: null"), 403),
+            (&format!("{JSON}\r\nSec-Fetch-Site: same-site"), 403),
+            ("Host: rebound.example\r\nOrigin: http://rebound.example\r\nContent-Type: application/json", 403),
+        ] {
+            assert_eq!(broker.send("guest", headers, &import).0, status, "{api}: {headers}");
+        }
+        assert_eq!(broker.status("guest", &format!("GET /v1/users/{api}")), 404);
+        let own = "Host: [::1]:7\r\nOrigin: http://[::1]:7\r\nContent-Type: application/json; charset=utf-8";
+        assert!(broker.send("guest", own, &import).0 < 300);
+        let delete = format!("DELETE /{api}/users/{api}");
+        assert_eq!(broker.send("guest", "Host: localhost\r\nOrigin: http://other.example", &delete).0, 403);
+        assert_eq!(broker.send("guest", "Host: localhost", &delete).0, 204);
+    }
+    assert_eq!(broker.send("", "Host: 127.0.0.1.rebound.example", "GET /v1/topics").0, 403);
+    assert_eq!(broker.send("guest", "Sec-Fetch-Site: cross-site", "GET /api/aliveness-test/%2F").0, 401);
+}
+
+#[test]
+fn a_page_of_queues_does_not_build_the_other_rows() {
+    const QUEUES: usize = 20_000;
+    let broker = Broker::start();
+    let mut client = AmqpClient::connect(broker.node.amqp());
+    for number in 1..QUEUES {
+        let queue = format!("q{number:05}").as_str().into();
+        client.say(1, QueueDeclare { queue, nowait: true, ..QueueDeclare::default() });
+    }
+    client.declare("q00000");
+    client.publish("q12345", b"one");
+    // The first request pays for the password check and for loading code.
+    broker.ok("GET /api/queues/%2F/q00000");
+    for (request, rows, first) in [
+        ("GET /v1/queues?limit=10", "queues", "q00000"),
+        ("GET /v1/queues?limit=10&sort=ready&descending=true", "queues", "q12345"),
+        ("GET /v1/queues?limit=10&contains=q199&descending=true", "queues", "q19999"),
+        ("GET /api/queues?page=3&page_size=10", "items", "q00020"),
+        ("GET /api/queues?page=1&page_size=10&sort=messages&sort_reverse=true", "items", "q12345"),
+    ] {
+        let (page, grown_bytes) = broker.measured(request);
+        assert_eq!((page[rows].as_array().unwrap().len(), &page[rows][0]["name"]), (10, &json!(first)), "{request}");
+        assert_eq!(*page.get("total").unwrap_or(&page["total_count"]), QUEUES);
+        // One row takes more than 1,000 bytes.
+        assert!(grown_bytes < 250 * QUEUES as u64, "{request} took {grown_bytes} bytes");
+    }
+}
+
+#[test]
+fn users_see_and_close_their_own_connections_and_only_stronger_tags_reach_others() {
+    let broker = Broker::start();
+    broker.add_user("ann", "management", EVERYTHING);
+    broker.add_user("monitor", "monitoring", EVERYTHING);
+    let mut clients = ["guest", "ann"].map(|user| AmqpClient::open(broker.node.amqp(), user, user).0);
+    for client in &mut clients {
+        client.ask(1, ChannelOpen::default());
+    }
+    for (user, count) in [("ann", 1), ("monitor", 2), ("guest", 2)] {
+        for list in ["connections", "channels", "vhosts/%2F/connections"] {
+            let (_, rows) = broker.send(user, JSON, &format!("GET /api/{list}"));
+            assert_eq!(rows.as_array().unwrap().len(), count, "{list} of {user}");
+        }
+    }
+    let rows = broker.ok("GET /api/connections?sort=user");
+    let [close_ann, close_guest] = [0, 1].map(|at| {
+        let name = rows[at]["name"].as_str().unwrap().replace(' ', "%20").replace('>', "%3E");
+        format!("DELETE /api/connections/{name}")
+    });
+    assert_eq!([broker.status("ann", &close_guest), broker.status("monitor", &close_guest)], [404, 401]);
+    assert_eq!(broker.status("ann", &close_ann), 204);
+    assert!(format!("{:?}", clients[1].hear()).contains("CONNECTION_FORCED"));
+    clients[0].declare("still-open");
+}
+
+#[test]
+fn a_get_is_bounded_in_bytes_and_consumes_only_the_messages_of_its_answer() {
+    const MESSAGES: usize = 120;
+    let broker = Broker::start();
+    let mut client = AmqpClient::connect(broker.node.amqp());
+    client.declare("q");
+    (0..MESSAGES).for_each(|number| client.publish("q", (format!("{number:04}") + &"x".repeat(100_000)).as_bytes()));
+    let mut numbers = Vec::new();
+    while numbers.len() < MESSAGES {
+        let answer = broker.ok(r#"POST /api/queues/%2F/q/get {"count":400,"ackmode":"ack_requeue_false"}"#);
+        let rows = answer.as_array().unwrap();
+        assert!((1..=84).contains(&rows.len()), "{} messages in 8 MiB", rows.len());
+        numbers.extend(rows.iter().map(|row| row["payload"].as_str().unwrap()[..4].parse::<usize>().unwrap()));
+        let queue = broker.ok("GET /v1/queues/q");
+        let expected = json!({ "ready": MESSAGES - numbers.len(), "traffic": { "acked": numbers.len() } });
+        assert!(contains(&queue, &expected), "{queue}");
+    }
+    assert_eq!(numbers, Vec::from_iter(0..MESSAGES));
+}
+
+#[test]
+fn concurrent_changes_of_one_record_all_hold() {
+    let broker = &Broker::start();
+    for user in (0..20).map(|number| format!("ann{number}")) {
+        broker.ok(&format!(r#"PUT /api/users/{user} {{"password_hash":"","tags":""}}"#));
+        std::thread::scope(|threads| {
+            for request in [
+                format!("PUT /api/permissions/%2F/{user} {EVERYTHING}"),
+                format!(r#"PUT /api/topic-permissions/%2F/{user} {{"exchange":"amq.topic","write":"a","read":"a"}}"#),
+                format!(r#"PUT /api/user-limits/{user}/max-connections {{"value":3}}"#),
+                format!(r#"PUT /api/users/{user} {{"tags":"monitoring"}}"#),
+            ] {
+                threads.spawn(move || broker.ok(&request));
+            }
+        });
+        assert_eq!(broker.ok(&format!("GET /v1/permissions?user={user}"))["total"], 1);
+        assert_eq!(broker.ok(&format!("GET /v1/key-permissions?user={user}"))["total"], 1);
+        let expected = json!({ "name": user, "tags": ["monitoring"], "limits": { "connections_max": 3 } });
+        assert_eq!(broker.ok(&format!("GET /v1/users/{user}")), expected);
+    }
+}
+
+#[test]
+fn a_binding_has_rabbitmqs_properties_key_and_is_found_with_either_encoding() {
+    const BETWEEN: &str = "/api/bindings/%2F/e/amq.topic/q/q";
+    let broker = Broker::start();
+    broker.ok("PUT /v1/queues/q");
+    for (key, properties_key) in [("a.#", "a.%23"), ("a b/*", "a+b%2F%2A"), ("~", "%7E"), ("", "~")] {
+        for segment in [properties_key.to_owned(), properties_key.replace('%', "%25").replace('+', "%2B")] {
+            broker.ok(&format!("POST {BETWEEN} {}", json!({ "routing_key": key })));
+            assert_eq!(broker.ok(&format!("GET {BETWEEN}/{segment}"))["properties_key"], properties_key);
+            broker.ok(&format!("DELETE {BETWEEN}/{segment}"));
+            assert_eq!(broker.ok(&format!("GET {BETWEEN}")), json!([]));
+        }
+    }
+}
+
+#[test]
+fn definitions_carry_limits_and_passwords_and_name_the_skipped_parts() {
+    let (source, target) = (Broker::start(), Broker::start());
+    let limits = json!({ "max-connections": 7, "max-queues": 9 });
+    let document = json!({
+        "users": [{ "name": "ann", "password": "ann", "tags": "management", "limits": { "max-connections": 2 } }],
+        "vhosts": [{ "name": "shop" }],
+        "parameters": [
+            { "component": "vhost-limits", "vhost": "shop", "name": "limits", "value": limits },
+            { "component": "shovel", "vhost": "shop", "name": "move", "value": {} },
+        ],
+        "global_parameters": [{ "name": "cluster_name", "value": "old" }],
+    });
+    let skipped = json!(["global_parameters", "limit max-queues of \"shop\"", "shovel parameter \"move\""]);
+    assert_eq!(source.ok(&format!("POST /v1/definitions {document}"))["skipped"], skipped);
+
+    let exported = source.ok("GET /api/definitions");
+    let ann = &exported["users"][0];
+    assert_eq!((ann.get("password_hash"), ann.get("hashing_algorithm")), (None, None), "RabbitMQ cannot use these");
+    assert!(exported["polylog_note"].as_str().unwrap().contains("RabbitMQ cannot verify"));
+    target.ok(&format!("POST /api/definitions {exported}"));
+    assert_eq!(target.ok("GET /api/vhost-limits"), json!([{ "vhost": "shop", "value": { "max-connections": 7 } }]));
+    assert_eq!(target.send("ann", JSON, "GET /v1/whoami").1["limits"]["connections_max"], 2);
+}

@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Bindings: the links from a route to a queue or to another route.
+//!
+//! Every queue has an implicit binding from the default route. Lists include these bindings.
+//!
+//! Owns: the operations on bindings, and a binding's id. Must not know: the meaning of a binding's arguments.
+
+use super::dialect::QueueChange;
+use super::error::optional;
+use super::listing::{Key, Row, Selector};
+use super::messages::Payload;
+use super::routes::declare_built_ins;
+use super::{Admin, AdminError, Fields, Page, Query, Result, Scope};
+use crate::api::shape::{objects, requests, words};
+use bytes::Bytes;
+use kernel::auth::{self, Action, Resource, Verdict};
+use kernel::queue::BindTo;
+use kernel::survey::{BindingFigures, Survey};
+use model::base64;
+use sha2::{Digest, Sha256};
+
+words! {
+    /// The kind of object that a binding leads to.
+    DestinationKind {
+        /// A queue, or a topic if no queue has the name.
+        Queue = "queue",
+        /// Another route.
+        Route = "route",
+    }
+}
+
+objects! {
+    /// A binding.
+    Binding {
+        /// The namespace.
+        namespace: String,
+        /// A hash of destination, key and arguments, unique among the bindings of the source.
+        id: String,
+        /// The route from which messages come.
+        source: String,
+        /// The name of the destination.
+        destination: String,
+        /// The kind of the destination.
+        destination_type: DestinationKind,
+        /// The key or pattern that messages must match; base64 if the key is not UTF-8.
+        key: String,
+        /// The arguments, such as the headers that messages must match.
+        arguments: Fields,
+    }
+}
+
+requests! {
+    /// Creates a binding, unless the same binding exists.
+    NewBinding {
+        /// The name of the destination.
+        destination: String,
+        /// The kind of the destination. The default is `queue`.
+        destination_type: Option<DestinationKind>,
+        /// The key or pattern that messages must match. The default is empty.
+        key: Option<String>,
+        /// The arguments, such as the headers that messages must match.
+        arguments: Option<Fields>,
+    }
+}
+
+impl Row for Binding {
+    const PLURAL: &'static str = "bindings";
+}
+
+/// Narrows a search to the bindings with these ends.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Ends<'a> {
+    pub source: Option<&'a str>,
+    pub destination: Option<(DestinationKind, &'a str)>,
+}
+
+impl DestinationKind {
+    fn named(self, name: &str) -> BindTo {
+        match self {
+            DestinationKind::Queue => BindTo::Queue(name.into()),
+            DestinationKind::Route => BindTo::Topic(name.into()),
+        }
+    }
+}
+
+impl Admin {
+    /// Lists bindings by source, destination and key. The query's filter tests the source.
+    pub async fn bindings(&self, namespace: Option<&str>, ends: Ends<'_>, query: &Query) -> Result<Page<Binding>> {
+        let scopes = self.enter_each(namespace)?;
+        let mut selector = Selector::new(query)?;
+        for scope in &scopes {
+            let offer = |binding: BindingFigures| {
+                let key = String::from_utf8_lossy(&binding.key);
+                let detail = [destination(&binding).1, &key, &id(&binding)].join("\0");
+                selector.offer(
+                    Key { detail: &detail, ..Key::within(&scope.name, &binding.source.clone()) },
+                    (scope, binding),
+                );
+            };
+            declare_built_ins(scope).await?;
+            match each_binding(scope, ends, offer).await {
+                // In a search across namespaces, most namespaces lack the named queue or route.
+                result if namespace.is_none() => optional(result).map(drop)?,
+                result => result?,
+            }
+        }
+        Ok(selector.finish().map(|(scope, binding)| row(scope, &binding)))
+    }
+
+    pub async fn bind(&self, namespace: &str, source: &str, new: &NewBinding) -> Result<Binding> {
+        let scope = self.enter(namespace)?;
+        let binding = BindingFigures {
+            source: source.into(),
+            destination: new.destination_type.unwrap_or(DestinationKind::Queue).named(&new.destination),
+            key: new.key.as_deref().unwrap_or_default().as_bytes().into(),
+            arguments: new
+                .arguments
+                .as_ref()
+                .map(|fields| scope.dialect().encode_arguments(fields))
+                .transpose()?
+                .unwrap_or_default(),
+        };
+        self.apply(namespace, QueueChange::Bind(&binding)).await?;
+        Ok(row(&scope, &binding))
+    }
+
+    /// Removes a binding by its id, because JSON cannot reproduce the exact types of the stored arguments.
+    pub async fn unbind(&self, namespace: &str, ends: Ends<'_>, binding_id: &str) -> Result<()> {
+        let mut found = None;
+        let find = |binding| {
+            if id(&binding) == binding_id {
+                found = Some(binding);
+            }
+        };
+        each_binding(&self.enter(namespace)?, ends, find).await?;
+        let binding = found.ok_or_else(|| AdminError::not_found("binding", binding_id))?;
+        self.apply(namespace, QueueChange::Unbind(&binding)).await
+    }
+}
+
+async fn each_binding(scope: &Scope, ends: Ends<'_>, mut visit: impl FnMut(BindingFigures)) -> Result<()> {
+    if let Some((kind, name)) = ends.destination {
+        let mut bindings = scope.survey(Survey::BindingsTo { destination: kind.named(name) }).await?.bindings;
+        let queue = Resource::Queue { namespace: scope.ctx.namespace, name };
+        let verdict = auth::decide(&scope.ctx.principal, scope.ctx.namespace, queue, Action::Describe);
+        bindings.extend((kind == DestinationKind::Queue && verdict == Verdict::Allow).then(|| implicit(name)));
+        bindings.retain(|binding| ends.source.is_none_or(|source| source == &*binding.source));
+        bindings.into_iter().for_each(visit);
+        return Ok(());
+    }
+    each_from(scope, ends.source.unwrap_or_default(), &mut visit).await?;
+    let mut routes = scope.routes();
+    while ends.source.is_none()
+        && let Some(piece) = routes.next().await?
+    {
+        for route in piece {
+            optional(each_from(scope, &route.name, &mut visit).await)?;
+        }
+    }
+    Ok(())
+}
+
+async fn each_from(scope: &Scope, source: &str, visit: &mut impl FnMut(BindingFigures)) -> Result<()> {
+    if source.is_empty() {
+        return scope.index_queues(None, |name, _| visit(implicit(name))).await;
+    }
+    let mut behind = None;
+    loop {
+        let piece = scope.survey(Survey::Bindings { topic: source.into(), behind }).await?;
+        piece.bindings.into_iter().for_each(&mut *visit);
+        behind = piece.bindings_behind;
+        if behind.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+fn implicit(queue: &str) -> BindingFigures {
+    BindingFigures {
+        source: "".into(),
+        destination: BindTo::Queue(queue.into()),
+        key: queue.as_bytes().into(),
+        arguments: Bytes::new(),
+    }
+}
+
+fn destination(binding: &BindingFigures) -> (DestinationKind, &str) {
+    match &binding.destination {
+        BindTo::Queue(name) => (DestinationKind::Queue, name),
+        BindTo::Topic(name) => (DestinationKind::Route, name),
+    }
+}
+
+fn id(binding: &BindingFigures) -> String {
+    let (kind, name) = destination(binding);
+    let mut hash = Sha256::new().chain_update([kind as u8]);
+    for part in [name.as_bytes(), &binding.key, &binding.arguments] {
+        hash.update((part.len() as u32).to_le_bytes());
+        hash.update(part);
+    }
+    base64::write_id(&hash.finalize()[..16])
+}
+
+fn row(scope: &Scope, binding: &BindingFigures) -> Binding {
+    let (destination_type, name) = destination(binding);
+    Binding {
+        namespace: scope.name.to_string(),
+        id: id(binding),
+        source: binding.source.to_string(),
+        destination: name.to_owned(),
+        destination_type,
+        key: Payload::whole(&binding.key).data,
+        arguments: scope.dialect().decode_arguments(&binding.arguments),
+    }
+}

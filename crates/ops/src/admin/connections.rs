@@ -1,0 +1,270 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Client connections of all protocols, and the consumers of queues.
+//!
+//! A user sees and closes the user's own connections. A monitoring user sees all connections, and an administrator
+//! closes any connection.
+//!
+//! Owns: these rules. Must not know: how a protocol reports or closes a connection.
+
+use super::listing::{Key, Row, Selector};
+use super::{Admin, AdminError, Fields, Page, Query, Result, Right, Scope, queues};
+use crate::api::shape::objects;
+use contract::view::ConnectionView;
+use kernel::survey::{ConsumerFigures, QueueMeasure};
+use model::NamespaceId;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+objects! {
+    /// A client connection.
+    Connection {
+        /// A number that is unique until the node restarts.
+        id: u64,
+        /// Both addresses, as `peer -> local`.
+        name: String,
+        /// The protocol, such as `kafka` or `amqp`.
+        protocol: String,
+        /// The name of the listener that accepted the connection.
+        listener: String,
+        /// The namespace.
+        namespace: String,
+        /// The user; null for a client without a login.
+        user: Option<String>,
+        /// The login mechanism.
+        mechanism: String,
+        /// The client's address.
+        peer: Address,
+        /// The node's address.
+        local: Address,
+        /// The connection uses TLS.
+        tls: bool,
+        /// The start of the connection, in milliseconds since 1970.
+        connected_at_ms: u64,
+        /// The node has stopped reading the client's publishes.
+        blocked: bool,
+        /// The name that the client gave itself.
+        client_name: String,
+        /// The client's description of itself.
+        client_properties: Fields,
+        /// Negotiated values, such as `heartbeat_s`.
+        tuning: BTreeMap<String, u64>,
+        /// The open channels, if the protocol has channels.
+        channels: Vec<Channel>,
+    }
+
+    /// One end of a connection.
+    Address {
+        /// The IP address.
+        host: String,
+        /// The TCP port.
+        port: u16,
+    }
+
+    /// A channel of a connection.
+    Channel {
+        /// The number within the connection.
+        number: u16,
+        /// The broker confirms publishes.
+        confirming: bool,
+        /// The channel uses transactions.
+        transactional: bool,
+        /// The number of consumers.
+        consumers: u64,
+        /// Deliveries that the client has not settled.
+        unacknowledged: u64,
+        /// Publishes that the broker has not confirmed.
+        unconfirmed: u64,
+        /// The limit of unsettled deliveries for each new consumer; 0 means no limit.
+        prefetch: u16,
+        /// The limit of unsettled deliveries for the whole channel; 0 means no limit.
+        shared_prefetch: u16,
+    }
+
+    /// A consumer of a queue.
+    Consumer {
+        /// The namespace.
+        namespace: String,
+        /// The queue.
+        queue: String,
+        /// The consumer's name within its channel.
+        tag: String,
+        /// The client; null if the user may not see the connection.
+        client: Option<ConsumerClient>,
+        /// The consumer acknowledges its deliveries.
+        acknowledges: bool,
+        /// The consumer excludes other consumers.
+        exclusive: bool,
+        /// False while another consumer is the queue's single active consumer.
+        active: bool,
+        /// The limit of unsettled deliveries.
+        prefetch: Option<u32>,
+        /// Deliveries that the consumer has not settled.
+        unacknowledged: u32,
+    }
+
+    /// The connection and the channel of a consumer.
+    ConsumerClient {
+        /// The connection's id.
+        connection_id: u64,
+        /// The connection's name.
+        connection_name: String,
+        /// The channel's number.
+        channel: u16,
+        /// The connection's user.
+        user: Option<String>,
+        /// The client's address.
+        peer: Address,
+    }
+}
+
+impl Row for Connection {
+    const PLURAL: &'static str = "connections";
+}
+
+impl Row for Consumer {
+    const PLURAL: &'static str = "consumers";
+}
+
+impl From<SocketAddr> for Address {
+    fn from(address: SocketAddr) -> Address {
+        Address { host: address.ip().to_canonical().to_string(), port: address.port() }
+    }
+}
+
+impl Admin {
+    pub async fn connections(
+        &self,
+        namespace: Option<&str>,
+        protocol: Option<&str>,
+        query: &Query,
+    ) -> Result<Page<Connection>> {
+        self.require(Right::Manage)?;
+        namespace.map(|name| self.namespace(name)).transpose()?;
+        let names = self.namespace_names();
+        let mut selector = Selector::new(query)?;
+        for view in self.host.connections().await {
+            let Some(home) = names.get(&view.namespace) else { continue };
+            let is_wanted =
+                namespace.is_none_or(|only| only == &**home) && protocol.is_none_or(|only| only == view.protocol);
+            if is_wanted && self.may_see(&view) {
+                selector.offer(Key::within(home, &view.name()), view);
+            }
+        }
+        Ok(selector.finish_with(|key, view| row(key.namespace, view)))
+    }
+
+    pub async fn connection(&self, id: u64) -> Result<Connection> {
+        let view = self.view(id).await?;
+        Ok(row(self.namespace_names().get(&view.namespace).map_or("", |name| name), view))
+    }
+
+    /// Asks a connection to close. The client sees `reason` if its protocol can carry a reason.
+    pub async fn close_connection(&self, id: u64, reason: &str) -> Result<()> {
+        let view = self.view(id).await?;
+        if view.user != self.user {
+            self.require(Right::Administer)?;
+        }
+        self.host.close_connection(view.holder, reason);
+        Ok(())
+    }
+
+    /// Lists the first 1,000 consumers of each queue, or of one queue. The query's filter tests the queue's name.
+    pub async fn consumers(
+        &self,
+        namespace: Option<&str>,
+        queue: Option<&str>,
+        query: &Query,
+    ) -> Result<Page<Consumer>> {
+        let mut selector = Selector::new(query)?;
+        for scope in self.enter_each(namespace)? {
+            let names = match queue {
+                Some(queue) => vec![queue.to_owned()],
+                None => consumed_queues(&scope).await?,
+            };
+            for name in names {
+                let Some(figures) = queues::figures(&scope, &name).await? else { continue };
+                for consumer in figures.consumers {
+                    let detail = format!("{:020}{:020}", consumer.holder.0, consumer.consumer.0);
+                    selector.offer(Key { detail: &detail, ..Key::within(&scope.name, &name) }, consumer);
+                }
+            }
+        }
+        let views: BTreeMap<_, _> = self.host.connections().await.into_iter().map(|view| (view.holder, view)).collect();
+        Ok(selector.finish_with(|key, consumer| self.consumer_row(key, &consumer, views.get(&consumer.holder))))
+    }
+
+    fn may_see(&self, view: &ConnectionView) -> bool {
+        view.user == self.user || self.has(Right::Monitor)
+    }
+
+    async fn view(&self, id: u64) -> Result<ConnectionView> {
+        self.require(Right::Manage)?;
+        let found = self.host.connections().await.into_iter().find(|view| view.holder.0 == id && self.may_see(view));
+        found.ok_or_else(|| AdminError::not_found("connection", &id.to_string()))
+    }
+
+    fn namespace_names(&self) -> BTreeMap<NamespaceId, Arc<str>> {
+        self.host.catalog().access.namespaces().map(|(name, namespace)| (namespace.id, name.clone())).collect()
+    }
+
+    fn consumer_row(&self, key: Key<'_>, figures: &ConsumerFigures, view: Option<&ConnectionView>) -> Consumer {
+        let consumer = view.and_then(|view| view.client.consumers.iter().find(|known| known.id == figures.consumer));
+        let client = view.filter(|view| self.may_see(view)).zip(consumer).map(|(view, consumer)| ConsumerClient {
+            connection_id: view.holder.0,
+            connection_name: view.name(),
+            channel: consumer.channel,
+            user: view.user.as_deref().map(str::to_owned),
+            peer: view.peer.into(),
+        });
+        Consumer {
+            namespace: key.namespace.to_owned(),
+            queue: key.name.to_owned(),
+            tag: consumer.map(|consumer| consumer.tag.clone()).unwrap_or_default(),
+            client,
+            acknowledges: !figures.no_ack,
+            exclusive: figures.exclusive,
+            active: figures.is_active,
+            prefetch: figures.records_max,
+            unacknowledged: figures.leases,
+        }
+    }
+}
+
+async fn consumed_queues(scope: &Scope) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    let keep = |name: &str, count| names.extend((count > 0).then(|| name.to_owned()));
+    scope.index_queues(Some(QueueMeasure::Consumers), keep).await?;
+    Ok(names)
+}
+
+fn row(namespace: &str, view: ConnectionView) -> Connection {
+    let channels = view.client.channels.iter().map(|channel| Channel {
+        number: channel.number,
+        confirming: channel.is_confirming,
+        transactional: channel.is_transactional,
+        consumers: channel.consumers as u64,
+        unacknowledged: channel.unacked as u64,
+        unconfirmed: channel.unconfirmed as u64,
+        prefetch: channel.prefetch,
+        shared_prefetch: channel.shared_prefetch,
+    });
+    Connection {
+        id: view.holder.0,
+        name: view.name(),
+        protocol: view.protocol.to_owned(),
+        listener: view.listener.to_string(),
+        namespace: namespace.to_owned(),
+        user: view.user.as_deref().map(str::to_owned),
+        mechanism: view.client.mechanism,
+        peer: view.peer.into(),
+        local: view.local.into(),
+        tls: view.is_tls,
+        connected_at_ms: view.since_ms,
+        blocked: view.client.is_blocked,
+        client_name: view.client.name,
+        client_properties: view.client.properties,
+        tuning: view.client.tuning.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect(),
+        channels: channels.collect(),
+    }
+}

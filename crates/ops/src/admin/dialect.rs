@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The knowledge that administration borrows from the protocol heads.
+//!
+//! Operators write settings in the words of their clients, such as `x-max-length` or `retention.ms`. The head that
+//! defines a word also validates the word, so an operator and a client meet the same rules.
+//!
+//! Owns: the traits. Must not know: which head implements a trait.
+
+use super::groups::{GroupAnswer, GroupSummary};
+use super::host::Pending;
+use super::policies::{AppliedPolicies, Policy, PolicyKind};
+use super::queues::NewQueue;
+use super::routes::NewRoute;
+use super::{Fields, Result, Scope};
+use bytes::Bytes;
+use kernel::Command;
+use kernel::catalog::Topic;
+use kernel::command::TopicSettings;
+use kernel::queue::{Delivery, Queue, QueueSettings, Route, RoutedTopic, RoutedTopicSettings};
+use kernel::survey::BindingFigures;
+use model::TopicId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A change of the queues, routes or bindings of one namespace.
+pub enum QueueChange<'a> {
+    DeclareQueue { name: &'a str, queue: &'a NewQueue },
+    DeleteQueue { name: &'a str, if_unused: bool, if_empty: bool },
+    PurgeQueue { name: &'a str },
+    DeclareRoute { name: &'a str, route: &'a NewRoute },
+    DeleteRoute { name: &'a str, if_unused: bool },
+    Bind(&'a BindingFigures),
+    Unbind(&'a BindingFigures),
+}
+
+/// A queue, a stream or a route as its client declared the object.
+pub struct Declaration {
+    pub type_name: String,
+    pub arguments: Fields,
+    pub policies: AppliedPolicies,
+}
+
+/// A message with its address.
+pub struct Envelope {
+    pub route: String,
+    pub key: String,
+    pub properties: Fields,
+    pub body: Bytes,
+}
+
+/// The words for queues, routes, bindings, messages and policies in one namespace.
+pub trait QueueDialect: Send + Sync {
+    /// Returns the name under which permissions match the default route, whose own name is empty.
+    fn default_route_alias(&self) -> &'static str;
+
+    /// Returns the commands that declare the routes that clients expect in every namespace.
+    fn built_in_routes(&self) -> Vec<Command>;
+
+    /// Validates the change and sends its commands through `scope`.
+    fn apply<'a>(&'a self, scope: &'a Scope, change: QueueChange<'a>) -> Pending<'a, Result<()>>;
+
+    fn describe_queue(&self, queue: &Queue) -> Declaration;
+
+    fn describe_stream(&self, stream: &Topic) -> Declaration;
+
+    fn describe_route(&self, route: &RoutedTopic) -> Declaration;
+
+    /// Returns a binding's arguments in the form that the kernel stores.
+    fn encode_arguments(&self, arguments: &Fields) -> Result<Bytes>;
+
+    fn decode_arguments(&self, stored: &Bytes) -> Fields;
+
+    fn encode_message(&self, scope: &Scope, envelope: Envelope) -> Result<Route>;
+
+    /// Returns `None` for a record that cannot be read.
+    fn decode_message(&self, delivery: &Delivery) -> Option<Envelope>;
+
+    /// Returns the key under which the namespace's settings store a policy. The key ends with `name`.
+    fn policy_key(&self, kind: PolicyKind, name: &str) -> String;
+
+    /// Validates a policy and returns the value to store.
+    fn encode_policy(&self, policy: &Policy) -> Result<String>;
+
+    fn stored_policies(&self, scope: &Scope, kind: PolicyKind) -> Vec<Policy>;
+
+    /// Returns the settings that the policies demand, or `None` if the queue already has these settings.
+    fn renewed_queue(&self, queue: &Queue) -> Option<QueueSettings>;
+
+    fn renewed_stream(&self, stream: &Topic) -> Option<TopicSettings>;
+
+    fn renewed_route(&self, route: &RoutedTopic) -> Option<RoutedTopicSettings>;
+}
+
+/// New values of topic settings by name. `None` restores the default.
+pub type SettingChanges = BTreeMap<String, Option<String>>;
+
+/// A group's committed offsets: topic, partition number, offset.
+pub type Commits = Vec<(TopicId, u32, u64)>;
+
+/// The words for topic settings, and the coordinator of consumer groups.
+pub trait LogDialect: Send + Sync {
+    fn default_partition_count(&self) -> u32;
+
+    /// Refuses a name that the clients of topics could not use.
+    fn check_topic_name(&self, scope: &Scope, name: &str) -> Result<()>;
+
+    /// Returns the settings after `changes`. `current` is `None` for a new topic.
+    fn topic_settings<'a>(
+        &'a self,
+        scope: &'a Scope,
+        current: Option<&'a TopicSettings>,
+        changes: &'a SettingChanges,
+    ) -> Pending<'a, Result<TopicSettings>>;
+
+    fn groups<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<Vec<GroupSummary>>>;
+
+    /// Returns a group with its members and without its offsets.
+    fn group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<GroupAnswer>>;
+
+    /// Returns the commits of each group. An unknown group has no commits.
+    fn commits<'a>(&'a self, scope: &'a Scope, ids: &'a [&'a str]) -> Pending<'a, Result<Vec<Result<Commits>>>>;
+
+    /// Commits offsets for a group without members.
+    fn commit<'a>(
+        &'a self,
+        scope: &'a Scope,
+        id: &'a str,
+        offsets: &'a [(Arc<Topic>, u32, u64)],
+    ) -> Pending<'a, Result<()>>;
+
+    fn delete_group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<()>>;
+}

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The services that administration needs from the running node.
+//!
+//! Owns: the traits. Must not know: how the node reaches a shard or a connection. A host checks no rights.
+
+use super::Result;
+use super::dialect::{LogDialect, QueueDialect};
+use contract::view::ConnectionView;
+use kernel::auth::facts::Namespace;
+use kernel::auth::registry::{Change, Changed};
+use kernel::{Catalog, Command, Ctx, Reply};
+use model::{HolderId, Now, ShardId};
+use std::pin::Pin;
+use std::sync::Arc;
+
+/// A boxed future. The box keeps the traits usable as objects, so no operation needs a type parameter.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The node's two administrative locks. A task that needs both takes `Policies` first.
+#[derive(Clone, Copy, Debug)]
+pub enum Lock {
+    /// Covers a policy change until every object follows the change.
+    Policies,
+    /// Covers one read-modify-write of a user, a namespace or a grant.
+    Registry,
+}
+
+pub trait Host: Send + Sync {
+    /// Returns the newest durable catalog.
+    fn catalog(&self) -> Arc<Catalog>;
+
+    fn now(&self) -> Now;
+
+    fn random_bytes(&self) -> [u8; 16];
+
+    /// Opens a link with the principal and the namespace of `ctx` and a holder of its own.
+    fn connect(&self, ctx: &Ctx) -> Box<dyn Link>;
+
+    /// Waits for the lock. Dropping the returned guard releases the lock.
+    fn lock(&self, lock: Lock) -> Pending<'_, Box<dyn Send + '_>>;
+
+    /// Applies all `changes` or none, provided that the `seen` facts still hold.
+    fn change_registry(&self, seen: Vec<Change>, changes: Vec<Change>) -> Pending<'_, Result<Vec<Changed>>>;
+
+    /// Derives the stored credentials of a password, away from the threads that serve clients.
+    fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>>;
+
+    /// Returns the open client connections of all protocols.
+    fn connections(&self) -> Pending<'_, Vec<ConnectionView>>;
+
+    fn close_connection(&self, holder: HolderId, reason: &str);
+
+    /// Returns the queue dialect under the current policies of `namespace`.
+    fn queue_dialect(&self, namespace: &Arc<Namespace>) -> Arc<dyn QueueDialect>;
+
+    fn log_dialect(&self) -> &dyn LogDialect;
+}
+
+/// A short-lived connection to the shards. A link's commands time out a few seconds after the link opened.
+pub trait Link: Send {
+    /// Returns one reply for each command, in the order of the commands.
+    fn ask<'a>(&'a mut self, commands: &'a [(ShardId, Command)]) -> Pending<'a, Result<Vec<Reply>>>;
+
+    /// Sends a command that has no reply.
+    fn tell(&self, shard: ShardId, command: Command);
+}

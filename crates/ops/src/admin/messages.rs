@@ -1,0 +1,347 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Single messages: publishing to a route, taking from a queue, reading from a topic.
+//!
+//! Owns: the bounds of an answer, and the moment at which taken messages are settled.
+//! Must not know: the meaning of a message's properties.
+//!
+//! Invariant: a take settles only the messages of a complete answer. A failed or abandoned take returns every message
+//! to its queue.
+
+use super::dialect::Envelope;
+use super::error::{denied, not_now};
+use super::host::Link;
+use super::{Admin, AdminError, Fields, Result, Scope, offsets, queues, topics};
+use crate::api::shape::{objects, requests, words};
+use bytes::Bytes;
+use kernel::command::{Isolation, Publish, Read};
+use kernel::error::PublishError;
+use kernel::queue::{How, QueueError, Route, Settle, TakenRecord};
+use kernel::{Command, Reply};
+use model::batch::{self, Header};
+use model::{Offset, ShardId, base64};
+
+/// An answer ends with the message that crosses this size.
+const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// An answer ends after this many messages.
+const MESSAGES_MAX: u64 = 10_000;
+/// A take answers with the messages collected after this time, well before its link times out.
+const TAKE_US_MAX: u64 = 2_000_000;
+const READ_BYTES_MAX: u32 = 1024 * 1024;
+/// A record shows this many headers. An empty header takes 2 stored bytes but about 100 bytes as a row.
+const HEADERS_MAX: usize = 100;
+
+words! {
+    /// The way in which JSON text carries bytes.
+    Encoding {
+        /// The text is the bytes in UTF-8.
+        Text = "string",
+        /// The text is the bytes in base64.
+        Base64 = "base64",
+    }
+
+    /// The fate of taken messages.
+    Settlement {
+        /// Return the messages to the queue, marked as redelivered.
+        Requeue = "requeue",
+        /// Delete the messages.
+        Ack = "ack",
+        /// Send the messages to the queue's dead letters, or delete them.
+        Reject = "reject",
+    }
+}
+
+objects! {
+    /// Bytes in JSON.
+    Payload {
+        /// The encoded bytes, possibly truncated.
+        data: String,
+        /// The encoding of `data`.
+        encoding: Encoding,
+        /// The size before truncation.
+        bytes: u64,
+    }
+
+    /// A message from a queue.
+    Message {
+        /// The route to which the message was published.
+        route: String,
+        /// The routing key.
+        key: String,
+        /// The queue has delivered the message before.
+        redelivered: bool,
+        /// The number of ready messages behind this message.
+        remaining: u64,
+        /// The AMQP properties, including `headers`.
+        properties: Fields,
+        /// The body.
+        payload: Payload,
+    }
+
+    /// Messages from the head of a queue.
+    Messages {
+        /// The messages in queue order.
+        messages: Vec<Message>,
+    }
+
+    /// The result of a publish.
+    Published {
+        /// At least one queue or topic took the message, and none refused it.
+        routed: bool,
+    }
+
+    /// A record from a topic.
+    Record {
+        /// The offset within the partition.
+        offset: u64,
+        /// Milliseconds since 1970.
+        timestamp_ms: i64,
+        /// The key.
+        key: Option<Payload>,
+        /// The value.
+        value: Option<Payload>,
+        /// The first 100 headers.
+        headers: Vec<RecordHeader>,
+    }
+
+    /// A header of a record.
+    RecordHeader {
+        /// The name.
+        name: String,
+        /// The value.
+        value: Option<Payload>,
+    }
+
+    /// Consecutive records of one partition.
+    Records {
+        /// The records in offset order.
+        records: Vec<Record>,
+        /// The offset at which to continue.
+        next_offset: u64,
+        /// The offset that the partition's next record will get.
+        end_offset: u64,
+    }
+}
+
+requests! {
+    /// A message to publish.
+    NewMessage {
+        /// The route. Without a route, the message goes to the queue that `key` names.
+        route: Option<String>,
+        /// The routing key. The default is empty.
+        key: Option<String>,
+        /// The AMQP properties, including `headers`.
+        properties: Option<Fields>,
+        /// The body.
+        payload: String,
+        /// The encoding of `payload`. The default is `string`.
+        encoding: Option<Encoding>,
+    }
+
+    /// Takes messages from the head of a queue. An answer ends early after 10,000 messages, 8 MiB or 2 seconds.
+    Take {
+        /// The largest number of messages. The default is 1.
+        count: Option<u64>,
+        /// The fate of the messages. The default is `requeue`.
+        settlement: Option<Settlement>,
+        /// The preferred encoding. A body that is not UTF-8 always comes as base64.
+        encoding: Option<Encoding>,
+        /// Truncates each body to this size.
+        payload_bytes_max: Option<u64>,
+    }
+}
+
+impl Payload {
+    pub(super) fn whole(bytes: &[u8]) -> Payload {
+        Payload::new(bytes, Encoding::Text, usize::MAX)
+    }
+
+    fn new(bytes: &[u8], preferred: Encoding, bytes_max: usize) -> Payload {
+        let (data, encoding) = match (std::str::from_utf8(bytes), preferred) {
+            (Ok(text), Encoding::Text) => (text[..text.floor_char_boundary(bytes_max)].to_owned(), Encoding::Text),
+            _ => (base64::write(&bytes[..bytes.len().min(bytes_max)]), Encoding::Base64),
+        };
+        Payload { data, encoding, bytes: bytes.len() as u64 }
+    }
+}
+
+/// A link that holds leases. Dropping the link returns every unsettled message to its queue.
+struct Leaseholder {
+    link: Box<dyn Link>,
+    shard: ShardId,
+}
+
+impl Leaseholder {
+    async fn take(&mut self, scope: &Scope, queue: &str) -> Result<Option<Box<TakenRecord>>> {
+        let command = [(self.shard, Command::Take { queue: queue.into(), no_ack: false })];
+        match self.link.ask(&command).await?.pop() {
+            Some(Reply::Taken(Err(QueueError::NoQueue))) if queues::stream(scope, queue).is_some() => {
+                Err(AdminError::invalid("a stream keeps its messages: read the records of its topic instead"))
+            }
+            Some(Reply::Taken(taken)) => Ok(taken?),
+            _ => Err(AdminError::wrong_reply()),
+        }
+    }
+}
+
+impl Drop for Leaseholder {
+    fn drop(&mut self) {
+        self.link.tell(self.shard, Command::Gone);
+    }
+}
+
+impl Admin {
+    pub async fn publish(&self, namespace: &str, message: NewMessage) -> Result<Published> {
+        let scope = self.enter_routing(namespace).await?;
+        let body = match message.encoding.unwrap_or(Encoding::Text) {
+            Encoding::Text => message.payload.into_bytes(),
+            Encoding::Base64 => {
+                base64::read(&message.payload).ok_or_else(|| AdminError::invalid("payload is not base64"))?
+            }
+        };
+        let key = message.key.unwrap_or_default();
+        let envelope = Envelope {
+            route: message.route.unwrap_or_default(),
+            key: key.clone(),
+            properties: message.properties.unwrap_or_default(),
+            body: body.into(),
+        };
+        let route = scope.dialect().encode_message(&scope, envelope)?;
+        let Reply::Routed(routed) = scope.ask(Command::Route(Box::new(route.clone()))).await? else {
+            return Err(AdminError::wrong_reply());
+        };
+        let routed = match routed.map(|routed| (routed.queues, routed.refused))? {
+            (0, 0) if route.topic.is_empty() => append_to_topic(&scope, &key, route).await?,
+            (queues, refused) => queues > 0 && refused == 0,
+        };
+        Ok(Published { routed })
+    }
+
+    pub async fn take(&self, namespace: &str, queue: &str, take: &Take) -> Result<Messages> {
+        let scope = self.enter(namespace)?;
+        let dialect = scope.dialect();
+        let encoding = take.encoding.unwrap_or(Encoding::Text);
+        let payload_bytes_max = take.payload_bytes_max.map_or(usize::MAX, |max| max as usize);
+        let deadline_us = self.host.now().mono_us + TAKE_US_MAX;
+        let mut holder = Leaseholder { link: self.host.connect(&scope.ctx), shard: scope.shard() };
+        let (mut messages, mut leases, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for _ in 0..take.count.unwrap_or(1).min(MESSAGES_MAX) {
+            let Some(taken) = holder.take(&scope, queue).await? else { break };
+            let TakenRecord { delivery, ready: remaining } = *taken;
+            let Envelope { route, key, properties, body } =
+                dialect.decode_message(&delivery).ok_or(QueueError::Unreadable)?;
+            bytes += delivery.record.len().saturating_sub(body.len().saturating_sub(payload_bytes_max));
+            let payload = Payload::new(&body, encoding, payload_bytes_max);
+            messages.push(Message { route, key, redelivered: delivery.redelivered, remaining, properties, payload });
+            leases.push(delivery.lease);
+            if bytes >= ANSWER_BYTES_MAX || self.host.now().mono_us >= deadline_us {
+                break;
+            }
+        }
+        let how = match take.settlement.unwrap_or(Settlement::Requeue) {
+            Settlement::Requeue => How::Release,
+            Settlement::Ack => How::Ack,
+            Settlement::Reject => How::Reject,
+        };
+        // Nothing may fail or wait after this line, or the caller could lose settled messages.
+        holder.link.tell(holder.shard, Command::Settle(Settle { leases, how }));
+        Ok(Messages { messages })
+    }
+
+    /// Reads up to `limit` records from `offset`, or else from the partition's start. Reading changes nothing.
+    pub async fn records(
+        &self,
+        namespace: &str,
+        topic: &str,
+        partition: u32,
+        offset: Option<u64>,
+        limit: usize,
+    ) -> Result<Records> {
+        let scope = self.enter(namespace)?;
+        let placement = topics::placement(&*topics::find(&scope, topic)?, partition)?;
+        let from = match offset {
+            Some(offset) => offset,
+            None => offsets::bounds(&scope, placement).await?.start,
+        };
+        let read = Read {
+            partition: placement.partition,
+            from: Offset(from),
+            bytes_max: READ_BYTES_MAX,
+            isolation: Isolation::High,
+            leader_epoch: None,
+            watch: None,
+        };
+        let Reply::Read(read) = scope.ask_shard(placement.shard, Command::Read(read)).await? else {
+            return Err(AdminError::wrong_reply());
+        };
+        let read = read?;
+        let mut answer = Records { records: Vec::new(), next_offset: from, end_offset: read.high.0 };
+        match answer.fill(read.pieces, limit) {
+            Some(()) => Ok(answer),
+            None => Err(AdminError::conflict(format!("the batch at offset {} is malformed", answer.next_offset))),
+        }
+    }
+}
+
+impl Records {
+    /// Decodes batches until a bound is reached. Returns `None` at a malformed batch.
+    fn fill(&mut self, pieces: Vec<Bytes>, limit: usize) -> Option<()> {
+        let mut bytes = 0;
+        for mut piece in pieces {
+            while !piece.is_empty() {
+                let header = Header::read(&piece).filter(|header| (1..=piece.len()).contains(&header.bytes))?;
+                let inflated = batch::inflate(&piece.split_to(header.bytes), &header).ok()?;
+                for record in batch::Records::of(&inflated, &header) {
+                    let record = record.ok()?;
+                    let offset = header.base_offset.0 + u64::try_from(record.offset_delta).ok()?;
+                    if offset < self.next_offset || header.control() {
+                        continue;
+                    }
+                    self.records.push(record_row(offset, &record));
+                    self.next_offset = offset + 1;
+                    bytes += record.fields.len();
+                    if self.records.len() >= limit || bytes >= ANSWER_BYTES_MAX {
+                        return Some(());
+                    }
+                }
+                self.next_offset = self.next_offset.max(header.next_offset().0);
+            }
+        }
+        Some(())
+    }
+}
+
+fn record_row(offset: u64, record: &batch::Record<'_>) -> Record {
+    let payload = |bytes| Payload::new(bytes, Encoding::Text, ANSWER_BYTES_MAX);
+    let headers = record.headers().take(HEADERS_MAX);
+    let headers = headers.map(|(name, value)| RecordHeader { name: payload(name).data, value: value.map(payload) });
+    Record {
+        offset,
+        timestamp_ms: record.timestamp_ms,
+        key: record.key.map(payload),
+        value: record.value.map(payload),
+        headers: headers.collect(),
+    }
+}
+
+/// The default route cannot reach a topic on another shard, so the message goes to that topic directly.
+async fn append_to_topic(scope: &Scope, name: &str, route: Route) -> Result<bool> {
+    let Ok(topic) = topics::find(scope, name) else { return Ok(false) };
+    let placement = topics::placement(&topic, 0)?;
+    let Route { batch, origin, .. } = route;
+    let publish = Publish {
+        partition: placement.partition,
+        leader_epoch: None,
+        batch,
+        has_keys: true,
+        origin,
+        feeds_queues: false,
+    };
+    match scope.ask_shard(placement.shard, Command::Publish(publish)).await? {
+        Reply::Published(Ok(_)) => Ok(true),
+        Reply::Published(Err(PublishError::NotFound)) => Ok(false),
+        Reply::Published(Err(PublishError::Denied)) => Err(denied("write to")),
+        Reply::Published(Err(PublishError::TooLarge { bytes_max })) => Err(QueueError::TooLarge { bytes_max }.into()),
+        Reply::Published(Err(error)) => Err(not_now(&error)),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}

@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Administration: every question that an operator can ask, and every change that an operator can make.
+//!
+//! Owns: the operations, their rights checks, their bounds and the shapes of their answers. Each noun has one file.
+//! Must not know: HTTP, sockets, the async runtime, any protocol's wire format.
+//!
+//! ```text
+//! /v1, /api, CLI -> Admin (rights, paging) -> Host (shards, registry, connections)
+//!                                          -> dialects (a head's names for settings)
+//! ```
+//!
+//! Invariants:
+//! - Every public method of [`Admin`] checks the caller's rights itself, so a translator cannot forget the check.
+//! - A list selects its page from names alone (`listing.rs`) and builds rows for that page only.
+//! - A change returns after the change is durable. Settling taken messages is the one exception.
+
+pub mod bindings;
+pub mod connections;
+pub mod dialect;
+mod error;
+pub mod groups;
+pub mod host;
+pub mod limits;
+pub mod listing;
+pub mod messages;
+pub mod namespaces;
+pub mod offsets;
+pub mod permissions;
+pub mod policies;
+pub mod queues;
+mod registry;
+mod rights;
+pub mod routes;
+mod scope;
+pub mod topics;
+pub mod users;
+
+pub use error::{AdminError, ErrorKind, Result};
+pub use listing::{Page, Query};
+pub use rights::Right;
+pub use scope::Scope;
+
+use crate::api::shape::objects;
+use host::Host;
+use std::sync::Arc;
+
+/// Named values whose meaning a protocol defines, such as the arguments of a queue.
+pub type Fields = serde_json::Map<String, serde_json::Value>;
+
+/// One caller's handle on the broker.
+pub struct Admin {
+    host: Arc<dyn Host>,
+    user: Option<Arc<str>>,
+}
+
+impl Admin {
+    /// Acts as `user`, whose credentials the translator has verified. `None` is a caller without credentials.
+    pub fn new(host: Arc<dyn Host>, user: Option<Arc<str>>) -> Admin {
+        Admin { host, user }
+    }
+}
+
+objects! {
+    /// The result of a change that creates an object unless the object exists.
+    Saved {
+        /// False if the object existed before.
+        created: bool,
+    }
+}

@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Namespaces: separate sets of topics, queues, routes and groups.
+//!
+//! Owns: the operations on namespaces, and the order in which a deletion empties a namespace.
+//! Must not know: how the registry assigns a namespace to a shard.
+
+use super::error::optional;
+use super::limits::Limits;
+use super::listing::{Key, Row, Selector};
+use super::permissions::NewPermission;
+use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope, registry};
+use crate::api::shape::{objects, requests};
+use kernel::auth::facts::{self, FactKey};
+use kernel::auth::registry::DEFAULT_NAMESPACE;
+use kernel::queue::QueueError;
+use kernel::{Command, Reply};
+
+const DESCRIPTION: &str = "description";
+const TAGS: &str = "tags";
+const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
+
+objects! {
+    /// A namespace. AMQP clients call a namespace a virtual host.
+    Namespace {
+        /// The name.
+        name: String,
+        /// Free text for operators.
+        description: String,
+        /// Free labels for operators.
+        tags: Vec<String>,
+        /// The type of a durable queue whose declaration names no type.
+        default_queue_type: Option<String>,
+        /// The shard that owns the namespace's queues, routes and groups.
+        shard: u32,
+        /// The namespace's limits.
+        limits: Limits,
+    }
+}
+
+requests! {
+    /// Creates or changes a namespace. An absent field keeps its value.
+    NamespaceChange {
+        /// Free text for operators.
+        description: Option<String>,
+        /// Free labels for operators, without commas.
+        tags: Option<Vec<String>>,
+        /// The type of a durable queue whose declaration names no type.
+        default_queue_type: Option<String>,
+    }
+}
+
+impl Row for Namespace {
+    const PLURAL: &'static str = "namespaces";
+}
+
+fn row(scope: Scope) -> Namespace {
+    let setting = |key: &str| scope.namespace.settings.get(key).map(ToString::to_string);
+    Namespace {
+        name: scope.name.to_string(),
+        description: setting(DESCRIPTION).unwrap_or_default(),
+        tags: setting(TAGS).unwrap_or_default().split_terminator(',').map(str::to_owned).collect(),
+        default_queue_type: setting(DEFAULT_QUEUE_TYPE),
+        shard: scope.shard().0,
+        limits: Limits::of(&scope.namespace.settings),
+    }
+}
+
+impl Admin {
+    pub fn namespaces(&self, query: &Query) -> Result<Page<Namespace>> {
+        self.require(Right::Manage)?;
+        let mut selector = Selector::new(query)?;
+        for (name, _) in self.host.catalog().access.namespaces() {
+            if let Ok(scope) = self.observe(name) {
+                selector.offer(Key::named(name), scope);
+            }
+        }
+        Ok(selector.finish().map(row))
+    }
+
+    pub fn namespace(&self, name: &str) -> Result<Namespace> {
+        self.observe(name).map(row)
+    }
+
+    /// Creates or changes a namespace. The creator gets every permission in a new namespace.
+    pub async fn save_namespace(&self, name: &str, change: &NamespaceChange) -> Result<Saved> {
+        let user = self.require(Right::Administer)?;
+        let tags = change.tags.as_ref().map(|tags| tags.join(","));
+        let given =
+            [(DESCRIPTION, &change.description), (TAGS, &tags), (DEFAULT_QUEUE_TYPE, &change.default_queue_type)];
+        let edit = |namespace: &mut Option<facts::Namespace>| {
+            let created = namespace.is_none();
+            let given = given.iter().filter_map(|(key, value)| Some(((*key).into(), value.as_deref()?.into())));
+            namespace.get_or_insert_default().settings.extend(given);
+            Ok(Saved { created })
+        };
+        let saved = registry::update(&*self.host, FactKey::Namespace(name.into()), edit).await?;
+        if saved.created {
+            let everything = NewPermission { configure: ".*".into(), write: ".*".into(), read: ".*".into() };
+            self.set_permission(name, user, &everything).await?;
+        }
+        Ok(saved)
+    }
+
+    /// Deletes a namespace with all its contents and closes its connections.
+    ///
+    /// The namespace's row goes last, so repeating the call completes an interrupted deletion.
+    pub async fn delete_namespace(&self, name: &str) -> Result<()> {
+        self.require(Right::Administer)?;
+        if name == DEFAULT_NAMESPACE {
+            return Err(AdminError::invalid("the default namespace \"/\" cannot be deleted"));
+        }
+        let scope = Scope::system(&self.host, name)?;
+        for connection in self.host.connections().await {
+            if connection.namespace == scope.ctx.namespace {
+                self.host.close_connection(connection.holder, &format!("vhost '{name}' is deleted"));
+            }
+        }
+        delete_contents(&scope).await?;
+        let edit = |namespace: &mut Option<facts::Namespace>| Ok(namespace.take());
+        registry::update(&*self.host, FactKey::Namespace(name.into()), edit).await.map(drop)
+    }
+
+    /// A monitoring user sees a namespace's own row without a permission in that namespace.
+    fn observe(&self, name: &str) -> Result<Scope> {
+        if self.has(Right::Monitor) { Scope::system(&self.host, name) } else { self.enter(name) }
+    }
+}
+
+async fn delete_contents(scope: &Scope) -> Result<()> {
+    let mut queues = scope.queues();
+    while let Some(piece) = queues.next().await? {
+        let names = piece.into_iter().map(|figures| figures.queue.name.clone());
+        let commands = names.map(|name| Command::DeleteQueue { name, if_unused: false, if_empty: false }).collect();
+        delete_all(scope, commands).await?;
+    }
+    let mut routes = scope.routes();
+    while let Some(piece) = routes.next().await? {
+        let commands = piece
+            .iter()
+            .map(|route| Command::DeleteRoutedTopic { name: route.name.clone(), if_unused: false })
+            .collect();
+        delete_all(scope, commands).await?;
+    }
+    // Deleting a topic also deletes the offsets that groups committed for the topic.
+    let commands = scope.catalog().topics(&scope.ctx).map(|topic| Command::DeleteTopic { topic: topic.id }).collect();
+    delete_all(scope, commands).await
+}
+
+async fn delete_all(scope: &Scope, commands: Vec<Command>) -> Result<()> {
+    for reply in scope.ask_all(commands).await? {
+        optional(match reply {
+            // An exclusive queue ends with its connection, which is already closing.
+            Reply::Done(Ok(_) | Err(QueueError::Locked)) | Reply::Deleted(Ok(())) => Ok(()),
+            Reply::Done(Err(error)) => Err(error.into()),
+            Reply::Deleted(Err(error)) => Err(error.into()),
+            _ => Err(AdminError::wrong_reply()),
+        })?;
+    }
+    Ok(())
+}

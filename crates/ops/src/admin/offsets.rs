@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Moving offsets: the start of a partition (a trim) and the commit of a group (a reset).
+//!
+//! Both operations plan one move for each partition and then carry out the plan. A dry run returns the plan only.
+//!
+//! Owns: the meaning of a [`Position`]. Must not know: how a coordinator stores commits.
+
+use super::error::optional;
+use super::{Admin, AdminError, Result, Right, Scope, groups, topics};
+use crate::api::shape::{objects, requests, words};
+use kernel::catalog::{Placement, Topic};
+use kernel::command::{self, Isolation, Locate, LocateBy};
+use kernel::{Command, Reply};
+use model::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+words! {
+    /// The point from which a position counts.
+    Anchor {
+        /// `value` records behind the partition's first record.
+        Start = "start",
+        /// `value` records behind the partition's end, so `value` is 0 or negative.
+        End = "end",
+        /// `value` records behind the offset that is being moved.
+        Current = "current",
+        /// The offset `value`.
+        Offset = "offset",
+        /// The first record at or after `value` milliseconds since 1970, else the end.
+        Time = "time",
+    }
+}
+
+requests! {
+    /// A position in each chosen partition. A position outside a partition becomes the partition's start or end.
+    Position {
+        /// The point from which `value` counts.
+        anchor: Anchor,
+        /// The default is 0.
+        value: Option<i64>,
+    }
+
+    /// Deletes the oldest records of a topic.
+    Trim {
+        /// The first record to keep.
+        before: Position,
+        /// The partitions to trim. An absent or empty list means all partitions.
+        partitions: Option<Vec<u32>>,
+        /// Returns the plan and changes nothing.
+        dry_run: Option<bool>,
+    }
+
+    /// Sets the committed offsets of a group without members. Naming topics creates a missing group.
+    Reset {
+        /// The next record that the group will read.
+        to: Position,
+        /// Partitions by topic; an empty list means all partitions. The default is every committed partition.
+        topics: Option<BTreeMap<String, Vec<u32>>>,
+        /// Returns the plan and changes nothing.
+        dry_run: Option<bool>,
+    }
+}
+
+objects! {
+    /// The plan of a trim or a reset.
+    Moves {
+        /// One move for each partition.
+        moves: Vec<Move>,
+    }
+
+    /// The old and the new offset of one partition.
+    Move {
+        /// The topic.
+        topic: String,
+        /// The partition's number.
+        partition: u32,
+        /// The old offset; null if the group had no commit.
+        from_offset: Option<u64>,
+        /// The new offset.
+        to_offset: u64,
+        /// The requested position lay outside the partition.
+        clamped: bool,
+    }
+}
+
+impl Admin {
+    pub async fn trim_topic(&self, namespace: &str, name: &str, trim: Trim) -> Result<Moves> {
+        let scope = self.enter(namespace)?;
+        let topic = topics::find(&scope, name)?;
+        let (mut moves, mut commands) = (Vec::new(), Vec::new());
+        for partition in chosen(&topic, trim.partitions.unwrap_or_default()) {
+            let placement = topics::placement(&topic, partition)?;
+            let planned = plan(&scope, &topic, partition, &trim.before, |bounds| Some(bounds.start)).await?;
+            let trim = command::Trim { partition: placement.partition, before: Some(Offset(planned.to_offset)) };
+            commands.push((placement.shard, Command::Trim(trim)));
+            moves.push(planned);
+        }
+        if trim.dry_run != Some(true) {
+            for reply in scope.ask_shards(commands).await? {
+                let Reply::Trimmed(trimmed) = reply else { return Err(AdminError::wrong_reply()) };
+                trimmed?;
+            }
+        }
+        Ok(Moves { moves })
+    }
+
+    pub async fn reset_group(&self, namespace: &str, id: &str, reset: Reset) -> Result<Moves> {
+        self.require(Right::Administer)?;
+        let scope = self.enter(namespace)?;
+        let dialect = self.host.log_dialect();
+        let mut wanted = reset.topics.unwrap_or_default();
+        match optional(dialect.group(&scope, id).await)? {
+            Some(group) if !group.members.is_empty() => {
+                let (state, count) = (group.state, group.members.len());
+                return Err(AdminError::conflict(format!(
+                    "the group is in use ({state}, {count} members): stop its members first"
+                )));
+            }
+            None if wanted.is_empty() => return Err(AdminError::not_found("group", id)),
+            _ => {}
+        }
+        let commits = groups::visible_commits(&scope, id).await?;
+        if wanted.is_empty() {
+            for (topic, partition) in commits.keys() {
+                wanted.entry(topic.to_string()).or_default().push(*partition);
+            }
+        }
+        if wanted.is_empty() {
+            return Err(AdminError::invalid("the group has no committed offsets: name a topic"));
+        }
+        let (mut moves, mut offsets) = (Vec::new(), Vec::new());
+        for (name, partitions) in wanted {
+            let topic = topics::find(&scope, &name)?;
+            for partition in chosen(&topic, partitions) {
+                let current = commits.get(&(topic.name.clone(), partition)).map(|commit| commit.offset);
+                let planned = plan(&scope, &topic, partition, &reset.to, |_| current).await?;
+                offsets.push((topic.clone(), partition, planned.to_offset));
+                moves.push(planned);
+            }
+        }
+        if reset.dry_run != Some(true) {
+            dialect.commit(&scope, id, &offsets).await?;
+        }
+        Ok(Moves { moves })
+    }
+}
+
+fn chosen(topic: &Topic, partitions: Vec<u32>) -> BTreeSet<u32> {
+    if partitions.is_empty() { (0..topic.partitions.len() as u32).collect() } else { partitions.into_iter().collect() }
+}
+
+/// Returns the readable offsets of a partition.
+pub(super) async fn bounds(scope: &Scope, placement: Placement) -> Result<Range<u64>> {
+    let figures = topics::describe(scope, &[placement]).await?.pop().flatten();
+    let figures = figures.ok_or_else(|| AdminError::unavailable("the partition is being created or deleted"))?;
+    Ok(figures.start.0..figures.high.0.max(figures.start.0))
+}
+
+async fn plan(
+    scope: &Scope,
+    topic: &Topic,
+    partition: u32,
+    position: &Position,
+    current: impl FnOnce(&Range<u64>) -> Option<u64>,
+) -> Result<Move> {
+    let placement = topics::placement(topic, partition)?;
+    let bounds = bounds(scope, placement).await?;
+    let (from_offset, value) = (current(&bounds), position.value.unwrap_or(0));
+    let no_commit = || AdminError::invalid(format!("{}-{partition} has no committed offset to shift", topic.name));
+    let (base, distance) = match position.anchor {
+        Anchor::Start => (bounds.start, value),
+        Anchor::End => (bounds.end, value),
+        Anchor::Current => (from_offset.ok_or_else(no_commit)?, value),
+        Anchor::Offset => (0, value),
+        Anchor::Time => (offset_at(scope, placement, value).await?.unwrap_or(bounds.end), 0),
+    };
+    let to_offset = base.saturating_add_signed(distance).clamp(bounds.start, bounds.end);
+    let clamped = base.checked_add_signed(distance) != Some(to_offset);
+    Ok(Move { topic: topic.name.to_string(), partition, from_offset, to_offset, clamped })
+}
+
+async fn offset_at(scope: &Scope, placement: Placement, time_ms: i64) -> Result<Option<u64>> {
+    let by = LocateBy::Timestamp(time_ms.max(0));
+    let locate = Locate { partition: placement.partition, by, isolation: Isolation::High, leader_epoch: None };
+    match scope.ask_shard(placement.shard, Command::Locate(locate)).await? {
+        Reply::Located(located) => Ok(located?.offset.map(|offset| offset.0)),
+        _ => Err(AdminError::wrong_reply()),
+    }
+}

@@ -1,0 +1,270 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Queues, and streams: topics that a client declared as queues.
+//!
+//! Owns: the operations on queues and their figures. Must not know: the meaning of a queue's arguments.
+
+use super::dialect::QueueChange;
+use super::error::optional;
+use super::listing::{Key, Row, Selector, Sort};
+use super::policies::AppliedPolicies;
+use super::scope::surveyed;
+use super::topics::summaries;
+use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope};
+use crate::api::shape::{objects, requests};
+use kernel::Command;
+use kernel::catalog::Topic;
+use kernel::queue::Life;
+use kernel::subscription::Depth;
+use kernel::survey::{Flow, QueueFigures, Survey};
+use std::sync::Arc;
+
+objects! {
+    /// A queue or a stream.
+    Queue {
+        /// The namespace.
+        namespace: String,
+        /// The name.
+        name: String,
+        /// `classic`, `quorum` or `stream`.
+        r#type: String,
+        /// The queue survives a restart.
+        durable: bool,
+        /// The broker deletes the queue when its last consumer leaves.
+        auto_delete: bool,
+        /// The id of the connection that owns an exclusive queue.
+        owner: Option<u64>,
+        /// The arguments of the declaration.
+        arguments: Fields,
+        /// The policies that apply.
+        policies: AppliedPolicies,
+        /// Messages that wait for a consumer. A stream counts all its records here.
+        ready: u64,
+        /// Messages that are delivered or held, and not yet settled.
+        unacknowledged: u64,
+        /// The size of all messages.
+        bytes: u64,
+        /// The size of the ready messages.
+        ready_bytes: u64,
+        /// The number of consumers; null for a stream, whose readers the broker does not count.
+        consumers: Option<u64>,
+        /// The last use of a queue without consumers, in milliseconds since 1970.
+        idle_since_ms: Option<u64>,
+        /// The queue's counters; null until a message has moved.
+        traffic: Option<Traffic>,
+    }
+
+    /// Message counters since the node started.
+    Traffic {
+        /// Messages that entered.
+        published: u64,
+        /// Deliveries to consumers that acknowledge.
+        delivered: u64,
+        /// Deliveries to consumers that do not acknowledge.
+        delivered_no_ack: u64,
+        /// Single messages fetched with acknowledgement.
+        taken: u64,
+        /// Single messages fetched without acknowledgement.
+        taken_no_ack: u64,
+        /// Repeated deliveries.
+        redelivered: u64,
+        /// Acknowledgements.
+        acked: u64,
+    }
+
+    /// Sums over all objects that the user may see. Streams count as topics.
+    Totals {
+        /// The number of topics.
+        topics: u64,
+        /// The number of queues.
+        queues: u64,
+        /// The number of named routes.
+        routes: u64,
+        /// The number of queue consumers.
+        consumers: u64,
+        /// Messages that wait for a consumer.
+        ready: u64,
+        /// Messages that are delivered or held, and not yet settled.
+        unacknowledged: u64,
+        /// The counters of the existing queues.
+        traffic: Traffic,
+    }
+}
+
+requests! {
+    /// Declares a queue. An existing queue must match the declaration.
+    NewQueue {
+        /// The queue survives a restart. The default is true.
+        durable: Option<bool>,
+        /// The broker deletes the queue when its last consumer leaves. The default is false.
+        auto_delete: Option<bool>,
+        /// The arguments that an AMQP client would send, such as `x-queue-type` or `x-max-length`.
+        arguments: Option<Fields>,
+    }
+}
+
+impl Row for Queue {
+    const PLURAL: &'static str = "queues";
+}
+
+impl From<Flow> for Traffic {
+    fn from(flow: Flow) -> Traffic {
+        let Flow { published, delivered, delivered_no_ack, taken, taken_no_ack, redelivered, acked } = flow;
+        Traffic { published, delivered, delivered_no_ack, taken, taken_no_ack, redelivered, acked }
+    }
+}
+
+/// Names one row of a page before the row exists.
+struct Chosen {
+    name: Arc<str>,
+    stream: Option<Arc<Topic>>,
+}
+
+impl Admin {
+    /// Lists queues and streams. A queue that disappears during the call leaves its page one row short.
+    pub async fn queues(&self, namespace: Option<&str>, query: &Query) -> Result<Page<Queue>> {
+        let scopes = self.enter_each(namespace)?;
+        let sort_by = if let Sort::Measure(measure) = query.sort { Some(measure) } else { None };
+        let mut selector = Selector::new(query)?;
+        for (at, scope) in scopes.iter().enumerate() {
+            let offer =
+                |name: &str, measure| selector.offer(Key { measure, ..Key::within(&scope.name, name) }, (at, None));
+            scope.index_queues(sort_by, offer).await?;
+            let streams: Vec<_> =
+                scope.catalog().topics(&scope.ctx).filter(|topic| topic.settings.is_queue).cloned().collect();
+            for stream in streams {
+                let measure = match sort_by {
+                    Some(measure) => measure.of(&stream_depth(scope, &stream).await?, 0),
+                    None => 0,
+                };
+                let key = Key { namespace: &scope.name, name: &stream.name, detail: "stream", measure };
+                selector.offer(key, (at, Some(stream.clone())));
+            }
+        }
+        let page = selector.finish_with(|key, (at, stream)| (at, Chosen { name: key.name.into(), stream }));
+        let mut rows = Vec::with_capacity(page.rows.len());
+        for run in page.rows.chunk_by(|one, other| one.0 == other.0).collect::<Vec<_>>() {
+            let scope = &scopes[run[0].0];
+            let surveys =
+                run.iter().map(|(_, chosen)| Command::Survey(Survey::Queue { name: chosen.name.clone() })).collect();
+            for ((_, chosen), reply) in run.iter().zip(scope.ask_all(surveys).await?) {
+                match (&chosen.stream, optional(surveyed(reply))?) {
+                    (Some(stream), _) => rows.push(stream_row(scope, stream).await?),
+                    (None, Some(found)) => rows.extend(found.queues.iter().map(|figures| row(scope, figures))),
+                    (None, None) => {}
+                }
+            }
+        }
+        Ok(page.with_rows(rows))
+    }
+
+    pub async fn queue(&self, namespace: &str, name: &str) -> Result<Queue> {
+        let scope = self.enter(namespace)?;
+        match (figures(&scope, name).await?, stream(&scope, name)) {
+            (Some(figures), _) => Ok(row(&scope, &figures)),
+            (None, Some(stream)) => stream_row(&scope, &stream).await,
+            (None, None) => Err(AdminError::not_found("queue", name)),
+        }
+    }
+
+    pub async fn declare_queue(&self, namespace: &str, name: &str, queue: &NewQueue) -> Result<Saved> {
+        let created = optional(self.queue(namespace, name).await)?.is_none();
+        self.apply(namespace, QueueChange::DeclareQueue { name, queue }).await?;
+        Ok(Saved { created })
+    }
+
+    pub async fn delete_queue(&self, namespace: &str, name: &str, if_unused: bool, if_empty: bool) -> Result<()> {
+        self.queue(namespace, name).await?;
+        self.apply(namespace, QueueChange::DeleteQueue { name, if_unused, if_empty }).await
+    }
+
+    /// Deletes the ready messages. Unacknowledged messages stay with their consumers.
+    pub async fn purge_queue(&self, namespace: &str, name: &str) -> Result<()> {
+        self.apply(namespace, QueueChange::PurgeQueue { name }).await
+    }
+
+    pub async fn totals(&self, namespace: Option<&str>) -> Result<Totals> {
+        let (mut topics, mut queues, mut routes, mut consumers, mut ready, mut unacknowledged) = (0, 0, 0, 0, 0, 0);
+        let mut flow = Flow::default();
+        for scope in self.enter_each(namespace)? {
+            topics += scope.catalog().topics(&scope.ctx).count() as u64;
+            let mut pieces = scope.routes();
+            while let Some(piece) = pieces.next().await? {
+                routes += piece.len() as u64;
+            }
+            let mut pieces = scope.queues();
+            while let Some(piece) = pieces.next().await? {
+                for figures in piece {
+                    queues += 1;
+                    consumers += figures.consumer_count;
+                    ready += figures.depth.ready;
+                    unacknowledged += figures.depth.leased + figures.depth.held;
+                    flow += figures.flow;
+                }
+            }
+        }
+        Ok(Totals { topics, queues, routes, consumers, ready, unacknowledged, traffic: flow.into() })
+    }
+
+    pub(super) async fn apply(&self, namespace: &str, change: QueueChange<'_>) -> Result<()> {
+        let scope = self.enter_routing(namespace).await?;
+        scope.dialect().apply(&scope, change).await
+    }
+}
+
+pub(super) async fn figures(scope: &Scope, name: &str) -> Result<Option<QueueFigures>> {
+    let surveyed = optional(scope.survey(Survey::Queue { name: name.into() }).await)?;
+    Ok(surveyed.and_then(|mut surveyed| surveyed.queues.pop()))
+}
+
+pub(super) fn stream(scope: &Scope, name: &str) -> Option<Arc<Topic>> {
+    scope.catalog().by_name(&scope.ctx, name).filter(|topic| topic.settings.is_queue).cloned()
+}
+
+fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
+    let QueueFigures { queue, depth, consumer_count, unused_ms, flow, .. } = figures;
+    let declaration = scope.dialect().describe_queue(queue);
+    Queue {
+        namespace: scope.name.to_string(),
+        name: queue.name.to_string(),
+        r#type: declaration.type_name,
+        durable: queue.settings.life == Life::Durable,
+        auto_delete: queue.settings.auto_delete,
+        owner: if let Life::Holder(holder) = queue.settings.life { Some(holder.0) } else { None },
+        arguments: declaration.arguments,
+        policies: declaration.policies,
+        ready: depth.ready,
+        unacknowledged: depth.leased + depth.held,
+        bytes: depth.bytes,
+        ready_bytes: depth.ready_bytes,
+        consumers: Some(*consumer_count),
+        idle_since_ms: (*consumer_count == 0).then(|| scope.host.now().wall_ms.saturating_sub(*unused_ms)),
+        traffic: (*flow != Flow::default()).then(|| Traffic::from(*flow)),
+    }
+}
+
+async fn stream_depth(scope: &Scope, stream: &Arc<Topic>) -> Result<Depth> {
+    let summary = summaries(scope, std::slice::from_ref(stream)).await?.remove(0);
+    Ok(Depth { ready: summary.records, bytes: summary.stored_bytes, ..Depth::default() })
+}
+
+async fn stream_row(scope: &Scope, stream: &Arc<Topic>) -> Result<Queue> {
+    let depth = stream_depth(scope, stream).await?;
+    let declaration = scope.dialect().describe_stream(stream);
+    Ok(Queue {
+        namespace: scope.name.to_string(),
+        name: stream.name.to_string(),
+        r#type: declaration.type_name,
+        durable: true,
+        auto_delete: false,
+        owner: None,
+        arguments: declaration.arguments,
+        policies: declaration.policies,
+        ready: depth.ready,
+        unacknowledged: 0,
+        bytes: depth.bytes,
+        ready_bytes: depth.bytes,
+        consumers: None,
+        idle_since_ms: None,
+        traffic: None,
+    })
+}

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Read-modify-write of users, namespaces and grants.
+//!
+//! The registry stores each of these objects as one record with several fields. Two requests that change different
+//! fields of one record must both take effect.
+//!
+//! Owns: the only path from administration to the registry.
+//! Must not know: the meaning of a field, or who may change it.
+
+use super::host::{Host, Lock};
+use super::{AdminError, Result};
+use kernel::auth::facts::{Account, Fact, FactKey, Grant, Namespace, Settings};
+
+/// The lock excludes other operators. Only a login that upgrades a password hash can still interfere, and only once.
+const ATTEMPTS_MAX: usize = 3;
+
+/// One kind of record in the registry.
+pub(super) trait Record: Sized {
+    fn from_fact(fact: Fact) -> Option<Self>;
+    fn into_fact(self) -> Fact;
+}
+
+macro_rules! records {
+    ($($record:ident in $variant:ident),+) => { $(
+        impl Record for $record {
+            fn from_fact(fact: Fact) -> Option<$record> {
+                if let Fact::$variant(record) = fact { Some(record) } else { None }
+            }
+
+            fn into_fact(self) -> Fact {
+                Fact::$variant(self)
+            }
+        }
+    )+ };
+}
+
+records!(Account in User, Namespace in Namespace, Grant in Grant);
+
+/// Lets `edit` change the newest version of a record and stores the result. `None` stands for an absent record.
+pub(super) async fn update<R: Record, T>(
+    host: &dyn Host,
+    key: FactKey,
+    edit: impl Fn(&mut Option<R>) -> Result<T>,
+) -> Result<T> {
+    let _guard = host.lock(Lock::Registry).await;
+    let current = || host.catalog().access.fact(&key);
+    for _ in 0..ATTEMPTS_MAX {
+        let seen = current();
+        let mut record = seen.clone().and_then(R::from_fact);
+        let outcome = edit(&mut record)?;
+        let change = (key.clone(), record.map(R::into_fact));
+        match host.change_registry(vec![(key.clone(), seen.clone())], vec![change]).await {
+            Err(_) if current() != seen => {}
+            result => return result.map(|_| outcome),
+        }
+    }
+    Err(AdminError::conflict("other requests keep changing the same object"))
+}
+
+/// Edits the settings of a namespace that exists.
+pub(super) async fn update_namespace<T>(
+    host: &dyn Host,
+    name: &str,
+    edit: impl Fn(&mut Settings) -> Result<T>,
+) -> Result<T> {
+    let edit = move |namespace: &mut Option<Namespace>| match namespace {
+        Some(namespace) => edit(&mut namespace.settings),
+        None => Err(AdminError::not_found("namespace", name)),
+    };
+    update(host, FactKey::Namespace(name.into()), edit).await
+}

@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One principal inside one namespace: the way from an operation to the shards.
+//!
+//! Owns: sending commands, and walking surveys piece by piece. Must not know: which operation asks.
+
+use super::dialect::QueueDialect;
+use super::host::Host;
+use super::{AdminError, Result};
+use kernel::auth::Principal;
+use kernel::auth::facts::Namespace;
+use kernel::auth::registry::DEFAULT_NAMESPACE;
+use kernel::queue::RoutedTopic;
+use kernel::survey::{QueueFigures, QueueMeasure, Survey, Surveyed};
+use kernel::{Catalog, Command, Ctx, Reply};
+use model::{HolderId, PartitionId, ShardId};
+use std::sync::Arc;
+
+/// Each link has its own deadline, so a long job uses a new link after this many commands.
+const LINK_COMMANDS_MAX: usize = 1_024;
+
+#[derive(Clone)]
+pub struct Scope {
+    pub name: Arc<str>,
+    pub namespace: Arc<Namespace>,
+    /// The holder is a placeholder, because each link gets its own.
+    pub ctx: Ctx,
+    pub host: Arc<dyn Host>,
+}
+
+impl Scope {
+    /// Enters a namespace without any rights check.
+    pub(super) fn system(host: &Arc<dyn Host>, name: &str) -> Result<Scope> {
+        let namespace = match host.catalog().access.namespace(name) {
+            Some(namespace) => namespace.clone(),
+            // The default namespace works before the first start has written its row.
+            None if name == DEFAULT_NAMESPACE => Arc::default(),
+            None => return Err(AdminError::not_found("namespace", name)),
+        };
+        let ctx = Ctx { principal: Principal::System, namespace: namespace.id, holder: HolderId(0) };
+        Ok(Scope { name: name.into(), namespace, ctx, host: host.clone() })
+    }
+
+    pub(super) fn acting_as(&self, principal: Principal) -> Scope {
+        Scope { ctx: Ctx { principal, ..self.ctx }, ..self.clone() }
+    }
+
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.host.catalog()
+    }
+
+    /// Returns the shard that owns the namespace.
+    pub(super) fn shard(&self) -> ShardId {
+        self.catalog().cell(self.ctx.namespace)
+    }
+
+    pub(super) fn dialect(&self) -> Arc<dyn QueueDialect> {
+        self.host.queue_dialect(&self.namespace)
+    }
+
+    /// Sends a command to the namespace's shard.
+    ///
+    /// # Errors
+    /// `Unavailable` if the shard does not reply in time.
+    pub async fn ask(&self, command: Command) -> Result<Reply> {
+        self.ask_shard(self.shard(), command).await
+    }
+
+    /// Sends commands to the namespace's shard and returns the replies in the same order.
+    ///
+    /// # Errors
+    /// `Unavailable` if the shard does not reply in time.
+    pub async fn ask_all(&self, commands: Vec<Command>) -> Result<Vec<Reply>> {
+        let shard = self.shard();
+        self.ask_shards(commands.into_iter().map(|command| (shard, command)).collect()).await
+    }
+
+    pub(super) async fn ask_shard(&self, shard: ShardId, command: Command) -> Result<Reply> {
+        self.ask_shards(vec![(shard, command)]).await?.pop().ok_or_else(AdminError::wrong_reply)
+    }
+
+    pub(super) async fn ask_shards(&self, commands: Vec<(ShardId, Command)>) -> Result<Vec<Reply>> {
+        let mut replies = Vec::with_capacity(commands.len());
+        for chunk in commands.chunks(LINK_COMMANDS_MAX) {
+            replies.extend(self.host.connect(&self.ctx).ask(chunk).await?);
+        }
+        Ok(replies)
+    }
+
+    pub(super) async fn survey(&self, survey: Survey) -> Result<Surveyed> {
+        surveyed(self.ask(Command::Survey(survey)).await?)
+    }
+
+    /// Calls `visit` with the name and the measure of every visible queue. Memory holds one piece at a time.
+    pub(super) async fn index_queues(
+        &self,
+        measure: Option<QueueMeasure>,
+        mut visit: impl FnMut(&str, u64),
+    ) -> Result<()> {
+        let mut next = Some(PartitionId(0));
+        while let Some(from) = next {
+            let piece = self.survey(Survey::QueueIndex { from, measure }).await?;
+            piece.index.iter().for_each(|(name, value)| visit(name, value));
+            next = piece.next;
+        }
+        Ok(())
+    }
+
+    pub(super) fn queues(&self) -> QueuePieces<'_> {
+        QueuePieces { scope: self, from: Some(PartitionId(0)) }
+    }
+
+    pub(super) fn routes(&self) -> RoutePieces<'_> {
+        RoutePieces { scope: self, behind: None }
+    }
+}
+
+pub(super) fn surveyed(reply: Reply) -> Result<Surveyed> {
+    let Reply::Surveyed(surveyed) = reply else { return Err(AdminError::wrong_reply()) };
+    Ok(surveyed?)
+}
+
+/// Walks the visible queues of a namespace with all their figures.
+pub(super) struct QueuePieces<'a> {
+    scope: &'a Scope,
+    from: Option<PartitionId>,
+}
+
+impl QueuePieces<'_> {
+    pub async fn next(&mut self) -> Result<Option<Vec<QueueFigures>>> {
+        let Some(from) = self.from else { return Ok(None) };
+        let piece = self.scope.survey(Survey::Queues { from }).await?;
+        self.from = piece.next;
+        Ok(Some(piece.queues))
+    }
+}
+
+/// Walks the visible named routes of a namespace.
+pub(super) struct RoutePieces<'a> {
+    scope: &'a Scope,
+    behind: Option<Arc<str>>,
+}
+
+impl RoutePieces<'_> {
+    pub async fn next(&mut self) -> Result<Option<Vec<Arc<RoutedTopic>>>> {
+        let routes = self.scope.survey(Survey::Topics { behind: self.behind.clone() }).await?.topics;
+        let Some(last) = routes.last() else { return Ok(None) };
+        self.behind = Some(last.name.clone());
+        Ok(Some(routes))
+    }
+}

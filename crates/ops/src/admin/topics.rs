@@ -1,0 +1,253 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Topics and their partitions.
+//!
+//! Owns: the operations on topics. Must not know: the names and the meaning of topic settings.
+
+use super::dialect::SettingChanges;
+use super::listing::{Key, Row, Selector};
+use super::{Admin, AdminError, Page, Query, Result, Scope};
+use crate::api::shape::{objects, requests};
+use kernel::auth::Principal;
+use kernel::catalog::{Placement, Topic};
+use kernel::command::{AlterTopic, DeclareTopic, Describe, TopicSettings};
+use kernel::reply::Described;
+use kernel::{Command, Reply};
+use model::TopicId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A page of topics ends early at this many partitions, but always holds one topic.
+const PAGE_PARTITIONS_MAX: usize = 20_000;
+
+objects! {
+    /// A topic in a list.
+    TopicSummary {
+        /// The name.
+        name: String,
+        /// The id, as Kafka's tools show it.
+        topic_id: String,
+        /// The number of partitions.
+        partition_count: u32,
+        /// The offsets between start and end of all partitions. A compacted topic holds fewer records.
+        records: u64,
+        /// The stored size of the records.
+        stored_bytes: u64,
+        /// Dead bytes that the topic's live records keep on disk.
+        pinned_bytes: u64,
+    }
+
+    /// A topic with one page of its partitions.
+    TopicAnswer {
+        /// The name.
+        name: String,
+        /// The id, as Kafka's tools show it.
+        topic_id: String,
+        /// The number of partitions.
+        partition_count: u32,
+        /// The settings.
+        settings: TopicSettingsShape,
+        /// The partitions of this page, by number.
+        partitions: Vec<PartitionShape>,
+        /// The `after` of the next page of partitions; null on the last page.
+        next_after: Option<u32>,
+    }
+
+    /// The effective and the explicit settings of a topic.
+    TopicSettingsShape {
+        /// Retention deletes records beyond this age; null means no limit.
+        retention_ms: Option<u64>,
+        /// Retention deletes a partition's oldest records beyond this size; null means no limit.
+        retention_bytes: Option<u64>,
+        /// The largest batch that the topic accepts.
+        batch_bytes_max: u32,
+        /// The explicit settings. All other settings have their defaults.
+        set: BTreeMap<String, String>,
+    }
+
+    /// A partition.
+    PartitionShape {
+        /// The number within the topic.
+        partition: u32,
+        /// The shard that owns the partition.
+        shard: u32,
+        /// The leader epoch.
+        leader_epoch: i32,
+        /// The first readable offset.
+        start_offset: u64,
+        /// The offset that the next record will get.
+        end_offset: u64,
+        /// The stored size of the records.
+        stored_bytes: u64,
+        /// The partition's share of the dead bytes in segments that still hold its records.
+        pinned_bytes: u64,
+    }
+}
+
+requests! {
+    /// Creates or changes a topic. An absent field keeps its value or its default.
+    TopicChange {
+        /// The number of partitions. A topic can only grow.
+        partition_count: Option<u32>,
+        /// Settings under Kafka's names, such as `retention.ms`. Null restores a setting's default.
+        settings: Option<SettingChanges>,
+    }
+}
+
+impl Row for TopicSummary {
+    const PLURAL: &'static str = "topics";
+}
+
+impl Admin {
+    pub async fn topics(&self, namespace: &str, query: &Query) -> Result<Page<TopicSummary>> {
+        let scope = self.enter_for_figures(namespace)?;
+        let catalog = scope.catalog();
+        let mut selector = Selector::new(query)?;
+        catalog.topics(&scope.ctx).for_each(|topic| selector.offer(Key::named(&topic.name), topic));
+        let mut page = selector.finish().map(Arc::clone);
+        let mut partitions = 0;
+        let first_beyond = page.rows.iter().position(|topic| {
+            partitions += topic.partitions.len();
+            partitions > PAGE_PARTITIONS_MAX
+        });
+        if let Some(count) = first_beyond.map(|at| at.max(1)).filter(|count| *count < page.rows.len()) {
+            page.rows.truncate(count);
+            page.next_after = page.rows.last().map(|topic| Key::named(&topic.name).to_cursor());
+        }
+        let rows = summaries(&scope, &page.rows).await?;
+        Ok(page.with_rows(rows))
+    }
+
+    /// Returns a topic with up to `limit` partitions behind the partition `after`.
+    pub async fn topic(&self, namespace: &str, name: &str, after: Option<u32>, limit: usize) -> Result<TopicAnswer> {
+        let scope = self.enter_for_figures(namespace)?;
+        let topic = find(&scope, name)?;
+        let from = after.map_or(0, |after| after as usize + 1);
+        let until = topic.partitions.len().min(from.saturating_add(limit.max(1)));
+        let placements = topic.partitions.get(from..until).unwrap_or_default();
+        let figures = describe(&scope, placements).await?;
+        let catalog = scope.catalog();
+        let partitions = (from..).zip(placements).zip(figures).filter_map(|((number, placement), figures)| {
+            figures.map(|figures| PartitionShape {
+                partition: number as u32,
+                shard: placement.shard.0,
+                leader_epoch: catalog.leader_epoch(placement).0,
+                start_offset: figures.start.0,
+                end_offset: figures.high.0,
+                stored_bytes: figures.stored_bytes,
+                pinned_bytes: figures.pinned_bytes,
+            })
+        });
+        Ok(TopicAnswer {
+            name: topic.name.to_string(),
+            topic_id: topic.id.to_string(),
+            partition_count: topic.partitions.len() as u32,
+            settings: TopicSettingsShape {
+                retention_ms: topic.settings.retention_ms,
+                retention_bytes: topic.settings.retention_bytes,
+                batch_bytes_max: topic.settings.batch_bytes_max,
+                set: topic.settings.stored.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+            },
+            partitions: partitions.collect(),
+            next_after: (until < topic.partitions.len()).then(|| until as u32 - 1),
+        })
+    }
+
+    /// Creates a topic. An existing topic is a `Conflict`.
+    pub async fn create_topic(&self, namespace: &str, name: &str, change: TopicChange) -> Result<()> {
+        let scope = self.enter(namespace)?;
+        let dialect = self.host.log_dialect();
+        dialect.check_topic_name(&scope, name)?;
+        let declare = DeclareTopic {
+            topic: TopicId::from_random(self.host.random_bytes()),
+            name: name.into(),
+            partition_count: change.partition_count.unwrap_or_else(|| dialect.default_partition_count()),
+            settings: settings_after(&scope, None, &change.settings.unwrap_or_default()).await?,
+            validate_only: false,
+        };
+        match scope.ask(Command::DeclareTopic(declare)).await? {
+            Reply::Declared(declared) => Ok(declared.map(drop)?),
+            _ => Err(AdminError::wrong_reply()),
+        }
+    }
+
+    /// Changes settings and partition count in one step. A concurrent change of the topic is a `Conflict`.
+    pub async fn alter_topic(&self, namespace: &str, name: &str, change: TopicChange) -> Result<()> {
+        let scope = self.enter(namespace)?;
+        let topic = find(&scope, name)?;
+        let settings = match change.settings.filter(|changes| !changes.is_empty()) {
+            Some(changes) => settings_after(&scope, Some(&topic.settings), &changes).await?,
+            None => topic.settings.clone(),
+        };
+        match scope.ask(alter_command(&topic, settings, change.partition_count)).await? {
+            Reply::Altered(altered) => Ok(altered.map(drop)?),
+            _ => Err(AdminError::wrong_reply()),
+        }
+    }
+
+    pub async fn delete_topic(&self, namespace: &str, name: &str) -> Result<()> {
+        let scope = self.enter(namespace)?;
+        match scope.ask(Command::DeleteTopic { topic: find(&scope, name)?.id }).await? {
+            Reply::Deleted(deleted) => Ok(deleted?),
+            _ => Err(AdminError::wrong_reply()),
+        }
+    }
+}
+
+/// The dialect reads the broker-wide defaults, which apply to the topics of every user.
+async fn settings_after(
+    scope: &Scope,
+    current: Option<&TopicSettings>,
+    changes: &SettingChanges,
+) -> Result<TopicSettings> {
+    scope.host.log_dialect().topic_settings(&scope.acting_as(Principal::System), current, changes).await
+}
+
+pub(super) fn find(scope: &Scope, name: &str) -> Result<Arc<Topic>> {
+    scope.catalog().by_name(&scope.ctx, name).cloned().ok_or_else(|| AdminError::not_found("topic", name))
+}
+
+pub(super) fn placement(topic: &Topic, partition: u32) -> Result<Placement> {
+    let found = topic.partitions.get(partition as usize).copied();
+    found.ok_or_else(|| AdminError::not_found("partition", &format!("{}-{partition}", topic.name)))
+}
+
+pub(super) fn alter_command(topic: &Topic, settings: TopicSettings, partition_count: Option<u32>) -> Command {
+    let seen_partition_count = topic.partitions.len() as u32;
+    Command::AlterTopic(AlterTopic {
+        topic: topic.id,
+        seen: topic.settings.clone(),
+        seen_partition_count,
+        settings,
+        partition_count: partition_count.unwrap_or(seen_partition_count),
+        validate_only: false,
+    })
+}
+
+/// Returns the figures of each partition, or `None` for a partition that is being created or deleted.
+pub(super) async fn describe(scope: &Scope, placements: &[Placement]) -> Result<Vec<Option<Described>>> {
+    let command = |partition| Command::Describe(Describe { partition, producers_max: 0 });
+    let commands = placements.iter().map(|placement| (placement.shard, command(placement.partition))).collect();
+    let figures = |reply| match reply {
+        Reply::Described(described) => Ok(described.ok()),
+        _ => Err(AdminError::wrong_reply()),
+    };
+    scope.ask_shards(commands).await?.into_iter().map(figures).collect()
+}
+
+/// Returns one summary for each topic.
+pub(super) async fn summaries(scope: &Scope, topics: &[Arc<Topic>]) -> Result<Vec<TopicSummary>> {
+    let placements: Vec<Placement> = topics.iter().flat_map(|topic| topic.partitions.iter().copied()).collect();
+    let mut figures = describe(scope, &placements).await?.into_iter();
+    let summary = |topic: &Arc<Topic>| {
+        let own: Vec<Described> = figures.by_ref().take(topic.partitions.len()).flatten().collect();
+        TopicSummary {
+            name: topic.name.to_string(),
+            topic_id: topic.id.to_string(),
+            partition_count: topic.partitions.len() as u32,
+            records: own.iter().map(|figures| figures.high.0.saturating_sub(figures.start.0)).sum(),
+            stored_bytes: own.iter().map(|figures| figures.stored_bytes).sum(),
+            pinned_bytes: own.iter().map(|figures| figures.pinned_bytes).sum(),
+        }
+    };
+    Ok(topics.iter().map(summary).collect())
+}
