@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Writes the seeds that the targets start from: small, whole, right inputs of every kind. `cargo run --example seeds` in `fuzz/`.
+//! Writes the seed corpus: small, valid inputs of every kind. Run `cargo run --example seeds` in `fuzz/`.
 
 use bytes::Bytes;
 use head_amqp::wire::frame as amqp_frame;
@@ -39,7 +39,7 @@ fn main() -> std::io::Result<()> {
     }
     for (name, seed) in amqp_frames() {
         put("amqp_frame", &name, &seed)?;
-        // Let in, a channel opened, then one method.
+        // Log in, open a channel, then send one method.
         if name.starts_with("method") {
             let open = framed_method(&[0, 20, 0, 10, 0]);
             put("amqp_session", &name, &[&[9], open.as_slice(), &seed].concat())?;
@@ -68,7 +68,7 @@ fn some_batch(numbering: Numbering) -> Bytes {
     batch::build(&[record("one"), record("two")], numbering).bytes().clone()
 }
 
-/// What the head's own tests hold, as one file for each kind: `testdata/*.txt`, where the bytes stand indented below their text.
+/// One seed per hex sample in the AMQP head's `testdata/*.txt`.
 fn amqp_frames() -> Vec<(String, Vec<u8>)> {
     let unhex = |line: &str| -> Vec<u8> {
         let digits: Vec<u8> = line.bytes().filter(u8::is_ascii_hexdigit).collect();
@@ -87,7 +87,7 @@ fn amqp_frames() -> Vec<(String, Vec<u8>)> {
     seeds
 }
 
-/// On channel 1.
+/// Frames a method payload on channel 1.
 fn framed_method(payload: &[u8]) -> Vec<u8> {
     let length = (payload.len() as u32).to_be_bytes();
     [&[amqp_frame::METHOD, 0, 1][..], &length, payload, &[amqp_frame::END]].concat()
@@ -95,7 +95,7 @@ fn framed_method(payload: &[u8]) -> Vec<u8> {
 
 type Seed = (&'static str, i16, i16, bool, Vec<u8>);
 
-/// Bodies written by hand from the protocol's tables.
+/// Request bodies, encoded by hand from the protocol's tables.
 fn requests(records: &[u8]) -> Vec<Seed> {
     let length = (records.len() as u32).to_be_bytes();
     // acks -1, timeout, one topic "t", one partition 0, its records.
@@ -135,7 +135,7 @@ fn requests(records: &[u8]) -> Vec<Seed> {
     ]
 }
 
-/// A message, framed, in the newest version of its kind.
+/// Frames a request in its newest version.
 fn framed(key: ApiKey, message: &impl Field) -> Bytes {
     let version = *key.announced().end();
     let mut writer = Writer::request(key, version, 1, "c");
@@ -143,7 +143,7 @@ fn framed(key: ApiKey, message: &impl Field) -> Bytes {
     writer.finish().concat().into()
 }
 
-/// Groups and administration, about topic "t" of the target and group "g": one request each, and what a lonely member says.
+/// One seed per group or admin API, using topic "t" and group "g", plus a single member's request sequence.
 fn later_requests() -> Vec<(&'static str, Bytes)> {
     let t = || Text::from("t");
     let g = || Text::from("g");
@@ -360,7 +360,7 @@ fn later_requests() -> Vec<(&'static str, Bytes)> {
     ]
 }
 
-/// With the byte before it that says where the stream is cut.
+/// Frames a request, prefixed with the target's split-point byte.
 fn request(api_key: i16, version: i16, flexible: bool, body: &[u8]) -> Vec<u8> {
     let mut head = Vec::new();
     head.extend_from_slice(&api_key.to_be_bytes());

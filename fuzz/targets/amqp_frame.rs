@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A connection's bytes as AMQP frames: methods, headers, properties and tables are read or refused; what is read is written again
-//! and then read the same.
+//! Fuzzes the AMQP codec: methods, headers, properties and tables are either rejected or round-trip.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! An AMQP connection's bytes, before anybody is let in and after: the connection answers, refuses or closes, and never panics. Whatever it
-//! asks is answered at once; what it publishes comes back to whoever consumes or gets, also as if another protocol had written it. The first
-//! byte says where the stream is cut; its lowest bit, whether the stream begins let in.
+//! Fuzzes an AMQP connection, which must never panic. A fake kernel answers every command at once and echoes published
+//! records, sometimes under another protocol's origin.
+//!
+//! The first byte splits the stream in two. Its lowest bit prepends a successful handshake.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
@@ -63,7 +64,7 @@ fn come_in(input: &mut BytesMut) {
     }
 }
 
-/// Has everything that is asked for, and keeps the last record.
+/// A fake kernel that accepts commands and remembers the last record.
 #[derive(Default)]
 struct Kernel {
     record: Option<(Bytes, i64)>,
@@ -71,7 +72,7 @@ struct Kernel {
 }
 
 impl Kernel {
-    /// True: something was asked or said.
+    /// Drains the connection. Returns whether it produced anything.
     fn serve(&mut self, connection: &mut Connection, now: Now) -> bool {
         let catalog = Catalog::default();
         let mut is_any = false;

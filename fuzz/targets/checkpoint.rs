@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A checkpoint's bytes: the file, what salvage gets out of it, and each kind of object, whose bytes stand behind a checksum.
+//! Fuzzes checkpoint decoding and salvage. Objects are also decoded directly, because a checksum shields them inside a
+//! file.
 #![no_main]
 
 use kernel::format::v1::checkpoint::{self, ObjectKey};

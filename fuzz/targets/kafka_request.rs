@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A connection's bytes: the session answers or closes, and never panics, and neither do the coordinators that it asks. What
-//! they decide is folded, and can be read back from what they would write at rest. The first byte says where the stream
-//! is cut.
+//! Fuzzes a Kafka session and its coordinators, which must never panic. Each coordinator's state must round-trip
+//! through its snapshot. The first byte splits the stream in two.
 #![no_main]
 
 use bytes::BytesMut;
@@ -45,7 +44,7 @@ fuzz_target!(|data: &[u8]| {
         now.mono_us += 1000;
     }
     while session.poll_output(now).is_some() {}
-    // An hour of silence: waits end, or the connection does.
+    // An hour of silence fires every timeout.
     now.mono_us += 3_600_000_000;
     for machine in &mut machines {
         let decision = machine.handle_timeout(now);
@@ -60,7 +59,7 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-/// What the seeds speak of.
+/// The topic that the seeds refer to.
 fn topic() -> Topic {
     Topic {
         id: TopicId([7; 16]),

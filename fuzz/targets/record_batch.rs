@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A batch from outside: refused, or taken and then walked, inflated where it is compressed.
+//! Fuzzes batch validation. An accepted batch is decompressed and iterated.
 #![no_main]
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ fuzz_target!(|data: &[u8]| {
     if data.len() < HEADER_BYTES {
         return;
     }
-    // The same with length and checksum made right: chance finds neither.
+    // Retry with a correct length and checksum, which the fuzzer would never guess.
     let mut sealed = data.to_vec();
     let length = (sealed.len() - LENGTH_END) as u32;
     sealed[8..12].copy_from_slice(&length.to_be_bytes());

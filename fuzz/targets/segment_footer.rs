@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A segment's trailer and footer, as they are, and built around the input with right checksums: what an index claims must fit.
-//! Layout: the head of `crates/kernel/src/format/v1/segment.rs`.
+//! Fuzzes a segment's trailer and footer, both raw and with valid checksums. A decoded index must be consistent. The
+//! kernel's `format` module documents the layout.
 #![no_main]
 
 use bytes::Bytes;
@@ -38,7 +38,7 @@ fn read(file: &[u8]) {
     }
 }
 
-/// A file with nothing in its data area, and these two sections.
+/// Builds a segment with a zeroed data area and these two sections.
 fn sealed(sections_at: u64, runs: u8, blocks: u8, first: &[u8], second: &[u8]) -> Vec<u8> {
     let mut file = vec![0; sections_at as usize];
     let mut table = Vec::new();

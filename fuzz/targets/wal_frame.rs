@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The write-ahead log's bytes: a slot, a frame, and the entries inside a frame's body.
+//! Fuzzes WAL decoding: slots, frames, and the entries in a frame's body.
 #![no_main]
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ fuzz_target!(|data: &[u8]| {
     let _ = inspect_slot(data, Some(of));
     let _ = inspect_slot(data, None);
 
-    // The input as a body: what was written is what is read.
+    // The input must round-trip as a frame body.
     let place = Place { cluster_id: &of.cluster_id, slot: of.slot, at: 4096 };
     let header = FrameHeader {
         kind: FrameKind::Data,

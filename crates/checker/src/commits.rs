@@ -1,12 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Judges committed offsets: each group's offset of a partition is a register that commits write, deletions empty and recalls read.
+//! Checks committed offsets. Each (group, partition) is a register that commits write, deletions clear and recalls
+//! read.
 //!
-//! Owns: the four rules about them. Must not know: members, generations, who was allowed to commit what.
+//! Owns: the four rules about commits.
+//! Must not know: members, generations, commit permissions.
 //!
-//! A write lies between its invoke and its end: its outcome, or the next restart when nobody told one. A recall may find a write
-//! that is not over yet; a write that was over before another began, which in turn was acknowledged (or found) before the recall
-//! began, is overwritten, and to find it is to see the offset go back. So each register needs one number, its `floor`: where the
-//! latest write that certainly happened began.
+//! A write spans from its invoke to its outcome, or to the next restart if the outcome is unknown. A recall may return
+//! a write that is still in flight.
+//!
+//! Suppose write A ended before write B began, and B was acknowledged or observed before a recall began. The recall
+//! must then not return A. Each register therefore needs one number, its `floor`: the start of the latest write known
+//! to have taken effect.
 
 use super::{Report, Rule};
 use crate::history::{Entry, Event, Op};
@@ -19,7 +23,7 @@ enum Outcome {
     Fail,
 }
 
-/// A commit or a forgetting. Moments are counts of events.
+/// A commit or an offset deletion. Times are event numbers.
 struct Write {
     began: u64,
     ended: Option<u64>,
@@ -45,10 +49,10 @@ impl What {
     }
 }
 
-/// One group's offset of one partition.
+/// One group's offset in one partition.
 #[derive(Clone, Copy, Default)]
 struct Register {
-    /// When the latest write that certainly happened began, and which it was.
+    /// Start of the latest write known to have taken effect. `op` identifies that write.
     floor: u64,
     op: Op,
 }
@@ -58,12 +62,12 @@ struct Open {
     floor: Register,
 }
 
-/// See the module.
+/// The state of the commit checker.
 #[derive(Default)]
 pub struct Commits {
     moment: u64,
     writes: BTreeMap<Op, Write>,
-    /// Those without an end.
+    /// Writes that have not ended.
     under_way: BTreeSet<Op>,
     forgets: Vec<Op>,
     registers: BTreeMap<(u32, u64), Register>,
@@ -99,7 +103,7 @@ impl Commits {
                 self.happened(op);
             }
             Event::ForgetFail { op } => self.end(op, Outcome::Fail),
-            // Whoever was not told does not know when, either.
+            // A write with an unknown outcome may still take effect later.
             Event::CommitInfo { .. } | Event::ForgetInfo { .. } => {}
             Event::Recall { op, group, partition, .. } => {
                 let key = (group, partition);
@@ -144,7 +148,7 @@ impl Commits {
         }
     }
 
-    /// The write certainly had its effect.
+    /// Records that a write has taken effect.
     fn happened(&mut self, op: Op) {
         let Some(write) = self.writes.get(&op) else { return };
         let raise = |register: &mut Register| {

@@ -1,27 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What clients saw: the one history format of the simulator and of every loop that runs real clients.
+//! The history of client observations, shared by the simulator and the tests with real clients.
 //!
-//! Owns: the events and their text. Must not know: whether what happened was right (`checker`), where clients come from.
+//! Owns: the events and their text format.
+//! Must not know: the rules (`checker`), the source of the clients.
 //!
-//! Rules for whoever writes one:
-//! - Events stand in the order in which they happened, as seen by one observer: an `invoke` is pushed before the request leaves, its
-//!   outcome after the answer came. Under a mutex that is push order; `at_us` is for the reader of a report only.
-//! - `op` numbers are unique. An operation has one invoke and at most one outcome; without one it counts as unknown.
-//! - Outcomes: `ok`; `fail` = certainly without effect, now and for ever; `info` = unknown, may have had its effect or not.
-//!   A time-out, a closed connection, a killed node are `info`. An answer that refuses is `fail`.
-//! - A send is one batch of `count` records with the values `first`, `first + 1`, ... which no other send has. The values that one
-//!   client sends to one partition grow in the order of sending. A send that the client repeats by itself (same sequence numbers)
-//!   is one operation with one outcome.
-//! - What a read returned stands between its invoke and its outcome as `saw`, one for each run of neighbouring values, beginning at
-//!   the offset asked for (a client drops what a batch brings from before it).
-//! - A commit names itself (its metadata is its `op`), so that a recall says which commit it found. A request that commits several
-//!   partitions is an operation for each. A partition is called by what its name means to whoever commits: made anew under its name
-//!   it is the same to a commit, and the deletion and the making are `forget`s in between.
-//! - After `restart` nothing that was sent before may still have its effect.
-//! - After the event `drain` nothing fails any more; every partition is read once more from its start to its end, offset by offset
-//!   where it is damaged.
+//! Rules for writing a history:
+//! - Events appear in one observer's order: push an `invoke` before sending the request, and the outcome after
+//!   receiving the response. The order of pushes counts, not `at_us`.
+//! - `op` numbers are unique. An operation has one invoke and at most one outcome. A missing outcome means unknown.
+//! - The outcomes are `ok`, `fail` (never takes effect) and `info` (unknown). Timeouts, disconnects and kills are
+//!   `info`. A rejection is `fail`.
+//! - A send is one batch of `count` records with the unique values `first`, `first + 1`, ... One client's values
+//!   increase within a partition. Retries with the same sequence numbers belong to the same operation.
+//! - A read reports one `saw` per run of consecutive values, between its invoke and its outcome. The client drops
+//!   records before the requested offset.
+//! - A commit stores its `op` as metadata, so a recall can identify the commit. Each partition of a commit request is a
+//!   separate operation.
+//! - Commits identify partitions by name. Deleting and recreating a topic each count as a `forget` of the same
+//!   partitions.
+//! - No request sent before a `restart` may take effect after it.
+//! - After `drain` no faults occur, and clients read every partition from start to end. They read damaged ranges one
+//!   offset at a time.
 //!
-//! Text: a first line `polylog-history 1`, then a line an event: time, phase, verb, op, fields.
+//! The text starts with `polylog-history 1`, followed by one event per line: time, phase, verb, op, fields.
 //! ```text
 //! 120 invoke send 7 client=3 partition=12 values=1000+4 producer=5.0.16
 //! 180 ok send 7 offset=40
@@ -39,7 +40,7 @@ use std::fmt::{self, Write};
 /// An operation's number.
 pub type Op = u64;
 
-/// A sender's numbering of a batch.
+/// The idempotence fields of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
     pub id: i64,
@@ -47,80 +48,80 @@ pub struct Producer {
     pub sequence: i32,
 }
 
-/// One event. Small on purpose: a kill loop has millions of them.
+/// One event. The type is small because a kill loop records millions of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A batch leaves a client.
+    /// A client sends a batch.
     Send { op: Op, client: u32, partition: u64, first: u64, count: u32, producer: Option<Producer> },
-    /// It was acknowledged: its first record has this offset.
+    /// The batch was acknowledged at this base offset.
     SendOk { op: Op, offset: u64 },
-    /// It was refused: not there, now and for ever.
+    /// The batch was rejected and must never appear.
     SendFail { op: Op },
-    /// Nobody told.
+    /// The send's outcome is unknown.
     SendInfo { op: Op },
-    /// A read from an offset on leaves a client.
+    /// A client starts a read at `from`.
     Read { op: Op, client: u32, partition: u64, from: u64 },
-    /// It returned these values at these offsets.
+    /// The read returned these values at these offsets.
     Saw { op: Op, offset: u64, first: u64, count: u32 },
-    /// It is complete; the watermarks that came with it, if any did.
+    /// The read completed, possibly with watermarks.
     ReadOk { op: Op, start: Option<u64>, high: Option<u64> },
-    /// It failed and says nothing about the data.
+    /// The read failed without information about the data.
     ReadFail { op: Op },
-    /// The answer was: there is nothing at that offset, the partition reaches from `start` to `high`.
+    /// The offset lies outside the partition's range from `start` to `high`.
     ReadOutOfRange { op: Op, start: Option<u64>, high: Option<u64> },
-    /// The answer was: the bytes at rest are damaged. Legal only where damage was done.
+    /// The broker reported corruption, which is legal only after `Damage`.
     ReadCorrupt { op: Op },
-    /// The answer was: there is no such partition.
+    /// The broker reported that the partition does not exist.
     ReadAbsent { op: Op },
-    /// The watermarks are asked for.
+    /// A client requests the watermarks.
     Look { op: Op, client: u32, partition: u64 },
-    /// They are these.
+    /// The broker returned these watermarks.
     LookOk { op: Op, start: Option<u64>, high: Option<u64> },
-    /// No answer, or one that says nothing.
+    /// The watermark request failed or got no response.
     LookFail { op: Op },
-    /// Records before an offset shall go (`None`: all that are visible).
+    /// A client deletes the records before an offset (`None`: all visible records).
     Trim { op: Op, partition: u64, before: Option<u64> },
-    /// They are gone: the partition starts here now.
+    /// The trim succeeded, with this new start offset.
     TrimOk { op: Op, start: u64 },
-    /// Refused, without effect.
+    /// The trim was rejected and has no effect.
     TrimFail { op: Op },
-    /// The partition may lose its oldest records by itself from now on.
+    /// Retention may delete the partition's oldest records from now on.
     Expires { partition: u64 },
-    /// The partition is being removed.
+    /// A client deletes the partition.
     Drop { op: Op, partition: u64 },
-    /// It is gone, and does not come back.
+    /// The deletion succeeded and is permanent.
     DropOk { op: Op },
-    /// Refused, without effect.
+    /// The deletion was rejected and has no effect.
     DropFail { op: Op },
-    /// An offset is being committed for a partition in a group.
+    /// A client commits a group's offset for a partition.
     Commit { op: Op, client: u32, group: u32, partition: u64, offset: u64 },
-    /// It is committed.
+    /// The commit succeeded.
     CommitOk { op: Op },
-    /// It was refused: it has no effect, now and for ever.
+    /// The commit was rejected and must never appear.
     CommitFail { op: Op },
-    /// Nobody told.
+    /// The commit's outcome is unknown.
     CommitInfo { op: Op },
-    /// What is committed is asked for.
+    /// A client fetches a committed offset.
     Recall { op: Op, client: u32, group: u32, partition: u64 },
-    /// It is this: the commit that it came with, and the offset. `None`: nothing is.
+    /// The fetch returned this commit and offset, or `None` if no offset is committed.
     RecallOk { op: Op, found: Option<(Op, u64)> },
-    /// No answer, or one that says nothing.
+    /// The offset fetch failed or got no response.
     RecallFail { op: Op },
-    /// What is committed for `count` partitions from `partition` on is being forgotten, in one group or in all.
+    /// A client deletes the offsets of `count` partitions from `partition` on, in one group or in all groups.
     Forget { op: Op, group: Option<u32>, partition: u64, count: u64 },
-    /// It is forgotten.
+    /// The offset deletion succeeded.
     ForgetOk { op: Op },
-    /// Refused, without effect.
+    /// The offset deletion was rejected and has no effect.
     ForgetFail { op: Op },
-    /// Nobody told.
+    /// The offset deletion's outcome is unknown.
     ForgetInfo { op: Op },
-    /// What is committed may go by itself so long after it was.
+    /// Offsets may expire this long after their commit.
     Lapses { after_us: u64 },
-    /// The process died and was started again.
+    /// The process died and restarted.
     Restart { power_lost: bool },
-    /// Some bytes at rest were damaged on purpose: reads may answer `corrupt` from now on.
+    /// Stored bytes were damaged on purpose, so reads may now report `corrupt`.
     Damage,
-    /// From here on nothing fails, and everything is read once more.
+    /// Faults stop, and the final read of all partitions begins.
     Drain,
 }
 
@@ -133,7 +134,7 @@ pub struct Entry {
 
 const _: () = assert!(size_of::<Entry>() <= 64);
 
-/// See the module.
+/// An append-only list of events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     entries: Vec<Entry>,
@@ -141,23 +142,23 @@ pub struct History {
 }
 
 impl History {
-    /// A number for a new operation.
+    /// Allocates an operation number.
     pub fn next_op(&mut self) -> Op {
         self.last_op += 1;
         self.last_op
     }
 
-    /// Adds what happened last.
+    /// Appends an event.
     pub fn push(&mut self, at_us: u64, event: Event) {
         self.entries.push(Entry { at_us, event });
     }
 
-    /// Everything, in order.
+    /// All events, in order.
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    /// As text.
+    /// Formats the history as text.
     pub fn to_text(&self) -> String {
         let mut out = String::from("polylog-history 1\n");
         for entry in &self.entries {
@@ -166,10 +167,10 @@ impl History {
         out
     }
 
-    /// Reads the text.
+    /// Parses the text format.
     ///
     /// # Errors
-    /// The number of the first line that is not understood, from 1.
+    /// The 1-based number of the first invalid line.
     pub fn parse(text: &str) -> Result<History, usize> {
         let mut lines = text.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
         if lines.next().is_none_or(|(_, line)| line != "polylog-history 1") {

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Judges a history: was every promise of a log kept?
+//! Checks a history against the guarantees of a log.
 //!
-//! Owns: the rules ([`Rule`]), one pass over the events and one over what they add up to, in O(n log n).
-//! Must not know: who made the history, or how the product works. It believes only what clients saw.
+//! Owns: the rules ([`Rule`]), checked in O(n log n) with one pass over the events and one over the final state.
+//! Must not know: the source of the history, or the broker's internals. Only client observations count.
 //!
-//! What "readable" means: it was read again after `drain`. So a history without a full final read shows acknowledged records as lost.
+//! A record is *readable* if it was read after `drain`. Without a full final read, acknowledged records therefore count
+//! as lost.
 
 mod commits;
 pub mod history;
@@ -17,40 +18,40 @@ use commits::Commits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The promises.
+/// The guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// An acknowledged record is readable at the end, unless it was trimmed.
     AckedIsReadable,
-    /// What anyone ever saw is still there at the end, unless it was trimmed.
+    /// A record that any client saw is readable at the end, unless it was trimmed.
     SeenDoesNotVanish,
-    /// An offset has one value for ever.
+    /// The value at an offset never changes.
     OneValueAnOffset,
-    /// A value has one offset for ever: one send lands once.
+    /// A value appears at only one offset.
     OnceOnly,
-    /// A refused send is never seen.
+    /// A rejected send is never visible.
     FailedIsNeverSeen,
-    /// Nobody sees what nobody sent, or a damaged payload.
+    /// Every visible record was sent, and its payload is intact.
     NothingInvented,
-    /// A client's records stand in a partition in the order in which it sent them.
+    /// A partition keeps each client's records in send order.
     ProducerOrder,
-    /// A read returns neighbouring offsets, from the one asked for on.
+    /// A read returns consecutive offsets, starting at the requested offset.
     ContiguousReads,
-    /// Start and high watermark never go back, and reach what was acknowledged before.
+    /// Start offset and high watermark never decrease. The high watermark covers all earlier acknowledgements.
     WatermarksNeverBack,
-    /// Records go only where someone trimmed.
+    /// Only a trim removes records.
     TrimsConserve,
-    /// A partition that nobody removed is there; a removed one does not come back.
+    /// A partition exists until it is deleted, and never reappears.
     PartitionsStay,
-    /// Damage is reported only where damage was done.
+    /// Corruption is reported only after injected damage.
     NoFalseAlarm,
-    /// A committed offset is found again, or a later one.
+    /// An offset fetch returns the last acknowledged commit or a later commit.
     CommitsNeverBack,
-    /// A refused commit is never found.
+    /// A rejected commit is never visible.
     RefusedCommitIsNeverFound,
-    /// What is found was committed, there and so.
+    /// A fetched offset matches a commit for that group and partition.
     CommitsNotInvented,
-    /// What was forgotten does not come back.
+    /// A deleted offset never reappears.
     ForgottenStaysForgotten,
 }
 
@@ -77,11 +78,11 @@ impl fmt::Display for Rule {
     }
 }
 
-/// A promise broken.
+/// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub rule: Rule,
-    /// Where and how, in words.
+    /// A readable description.
     pub what: String,
 }
 
@@ -91,28 +92,28 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Verdict and figures.
+/// The violations and statistics of a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The first [`VIOLATIONS_MAX`] of them.
+    /// The first [`VIOLATIONS_MAX`] violations.
     pub violations: Vec<Violation>,
-    /// How many there are of each rule.
+    /// Number of violations by rule.
     pub counts: BTreeMap<Rule, u64>,
     /// Records acknowledged.
     pub acked: u64,
-    /// Records whose sender never learnt their fate.
+    /// Records whose sender never learned the outcome.
     pub unknown: u64,
     /// Records seen after `drain`.
     pub drained: u64,
-    /// Offsets committed, acknowledged.
+    /// Acknowledged offset commits.
     pub commits: u64,
 }
 
-/// More violations than this are counted, not described.
+/// Further violations are only counted.
 pub const VIOLATIONS_MAX: usize = 20;
 
 impl Report {
-    /// No promise was broken.
+    /// Whether all guarantees held.
     pub fn clean(&self) -> bool {
         self.counts.is_empty()
     }
@@ -121,17 +122,17 @@ impl Report {
         rules.iter().filter_map(|rule| self.counts.get(rule)).sum()
     }
 
-    /// Records (or runs of them) acknowledged or seen, and not there.
+    /// Records or ranges that were acknowledged or seen but are missing.
     pub fn lost(&self) -> u64 {
         self.count(&[Rule::AckedIsReadable, Rule::SeenDoesNotVanish, Rule::PartitionsStay, Rule::TrimsConserve])
     }
 
-    /// Records that stand twice.
+    /// Records stored twice.
     pub fn duplicated(&self) -> u64 {
         self.count(&[Rule::OnceOnly])
     }
 
-    /// Offsets that mean another record than before, or none that was sent.
+    /// Offsets whose record changed or was never sent.
     pub fn moved(&self) -> u64 {
         self.count(&[
             Rule::OneValueAnOffset,
@@ -142,12 +143,12 @@ impl Report {
         ])
     }
 
-    /// Records before one that was sent earlier, or reads that skip.
+    /// Out-of-order records and reads with gaps.
     pub fn reordered(&self) -> u64 {
         self.count(&[Rule::ProducerOrder, Rule::ContiguousReads])
     }
 
-    /// Committed offsets that went back, or were never such.
+    /// Committed offsets that regressed or were never committed.
     pub fn back(&self) -> u64 {
         self.count(&[
             Rule::CommitsNeverBack,
@@ -165,10 +166,10 @@ impl Report {
     }
 }
 
-/// The payload of a record that was not made by any client. Give it as a value to `saw` when a payload is damaged.
+/// The value to report in a `saw` event for a damaged or foreign payload.
 pub const NOT_A_VALUE: u64 = u64::MAX;
 
-/// Judges a history.
+/// Checks all rules.
 pub fn check(history: &History) -> Report {
     let mut checker = Checker::new(history);
     for entry in history.entries() {
@@ -191,11 +192,11 @@ struct Sent {
     client: u32,
     partition: u64,
     outcome: Outcome,
-    /// Where its first record stands, as first acknowledged or seen.
+    /// The base offset, as first acknowledged or seen.
     base: Option<u64>,
 }
 
-/// An operation under way, and the watermarks that had been seen before it began.
+/// An operation in flight, and the watermarks observed before it began.
 struct Open {
     partition: u64,
     from: u64,
@@ -209,10 +210,10 @@ struct Open {
 
 const PAGE: usize = 512;
 
-/// What stands at 512 neighbouring offsets.
+/// The values at 512 consecutive offsets.
 struct Page {
     values: [u64; PAGE],
-    /// Seen (not only acknowledged), seen after `drain`.
+    /// Bitmap of offsets that were read. `drained` marks the offsets read after `drain`.
     seen: [u64; PAGE / 64],
     drained: [u64; PAGE / 64],
 }
@@ -222,14 +223,14 @@ struct Partition {
     pages: BTreeMap<u64, Box<Page>>,
     start_floor: u64,
     high_floor: u64,
-    /// How far trims that may have had an effect reach; `None` as everything.
+    /// Upper bounds of the trims that may have taken effect. `u64::MAX` means all records.
     trims: Vec<(Op, u64)>,
     expires: bool,
     drop_asked: bool,
     drop_done: bool,
-    /// Someone was told that it does not exist.
+    /// A client was told that the partition does not exist.
     absent: bool,
-    /// Offsets at which a final read was answered "corrupt": lost, but not in silence.
+    /// Offsets for which the final read reported corruption. These records are lost, but not silently.
     corrupt: BTreeSet<u64>,
 }
 
@@ -410,7 +411,7 @@ impl Checker {
                 }
             }
             Event::Restart { .. } => {}
-            // `commits` takes them.
+            // `commits` handles these events.
             Event::Commit { .. }
             | Event::CommitOk { .. }
             | Event::CommitFail { .. }
@@ -437,7 +438,7 @@ impl Checker {
             seen_high: 0,
             start_floor: state.start_floor,
             high_floor: state.high_floor,
-            // A removal may take a moment to reach everyone; from the first who was told, and after `drain`, it holds.
+            // A deletion may take time to propagate. It must hold once any client has observed it, and after `drain`.
             after_drop: state.absent || (state.drop_done && self.draining),
             draining: self.draining,
         };
@@ -459,7 +460,7 @@ impl Checker {
         state.high_floor = state.high_floor.max(offset + u64::from(count));
     }
 
-    /// Notes that a value stands at an offset; false when that cannot be.
+    /// Records a value at an offset. Returns `false` on a conflict.
     fn stands(&mut self, index: usize, partition: u64, offset: u64, value: u64, how: &str) -> bool {
         let sent = &mut self.sent[index];
         if sent.partition != partition {

@@ -1,36 +1,38 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Is there one order of everything that clients did to a partition, each operation somewhere between its invoke and its end, in
-//! which a plain log would have answered the same?
+//! A linearizability checker. It searches for an order of each partition's operations that respects real time and
+//! matches a sequential log.
 //!
-//! Owns: the search (after Wing and Gong; states met before are not searched again, as Lowe does) and its bounds. Must not know: the
-//! rules of the checker beside it, which are cheaper and say better what is wrong; this one needs no rule to be thought of first.
+//! Owns: the search (Wing and Gong, with Lowe's cache of visited states) and its bounds.
+//! Must not know: the rule-based checker. Rules are cheaper and give better messages, but this search also finds
+//! unanticipated anomalies.
 //!
-//! The log of a state is told by its length and a hash of all its records, each hash made from the one before ("prefix hash"), so that
-//! a state is three numbers: two orders of the same operations that lead to the same records in the same places are one state. An
-//! operation without an outcome may take effect at any later time, until a restart ends what was given up before it, or never. Where a record was once seen is where its send took
-//! effect, if it did: that keeps the search narrow.
+//! A state is three numbers: start offset, length and a prefix hash of the records. Different orders that produce the
+//! same log therefore share one state.
 //!
-//! Left out are partitions that lose records by themselves (retention), were removed, or of which everything was trimmed without an
-//! answer that says how far, and histories with damage. Compaction is not known here.
+//! An operation without an outcome may take effect later or never. A restart ends that window for abandoned operations.
+//! An observed record fixes the position of its send, which keeps the search narrow.
+//!
+//! The search skips histories with damage, and partitions with retention, a deletion or an unanswered trim of
+//! everything. It does not model compaction.
 
 use crate::history::{Event, History, Op};
 use crate::rng::scatter;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What came of a history.
+/// The result of the search.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Linear {
     /// Partitions for which an order was found.
     pub found: u64,
-    /// Partitions with more operations than [`OPERATIONS_MAX`], or whose search took more than [`STEPS_MAX`]: of those nothing is known.
+    /// Undecided partitions, which exceeded [`OPERATIONS_MAX`] or [`STEPS_MAX`].
     pub given_up: u64,
-    /// The first partition without any order, in words.
+    /// Describes the first partition that is not linearizable.
     pub wrong: Option<String>,
 }
 
-/// A longer history of one partition is not searched.
+/// Partitions with more operations are skipped.
 pub const OPERATIONS_MAX: usize = 4_000;
-/// More operations are not tried for one partition, those taken back included.
+/// Most search steps per partition, including backtracked steps.
 pub const STEPS_MAX: u64 = 50_000;
 
 /// Searches the history of every partition.
@@ -59,19 +61,19 @@ enum What {
     Append {
         first: u64,
         count: u32,
-        /// Where it was told or seen to stand.
+        /// The acknowledged or observed base offset.
         at: Option<u64>,
     },
     Read {
-        /// Offset, first value, how many.
+        /// Offset, first value, count.
         seen: Vec<(u64, u64, u32)>,
         start: Option<u64>,
         high: Option<u64>,
     },
     Trim {
-        /// `None`: everything that was visible when this was decided, which may be less than when it takes effect.
+        /// `None` trims the records visible when the broker decided. More may be visible when the trim takes effect.
         before: Option<u64>,
-        /// Where the partition began then.
+        /// The start offset that the trim returned.
         start: Option<u64>,
     },
 }
@@ -79,15 +81,15 @@ enum What {
 #[derive(Clone, Debug)]
 struct Operation {
     op: Op,
-    /// Places in the history. Without an end nobody knows its outcome.
+    /// Position in the history. `ended` is `None` if the outcome is unknown.
     began: usize,
     ended: Option<usize>,
-    /// Without an outcome it has its effect before this or never.
+    /// An operation without an outcome takes effect before this position or never.
     last: usize,
     what: What,
 }
 
-/// What is known of each partition's operations, by their beginning; none of partitions that are left out.
+/// Groups operations by partition, sorted by start. Omits the skipped partitions.
 fn operations(history: &History) -> BTreeMap<u64, Vec<Operation>> {
     let mut open: BTreeMap<Op, (u64, Operation)> = BTreeMap::new();
     let mut done: Vec<(u64, Operation)> = Vec::new();
@@ -136,12 +138,12 @@ fn operations(history: &History) -> BTreeMap<u64, Vec<Operation>> {
                     }
                 });
             }
-            // Refused: it did nothing, and if it did, what it did fits nowhere.
+            // A rejected operation must have no effect. Any effect then has no explanation.
             Event::SendFail { op } | Event::ReadFail { op } | Event::LookFail { op } | Event::TrimFail { op } => {
                 open.remove(&op);
             }
             Event::SendInfo { op } => given_up.push(op),
-            // What was sent and given up before has no effect any more.
+            // Abandoned sends cannot take effect after a restart.
             Event::Restart { .. } => {
                 for op in given_up.drain(..) {
                     if let Some((_, operation)) = open.get_mut(&op) {
@@ -161,7 +163,7 @@ fn operations(history: &History) -> BTreeMap<u64, Vec<Operation>> {
             left_out.insert(*partition);
         }
     }
-    // What has no outcome may have had an effect; a read has none.
+    // Unfinished writes may have taken effect. Unfinished reads are irrelevant.
     done.extend(open.into_values().filter(|(_, operation)| !matches!(operation.what, What::Read { .. })));
     let mut by_partition: BTreeMap<u64, Vec<Operation>> = BTreeMap::new();
     for (partition, mut operation) in done {
@@ -193,7 +195,7 @@ fn end(
     }
 }
 
-/// What to do to a state to take an operation back.
+/// Reverts one operation during backtracking.
 enum Undo {
     Nothing,
     Shorten(u32),
@@ -203,21 +205,21 @@ enum Undo {
 struct Search<'a> {
     operations: &'a [Operation],
     taken: Vec<bool>,
-    /// Those before this are taken.
+    /// All operations before this index are linearized.
     first_open: usize,
-    /// With an outcome, and not taken.
+    /// Number of completed operations not yet linearized.
     left: usize,
     taken_hash: u64,
-    /// The latest beginning among those taken.
+    /// The latest start among the linearized operations.
     latest_began: usize,
-    /// The log: every record's value, and the hash of all up to it.
+    /// The model log: each record's value and prefix hash.
     records: Vec<(u64, u64)>,
     start: u64,
     met: BTreeSet<(u64, u64)>,
     steps: u64,
 }
 
-/// An operation taken, how to take it back, and those that may be tried in its stead.
+/// One level of the search: the chosen operation, its undo, and the untried alternatives.
 struct Level {
     taken: usize,
     undo: Undo,
@@ -241,10 +243,10 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// True: there is an order. False: nobody knows.
+    /// Returns `true` if an order exists, or `false` if the search ran out of steps.
     ///
     /// # Errors
-    /// There is none; the operation at which the longest attempt ended.
+    /// No order exists. The error is the operation that blocked the deepest attempt.
     fn run(mut self) -> Result<bool, Op> {
         let mut levels: Vec<Level> = Vec::new();
         let mut candidates = self.candidates();
@@ -285,14 +287,14 @@ impl<'a> Search<'a> {
         Ok(true)
     }
 
-    /// Of those not taken, the one that ended first.
+    /// The remaining operation that ended first.
     fn first_to_end(&self) -> Option<usize> {
         let open = (self.first_open..self.operations.len()).filter(|at| !self.taken[*at]);
         open.filter(|at| self.operations[*at].ended.is_some()).min_by_key(|at| self.operations[*at].ended)
     }
 
-    /// What may come next: whatever began before anything not taken ended. The best guess stands last: what has an outcome, the
-    /// first to end of those; then what was seen to happen; then what perhaps never did.
+    /// The operations that may come next, because they began before any remaining operation ended. The caller pops
+    /// completed operations first (earliest end first), then observed sends, then the rest.
     fn candidates(&self) -> Vec<usize> {
         let mut end = usize::MAX;
         let mut candidates = Vec::new();
@@ -320,7 +322,7 @@ impl<'a> Search<'a> {
         candidates
     }
 
-    /// Not for certain that it does.
+    /// A cheap filter. `true` does not guarantee that the operation fits.
     fn may_fit(&self, at: usize, next: u64) -> bool {
         match &self.operations[at].what {
             What::Append { at, .. } => at.is_none_or(|at| at == next),
@@ -329,7 +331,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Lets the log do it; `None` when it would have answered otherwise.
+    /// Applies an operation to the model. Returns `None` if the model contradicts the observed result.
     fn take(&mut self, at: usize) -> Option<Undo> {
         let next = self.records.len() as u64;
         let undo = match &self.operations[at].what {
@@ -355,7 +357,7 @@ impl<'a> Search<'a> {
                 Undo::Nothing
             }
             What::Trim { before, start } => {
-                // Of what is not told how far it went, nothing is searched.
+                // Partitions with a trim of unknown extent were skipped earlier.
                 let before = before.or(*start).unwrap_or(next);
                 let moved = self.start.max(before);
                 if before > next || start.is_some_and(|start| start != moved) {

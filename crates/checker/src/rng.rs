@@ -1,27 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The one source of randomness of a run: a seed in, the same numbers out, for ever and on every machine.
+//! The only source of randomness in a run. A seed gives the same sequence on every machine and in every version.
 //!
-//! Owns: the generator (xoshiro256**, seeded through splitmix64, both in the public domain by Blackman and Vigna) and the few ways
-//! in which it is asked. Must not know: what the numbers decide.
-//! Each part of a run draws from a generator of its own (`fork`), so that dropping an operation while shrinking does not
-//! change what every other part does.
+//! Owns: the generator (xoshiro256** seeded by splitmix64, both public domain, by Blackman and Vigna) and its
+//! distributions.
+//! Must not know: the use of the numbers.
+//!
+//! Each part of a run has its own generator ([`Rng::of`]), so dropping an operation while shrinking leaves the other
+//! parts unchanged.
 
 use model::random::Random;
 use std::ops::Range;
 
-/// One step of splitmix64: a bijection that scatters; also used to derive payloads from ids.
+/// One step of splitmix64, a bijective mixer. Also derives payloads from ids.
 pub fn scatter(word: u64) -> u64 {
     Random::new(word).u64()
 }
 
-/// See the module.
+/// A deterministic random number generator.
 #[derive(Clone, Debug)]
 pub struct Rng {
     state: [u64; 4],
 }
 
 impl Rng {
-    /// The generator of that seed.
+    /// Seeds a generator.
     pub fn new(seed: u64) -> Rng {
         let mut word = seed;
         let state = std::array::from_fn(|_| {
@@ -31,7 +33,7 @@ impl Rng {
         Rng { state }
     }
 
-    /// A generator of its own for the part of that number. Does not depend on how much was drawn here.
+    /// Derives an independent generator for one part of a run.
     pub fn of(seed: u64, part: u64) -> Rng {
         Rng::new(scatter(seed) ^ scatter(part.wrapping_mul(0xd134_2543_de82_ef95)))
     }
@@ -55,25 +57,25 @@ impl Rng {
         range.start + self.below(range.end.saturating_sub(range.start))
     }
 
-    /// True once in `one_in` times; never when that is 0.
+    /// Returns `true` with probability 1/`one_in`, or never for 0.
     pub fn once_in(&mut self, one_in: u64) -> bool {
         one_in != 0 && self.below(one_in) == 0
     }
 
-    /// True in `percent` of 100 times.
+    /// Returns `true` with probability `percent`/100.
     pub fn percent(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 
-    /// One of them.
+    /// Picks a random element.
     ///
     /// # Panics
-    /// When there is none.
+    /// The slice is empty.
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.below(from.len() as u64) as usize]
     }
 
-    /// A number of random magnitude below 2^`bits_max`: small ones are as likely as large ones.
+    /// A roughly log-uniform number below 2^`bits_max`.
     pub fn magnitude(&mut self, bits_max: u64) -> u64 {
         let bits = self.below(bits_max + 1);
         self.below(1 << bits)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Histories written by hand: good ones, and for each rule one that breaks it.
+//! Handwritten histories: valid examples, and one violation of each rule.
 
 use super::*;
 
@@ -163,7 +163,7 @@ fn an_acknowledged_record_is_below_the_high_watermark_of_every_later_read() {
         "4 ok read 2 start=0 high=0",
     ];
     broken(Rule::WatermarksNeverBack, &[&lines]);
-    // One that began before the acknowledgement may have looked earlier.
+    // A read that began before the acknowledgement may see the old watermark.
     let overlapping = [
         "1 invoke send 1 client=1 partition=5 values=10+3",
         "1 invoke read 2 client=2 partition=5 from=0",

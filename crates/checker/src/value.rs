@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Payloads that say who they are: every record carries a number that no other record of the history has, and bytes that follow
-//! from it, so that a reader knows at once whether what it got was ever sent, and whole.
+//! Self-identifying payloads. Each record carries a unique number and bytes derived from it, so a reader can detect
+//! invented or damaged records.
 //!
-//! Layout: `number u64 | length u32 | filling`, big-endian. The filling follows from the number.
+//! Layout: `number u64 | length u32 | filler`, big-endian.
 
 use crate::rng::scatter;
 
 /// Shortest payload.
 pub const VALUE_BYTES_MIN: usize = 12;
 
-/// The numbers that a client gives to its records grow from here on: a client's records are ordered by number.
+/// A client's first record number. Its later records have increasing numbers.
 pub fn first_of_client(client: u32) -> u64 {
     (u64::from(client) + 1) << 40
 }
 
-/// The payload of that number, of at least [`VALUE_BYTES_MIN`] bytes.
+/// Builds the payload for a number, at least [`VALUE_BYTES_MIN`] bytes long.
 pub fn payload(number: u64, bytes: usize) -> Vec<u8> {
     let bytes = bytes.max(VALUE_BYTES_MIN);
     let mut out = Vec::with_capacity(bytes + 8);
@@ -29,7 +29,7 @@ pub fn payload(number: u64, bytes: usize) -> Vec<u8> {
     out
 }
 
-/// The number of a payload; `None` when it is not one that [`payload`] made.
+/// Verifies a payload and returns its number. Returns `None` unless [`payload`] built these bytes.
 pub fn number_of(bytes: &[u8]) -> Option<u64> {
     let number = u64::from_be_bytes(*bytes.first_chunk()?);
     let length = u32::from_be_bytes(*bytes.get(8..)?.first_chunk()?);

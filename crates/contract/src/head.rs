@@ -24,7 +24,8 @@ pub struct Protocol {
     /// Marks the records that the head writes. A test of the node checks that no two protocols share an origin.
     pub origin: Origin,
     /// The head's settings, each named `<name>.<key>`. The node itself reads two keys:
-    /// - `bind` (required) is the default listener. If its kind allows `off`, a taken default port only causes a warning.
+    /// - `bind` (required) is the default listener. If its kind allows `off`, a taken default port only causes a
+    ///   warning.
     /// - `advertise` (optional) is the address for [`Head::advertise`].
     ///
     /// Every protocol gets further listeners and TLS through `[[<name>.listener]]` in the settings file.
@@ -116,7 +117,7 @@ pub struct NodeInfo {
     pub volume: Arc<Volume>,
 }
 
-/// The size of the volume that records are kept on, told by the driver as often as it likes. Below 0: not known.
+/// The size of the data volume, which the driver updates. Negative means unknown.
 #[derive(Debug)]
 pub struct Volume {
     pub total_bytes: AtomicI64,

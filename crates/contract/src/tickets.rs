@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a connection has asked and not been answered, by the ticket that comes back with the answer.
+//! A connection's commands in flight, indexed by the ticket that each reply carries.
 //!
-//! A ticket is a place in a list, and is used again once it was given back. Bound: the session's on what is under way.
+//! A ticket is a slab index and is reused after its reply. The session's in-flight limits bound the slab.
 
 use model::Ticket;
 
-/// See the module.
+/// A slab of reply contexts.
 #[derive(Debug)]
 pub struct Tickets<T> {
     places: Vec<Option<T>>,
@@ -19,7 +19,7 @@ impl<T> Default for Tickets<T> {
 }
 
 impl<T> Tickets<T> {
-    /// For what is not answered.
+    /// The ticket for commands that have no reply.
     pub const NONE: Ticket = Ticket(u64::MAX);
 
     pub fn put(&mut self, asked: T) -> Ticket {
@@ -31,13 +31,13 @@ impl<T> Tickets<T> {
         Ticket(u64::from(at))
     }
 
-    /// What was asked with it. `None`: nothing, or it was answered before.
+    /// Removes a ticket's context. `None` if the ticket is unknown or already answered.
     pub fn take(&mut self, ticket: Ticket) -> Option<T> {
         let at = u32::try_from(ticket.0).ok()?;
         let asked = self.places.get_mut(at as usize)?.take()?;
         self.free.push(at);
         if self.free.len() == self.places.len() {
-            // Nothing is under way: a burst's memory is not kept.
+            // Nothing is in flight, so free the memory of the last burst.
             self.places.truncate(KEPT_MAX);
             self.places.shrink_to(KEPT_MAX);
             self.free.retain(|at| (*at as usize) < KEPT_MAX);
@@ -47,7 +47,7 @@ impl<T> Tickets<T> {
     }
 }
 
-/// Places that an idle connection keeps.
+/// Slots that an idle connection keeps allocated.
 const KEPT_MAX: usize = 64;
 
 #[cfg(test)]

@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One client's connection, whole: bytes in, bytes and commands out; replies, deliveries and notices in.
 //!
-//! Owns: what the kernel is asked for each request of the [`Session`], which speaks the protocol, and what the session is told of
-//! the answer; consumers and the room that each has (`connection/consumers.rs`). Must not know: sockets, clocks, threads, frames; who may
+//! Owns: what the kernel is asked for each request of the [`Session`], which speaks the protocol, and what the session
+//! is told of
+//! the answer; consumers and the room that each has (`connection/consumers.rs`). Must not know: sockets, clocks,
+//! threads, frames; who may
 //! come in.
 //!
 //! ```text
 //! bytes -> Session -> Request -> verbs/, map.rs -> Command          Reply, Delivery, Notice -> Connection -> Session -> bytes
 //!                  -> Question, for whoever drives it: who is this? which vhost is that?
 //! ```
-//! Everything goes to the vhost's cell, in the order in which the client said it; but what concerns topics with partitions (`connection/logs.rs`),
+//! Everything goes to the vhost's cell, in the order in which the client said it; but what concerns topics with
+//! partitions (`connection/logs.rs`),
 //! which goes to their shards.
 
 mod consumers;
@@ -51,10 +54,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-/// What a reply is to.
+/// The context of a command in flight, needed to handle its reply.
 #[derive(Debug)]
 enum Asked {
-    /// Nobody looks at it.
+    /// The reply is ignored.
     Nothing,
     Method {
         channel: ChannelKey,
@@ -73,14 +76,14 @@ enum Asked {
     Publish {
         ticket: PublishTicket,
         exchange: Arc<str>,
-        /// With `mandatory`: what goes back.
+        /// The message to return if a `mandatory` publish is unroutable.
         returned: Option<Box<(BasicPublish, Content)>>,
-        /// Where it goes if no queue takes it.
+        /// The topic that gets the batch if no queue takes it.
         log: Option<Box<(Arc<Topic>, Batch)>>,
     },
-    /// The same, to a partition of this topic.
+    /// A publish to a partition of the named topic.
     Log(PublishTicket, Arc<str>),
-    /// Where a consumer of a log begins in one of its partitions.
+    /// The lookup of a stream consumer's start offset in one partition.
     Located {
         consumer: ConsumerId,
         at: usize,
@@ -104,7 +107,7 @@ impl Asked {
     }
 }
 
-/// See the module.
+/// One AMQP client: its protocol session, its consumers and its commands in flight.
 #[derive(Debug)]
 pub struct Connection {
     session: Session,
@@ -124,21 +127,21 @@ pub struct Connection {
     began_us: u64,
     served: VecDeque<Served>,
     writer: Writer,
-    /// The publishes that are in it.
+    /// The publishes that `writer` has batched so far.
     open: Option<PublishTicket>,
-    /// The topic that is called as they are addressed.
+    /// The topic whose name equals the routing key of the open batch.
     open_log: Option<Arc<Topic>>,
-    /// Publishes that may go to a topic, or do: the connection does not end before them.
+    /// Publishes in flight that may end up in a topic. Closing waits for these publishes.
     to_logs: usize,
     is_leaving: bool,
-    /// Properties of what is delivered are written here.
+    /// Scratch buffer for the properties of deliveries.
     properties: BytesMut,
     questions: VecDeque<Question>,
     commands: VecDeque<(ShardId, Ticket, Command)>,
 }
 
 impl Connection {
-    /// `seed` feeds its random names and ids, so that the driver decides what is random.
+    /// `seed` determines all generated names and ids, so the driver controls randomness.
     pub fn new(settings: Arc<Settings>, holder: HolderId, seed: u64, now: Now) -> Connection {
         let mut random = Random::new(seed);
         Connection {
@@ -166,15 +169,15 @@ impl Connection {
         }
     }
 
-    /// Resources are short, or no longer: who publishes is told so if it can be told, and is not read.
+    /// Raises or clears a resource alarm. The alarm pauses reading from a publisher and notifies it, if supported.
     pub fn handle_blocked(&mut self, now: Now, reason: Option<&str>) {
         self.session.handle_blocked(now, reason);
         self.serve(now, None);
     }
 
-    // What the session asks.
+    // Requests from the session.
 
-    /// True: something was asked, and perhaps answered at once.
+    /// Handles all queued session requests. Returns whether there were any.
     fn serve(&mut self, now: Now, catalog: Option<&Catalog>) -> bool {
         self.began_us = now.mono_us;
         let mut is_any = false;
@@ -211,7 +214,7 @@ impl Connection {
                     self.session.handle_cancelled(now, channel, consumer);
                 }
                 Some(id) => self.ask(Command::Cancel { consumer: id }, Asked::Cancel(id)),
-                // Its queue went before.
+                // Deleting the queue has already removed the consumer.
                 None => self.session.handle_cancelled(now, channel, consumer),
             },
             Request::Share { channel, shared, joining } => {
@@ -249,7 +252,7 @@ impl Connection {
         }
     }
 
-    /// Gives everything back, once what was published is where it is to be.
+    /// Releases the connection's resources once its publishes to topics have completed.
     fn leave(&mut self, now: Now) {
         self.send_publishes();
         if self.is_leaving && self.to_logs == 0 {
@@ -259,7 +262,7 @@ impl Connection {
         }
     }
 
-    /// Sends a command that is replied.
+    /// Sends a command that expects a reply.
     fn ask(&mut self, command: Command, asked: Asked) {
         self.ask_of(self.cell, command, asked);
     }
@@ -271,7 +274,7 @@ impl Connection {
         self.commands.push_back((shard, ticket, command));
     }
 
-    /// Sends one that is not.
+    /// Sends a command that has no reply.
     fn tell(&mut self, command: Command) {
         self.send_publishes();
         self.commands.push_back((self.cell, Tickets::<Asked>::NONE, command));
@@ -339,10 +342,10 @@ impl Connection {
         }
     }
 
-    /// Puts a publish to those before it, if it goes where they go.
+    /// Adds a publish to the open batch if both have the same route; otherwise starts a new batch.
     fn publish(&mut self, now: Now, catalog: Option<&Catalog>, publish: Publish) {
         let ticket = publish.ticket;
-        // One that may come back is alone, so that it is known which it was.
+        // A mandatory publish gets its own batch, so the reply identifies the message to return.
         let is_alone = publish.method.mandatory;
         let goes_along = self.open.as_mut().is_some_and(|open| !is_alone && open.channel == ticket.channel);
         if !goes_along {
@@ -355,7 +358,7 @@ impl Connection {
             Some(open) => open.join(ticket),
             None => {
                 self.open = Some(ticket);
-                // Few systems have both, and a look-up is nothing to a batch.
+                // Most AMQP deployments have no topics, and one lookup per batch is cheap.
                 let catalog = catalog.filter(|catalog| publish.method.exchange.is_empty() && catalog.topic_count() > 0);
                 self.open_log = catalog
                     .and_then(|catalog| catalog.by_name(&self.ctx, publish.method.routing_key.as_str()?).cloned());
@@ -383,7 +386,7 @@ impl Connection {
         Ok(())
     }
 
-    /// What was put together goes out, before anything else does.
+    /// Flushes the open batch. Every other command calls this first, to preserve order.
     fn send_publishes(&mut self) {
         if self.open.is_some() {
             self.send_route(None);
@@ -397,13 +400,13 @@ impl Connection {
         self.ask(Command::Route(Box::new(route)), asked);
     }
 
-    /// No queue is called so, but a topic: its partition for all that this connection sends.
+    /// Publishes to a topic because no queue has the name. A connection always uses the same partition.
     fn publish_to_log(&mut self, now: Now, ticket: PublishTicket, topic: &Topic, batch: Batch) {
         let at = self.ctx.holder.0 as usize % topic.partitions.len().max(1);
         let Some(placement) = topic.partitions.get(at) else {
             return self.published(now, ticket, Outcome::Accepted);
         };
-        // The key is the topic's name, or another.
+        // Every record has a key: the topic's name or the `x-key` header.
         let (partition, has_keys, origin) = (placement.partition, true, crate::ORIGIN);
         let publish = command::Publish { partition, leader_epoch: None, batch, has_keys, origin, feeds_queues: false };
         self.ask_of(placement.shard, Command::Publish(publish), Asked::Log(ticket, topic.name.clone()));
@@ -458,7 +461,7 @@ impl Connection {
         self.settle(leases, How::Release);
     }
 
-    // What the kernel says.
+    // Replies from the kernel.
 
     fn answer(&mut self, now: Now, catalog: &Catalog, asked: Asked, reply: Reply) {
         match asked {
@@ -503,7 +506,7 @@ impl Connection {
             Asked::Located { consumer, at, from } => self.located(now, consumer, at, from, reply),
             Asked::Read { consumer, at } => self.was_read(now, consumer, at, reply),
             Asked::Log(ticket, topic) => match reply {
-                // It may have gone meanwhile, as a queue may.
+                // A topic deleted in the meantime drops the message, as a deleted queue does.
                 Reply::Published(Ok(_) | Err(PublishError::NotFound)) => {
                     self.published(now, ticket, Outcome::Accepted);
                 }
@@ -540,7 +543,8 @@ impl Connection {
                     self.say(now, channel, TxCommit::ID, false, &TxCommitOk {}.into());
                 }
                 Reply::Committed(Err(error)) => {
-                    // Which of them it was is not told; most transactions publish to one exchange. The one without a name is always there.
+                    // The error does not identify the publish, but most transactions use one exchange. The default
+                    // exchange always exists, so skip it.
                     let named = publishes.iter().map(|(publish, _)| &publish.exchange).find(|name| !name.is_empty());
                     let exchange = named.cloned().unwrap_or_default();
                     let refusal = of_kernel(error, &About { exchange, ..self.about() });
@@ -565,7 +569,8 @@ impl Connection {
         }
     }
 
-    /// Whoever wants confirms is told of what may be otherwise next time; for others nothing may get lost in silence.
+    /// Nacks a transient failure in confirm mode. Any other failure closes the channel or connection, so no loss is
+    /// silent.
     fn publish_failed(&mut self, now: Now, ticket: PublishTicket, exchange: &str, error: QueueError) {
         let may_pass = matches!(error, QueueError::Overloaded { .. } | QueueError::StorageFull);
         if may_pass && ticket.confirm.is_some() {
@@ -587,7 +592,7 @@ impl Connection {
             return self.refuse(now, channel, BasicGet::ID, refusal);
         };
         if !self.session.is_waiting(channel) {
-            // Closed meanwhile.
+            // The channel closed in the meantime.
             return self.settle(vec![lease], How::Release);
         }
         self.count(now, BasicGet::ID, 1, 0);
@@ -595,7 +600,7 @@ impl Connection {
         self.session.handle_got(now, channel, Some((delivery, left)));
     }
 
-    /// Sends a record to its consumer. One that nobody wants any more is to go back.
+    /// Sends a record to its consumer. Returns the lease to release if the consumer is gone.
     fn deliver(&mut self, delivery: queue::Delivery) -> Option<Lease> {
         let lease = delivery.lease;
         let to = delivery.consumer.and_then(|consumer| self.consumers.take_room(consumer, delivery.room_bytes));
@@ -614,7 +619,7 @@ impl Connection {
         Some(Delivery { lease, redelivered, exchange, routing_key, content })
     }
 
-    /// What has left makes room for more.
+    /// Returns byte credit to the kernel as output drains.
     fn give_room(&mut self) {
         self.read_all_on();
         let Connection { consumers, session, commands, cell, .. } = self;

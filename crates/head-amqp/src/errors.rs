@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reply codes, and everything that this head refuses with the words that RabbitMQ 4 has for it.
+//! Reply codes, and every error of this head in RabbitMQ 4's wording.
 //!
-//! Applications and client libraries compare these texts whole, or search in them; so each stands here once, as a variant that says
-//! what was wrong, and a test holds them against what RabbitMQ 4.0.5 was seen to answer (`testdata/rabbitmq-4.0.5.txt`). Texts that
-//! that file does not have are marked: from RabbitMQ's public source, or ours where RabbitMQ closes the socket without a word.
+//! Applications and client libraries match on these texts. Each text appears once, and a test compares it with recorded
+//! replies of RabbitMQ 4.0.5 (`testdata/rabbitmq-4.0.5.txt`). Other texts are marked "from source" (RabbitMQ's public
+//! source) or "our text" (RabbitMQ sends none).
 //!
-//! Soft codes close the channel, hard ones the connection. On channel 0 every code closes the connection. What the kernel refuses is put into
-//! these words by `errors/of_kernel.rs`.
+//! Soft codes close the channel, hard codes the connection. On channel 0 every code closes the connection.
+//! `errors/of_kernel.rs` maps kernel errors.
 
 mod of_kernel;
 
@@ -17,7 +17,7 @@ use std::fmt;
 
 macro_rules! reply_codes {
     ($( $code:ident $number:literal $name:literal $hard:literal; )*) => {
-        /// A number that a close, or a return, gives as its reason.
+        /// The reason code of a close or a `basic.return`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum ReplyCode {
             $( $code, )*
@@ -30,14 +30,14 @@ macro_rules! reply_codes {
                 }
             }
 
-            /// As texts begin: `NOT_FOUND`.
+            /// The prefix of the reply text, such as `NOT_FOUND`.
             pub fn name(self) -> &'static str {
                 match self {
                     $( ReplyCode::$code => $name, )*
                 }
             }
 
-            /// It closes the connection, not only the channel.
+            /// Whether the code closes the whole connection.
             pub fn is_hard(self) -> bool {
                 match self {
                     $( ReplyCode::$code => $hard, )*
@@ -47,7 +47,7 @@ macro_rules! reply_codes {
     };
 }
 
-// Name, number, name in texts, hard.
+// Variant, number, text prefix, hard.
 reply_codes! {
     NoRoute 312 "NO_ROUTE" false;
     ConnectionForced 320 "CONNECTION_FORCED" true;
@@ -66,14 +66,14 @@ reply_codes! {
     InternalError 541 "INTERNAL_ERROR" true;
 }
 
-/// What a name names.
+/// The kind of a named object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Queue,
     Exchange,
 }
 
-/// A queue or an exchange, as texts tell of one.
+/// A queue or exchange as error texts name it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
     pub kind: Kind,
@@ -98,7 +98,7 @@ pub enum Compared {
     Property(String),
     /// An argument that the other side does not have: `the value '5' of type 'signedint'`.
     Argument(Box<Value>),
-    /// An argument that the other side has, too: `'5'`.
+    /// An argument that both sides have: `'5'`.
     Value(Box<Value>),
     None,
 }
@@ -114,7 +114,7 @@ impl fmt::Display for Compared {
     }
 }
 
-/// A value as it stands between quotes.
+/// Displays a value without its type, for use between quotes.
 struct Plain<'a>(&'a Value);
 
 impl fmt::Display for Plain<'_> {
@@ -133,7 +133,7 @@ impl fmt::Display for Plain<'_> {
     }
 }
 
-/// Why a known argument cannot be taken. RabbitMQ lets the terms of its language show through, and clients' tests know them.
+/// The reason why a known argument is invalid. RabbitMQ prints Erlang terms here, and client test suites match on them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadArgument {
     QueueType(ShortString),
@@ -166,7 +166,7 @@ impl fmt::Display for BadArgument {
     }
 }
 
-/// Why the `expiration` of a message cannot be taken.
+/// The reason why a message's `expiration` is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadExpiration {
     NoInteger,
@@ -182,7 +182,7 @@ impl fmt::Display for BadExpiration {
     }
 }
 
-/// The kinds of queue that RabbitMQ's texts call by the names of its modules.
+/// A queue type. Displays as RabbitMQ's module name, as in its error texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueType {
     Classic,
@@ -200,10 +200,10 @@ impl fmt::Display for QueueType {
     }
 }
 
-/// Something that was asked for and is not done. Its text without the name of the code is what it displays.
+/// An error for the client. Displays as the reply text without the code's name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Refusal {
-    // The connection.
+    // Connection errors.
     Login {
         mechanism: ShortString,
     },
@@ -230,7 +230,7 @@ pub enum Refusal {
     UnknownMechanism {
         mechanism: ShortString,
     },
-    /// Ours: RabbitMQ is silent.
+    /// Our text: RabbitMQ sends none.
     LoginResponse {
         mechanism: &'static str,
     },
@@ -245,12 +245,12 @@ pub enum Refusal {
     ConnectionState {
         state: &'static str,
     },
-    /// An operator's word, or ours.
+    /// The reason comes from an operator or from the node.
     Forced {
         reason: String,
     },
 
-    // Frames; texts from source.
+    // Frame errors; texts from source.
     FrameTooLarge {
         kind: u8,
         payload_bytes: u32,
@@ -278,19 +278,19 @@ pub enum Refusal {
     },
     NoContentBody,
     NoMethod,
-    /// Ours: RabbitMQ waits for ever.
+    /// Our text: RabbitMQ waits forever.
     BodyTooLong {
         bytes: u64,
         announced: u64,
     },
-    /// Ours: RabbitMQ closes the socket without a word.
+    /// Our text: RabbitMQ silently closes the socket.
     UnknownMethod(MethodId),
-    /// Ours in its words; the code is RabbitMQ's for tables.
+    /// Our text, with the code that RabbitMQ uses for malformed tables.
     Syntax(Malformed),
     /// From source.
     NotForServers,
 
-    // Channels; from source but where a test's file has them.
+    // Channel errors; texts from source unless recorded.
     ChannelNotOpen,
     ChannelOpenTwice,
     TooManyChannels {
@@ -302,20 +302,20 @@ pub enum Refusal {
         bytes: u64,
         bytes_max: u64,
     },
-    /// Ours: a bound that RabbitMQ does not have.
+    /// Our text: RabbitMQ has no such limit.
     TransactionTooLarge {
         bytes_max: u64,
     },
-    /// Ours: RabbitMQ has no bound unless one is set.
+    /// Our text: RabbitMQ has no limit by default.
     TooManyConsumers {
         consumers_max: usize,
     },
-    /// Ours: RabbitMQ has no bound. Only `basic.get` meets it; consumers are not delivered to.
+    /// Our text: RabbitMQ has no such limit. Only `basic.get` fails; deliveries to consumers pause instead.
     TooManyUnacked {
         unacked_max: usize,
     },
 
-    // What a user may not; from source.
+    // Permission errors; texts from source.
     Access {
         permission: &'static str,
         object: Box<Object>,
@@ -328,19 +328,19 @@ pub enum Refusal {
         user: ShortString,
     },
 
-    // What the kernel refuses; ours but where it says otherwise.
-    /// Names are texts here. RabbitMQ takes any octets.
+    // Kernel errors; our texts unless marked.
+    /// Names must be UTF-8. RabbitMQ accepts any octets.
     Name {
         name: ShortString,
     },
-    /// From its plugin's source.
+    /// From the source of the delayed-message plugin.
     DelayedType,
     HashSource,
     BindingWeight {
         key: ShortString,
         weight_max: u32,
     },
-    /// Ours: of a topic with partitions, which is what a stream is here.
+    /// Our text: a stream is a topic, so the rules for topics apply.
     StreamName {
         queue: Box<Object>,
         why: &'static str,
@@ -354,7 +354,7 @@ pub enum Refusal {
     },
     /// This node does not serve the vhost or the stream. Clients reconnect after the reply code 320.
     NotOwner,
-    /// So many of what it says.
+    /// The count of `what` exceeds `max`.
     TooMany {
         what: &'static str,
         max: usize,
@@ -371,7 +371,7 @@ pub enum Refusal {
         what: &'static str,
     },
 
-    // Everything below is in the test's file.
+    // All texts below are in the recording.
     None {
         object: Box<Object>,
     },
@@ -559,7 +559,7 @@ impl Refusal {
         }
     }
 
-    /// What a close says: the code's name and the text, shortened to what fits.
+    /// The text of a close: the code's name and the message, truncated to fit a short string.
     pub fn reply_text(&self) -> ShortString {
         ShortString::clipped(&format!("{} - {self}", self.code().name()))
     }
@@ -743,11 +743,11 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The beginning of a payload, written as RabbitMQ's language writes it: `first 16 octets = <<1,2,...>>`.
+/// The start of a payload in Erlang notation: `first 16 octets = <<1,2,...>>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snippet(String);
 
-/// How much of a payload is shown.
+/// Number of payload bytes shown.
 const SNIPPET_BYTES_MAX: usize = 16;
 
 impl Snippet {
@@ -760,7 +760,7 @@ impl Snippet {
         }
     }
 
-    /// `<<"text">>` if all of it can be printed, else `<<1,2,3>>`.
+    /// `<<"text">>` if every byte is printable, otherwise `<<1,2,3>>`.
     fn term(bytes: &[u8]) -> String {
         if bytes.is_empty() {
             return "<<>>".to_string();

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AMQP's field tables as JSON, and JSON as field tables.
+//! Converts between AMQP field tables and JSON.
 //!
-//! What JSON has no word for becomes what is nearest: a time its seconds, bytes that are no text their base64. A number is the smallest type of those that RabbitMQ's API makes: signed, 64 bits.
+//! Types that JSON lacks map to the nearest type: timestamps to seconds, binary strings to base64. JSON integers become
+//! signed 64-bit values, as in RabbitMQ's API.
 
 use crate::wire::{Array, Table, TableWriter, Value};
 use bytes::Bytes;
 use model::base64;
 use serde_json::{Map, json};
 
-/// Deeper JSON is refused by its parser already.
+/// Converts a table to a JSON object. The parsers already limit the nesting depth.
 pub fn to_json(table: &Table) -> serde_json::Value {
     fields(table).into()
 }
@@ -33,12 +34,12 @@ fn value_to_json(value: Value) -> serde_json::Value {
     }
 }
 
-/// Bytes as text, if they are some.
+/// Returns the bytes as UTF-8 text, or as base64 if they are not valid UTF-8.
 pub fn text(bytes: &[u8]) -> String {
     std::str::from_utf8(bytes).map_or_else(|_| base64::write(bytes), str::to_owned)
 }
 
-/// Reads the fields of a JSON object. Names beyond 255 bytes are cut, as by clients.
+/// Converts a JSON object to a table. Truncates names to 255 bytes, as clients do.
 pub fn from_json(fields: &Map<String, serde_json::Value>) -> Table {
     fields.iter().fold(TableWriter::new(), |table, (name, value)| table.field(name, &value_from_json(value))).table()
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The AMQP head: speaks AMQP 0-9-1 as RabbitMQ 4 does.
 //!
-//! A driver runs one [`connection::Connection`] for each client. What is in which file, and what is not there yet, stands in
-//! `docs/internals/amqp-head.md`.
+//! A driver runs one [`connection::Connection`] per client. `docs/internals/amqp-head.md` describes the files and the
+//! known gaps.
 //!
 //! Must not know: sockets, threads, clocks, random sources, other heads.
 
@@ -33,43 +33,44 @@ pub const ORIGIN: kernel::origin::Origin = kernel::origin::Origin::of_head(2);
 /// RabbitMQ's permission patterns match the default exchange under this name.
 pub const DEFAULT_EXCHANGE: &str = "amq.default";
 
-/// What a listener tells its clients, and the bounds of its connections.
+/// A listener's server properties and per-connection limits.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Clients read the two together: several behave by what RabbitMQ of that version does.
+    /// Several clients choose their behaviour from `product` and `version`.
     pub product: Arc<str>,
     pub version: Arc<str>,
     pub platform: Arc<str>,
     pub copyright: Arc<str>,
     pub information: Arc<str>,
     pub cluster_name: Arc<str>,
-    /// What is announced as a capability, by the names that clients look for: only what whoever drives the sessions does.
+    /// Capability names to announce. List only capabilities that the driver supports.
     pub capabilities: &'static [&'static str],
     /// Channels that a client may open at once.
     pub channel_max: u16,
-    /// Largest frame, not 0: it is what bounds what is gathered of one.
+    /// Largest frame. Must not be 0 (unlimited), because it bounds the frame buffer.
     pub frame_max: u32,
-    /// Offered; the client decides.
+    /// The proposed heartbeat interval; the client decides.
     pub heartbeat_s: u16,
-    /// From the first byte to the open vhost.
+    /// Time limit from connecting to opening a vhost.
     pub handshake_ms_max: u64,
-    /// Largest body; a larger one closes its channel.
+    /// Largest message body. A larger body closes its channel.
     pub message_bytes_max: u64,
-    /// Publishes of a connection that the kernel has not answered, without those of transactions. Beyond: it is not read.
+    /// Publishes awaiting the kernel's reply, excluding transactions. Reading pauses at the limit.
     pub inflight_bytes_max: usize,
-    /// Methods with `nowait` that the kernel is not done with. Beyond: the connection is not read.
+    /// `nowait` methods awaiting the kernel's reply. Reading pauses at the limit.
     pub silent_methods_max: usize,
-    /// What waits behind an answer, of all channels. Beyond: the connection is not read.
+    /// Input queued behind a synchronous method, over all channels. Reading pauses at the limit.
     pub held_bytes_max: usize,
-    /// What the client has not taken. Beyond: nothing is delivered, and the connection is not read.
+    /// Unsent output. Deliveries and reading pause at the limit.
     pub output_bytes_max: usize,
-    /// What uncommitted transactions of a connection hold. Beyond: it is closed (506).
+    /// Uncommitted transactions of a connection. Exceeding the limit closes the connection (506).
     pub transaction_bytes_max: u64,
-    /// Publishes of a channel from the oldest that is undecided to the newest. Beyond: the connection is not read.
+    /// A channel's publishes from the oldest unconfirmed to the newest. Reading pauses at the limit.
     pub confirm_window_max: usize,
-    /// Deliveries of a channel that are out. Beyond: nothing is delivered to it, and `basic.get` closes the connection (506).
+    /// Unacknowledged deliveries per channel. At the limit, deliveries pause and `basic.get` closes the connection
+    /// (506).
     pub unacked_max: usize,
-    /// Of a channel. Beyond: the connection is closed (506).
+    /// Consumers per channel. Exceeding the limit closes the connection (506).
     pub consumers_max: usize,
     /// The parsed policies of each vhost, shared by all connections.
     pub policy_cache: Arc<stored_policies::PolicyCache>,
@@ -119,7 +120,7 @@ pub fn queue_arguments(settings: &kernel::queue::QueueSettings) -> (&'static str
     (map::queue::type_name(queue_type), arguments)
 }
 
-/// The arguments that a stream was declared with. `None`: the topic is none.
+/// The arguments that a stream was declared with. `None` if the topic is not a stream.
 pub fn stream_arguments(settings: &kernel::command::TopicSettings) -> Option<Table> {
     map::queue::log_arguments(settings)
 }

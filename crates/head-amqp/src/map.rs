@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AMQP's words and the kernel's: exchanges are topics that route, bindings' tables are what is asked of headers, a channel's
-//! limits are pools of leases. The only place, with its folder, that knows both.
+//! Translates between AMQP's vocabulary and the kernel's. Exchanges are routing topics, binding arguments are header
+//! conditions, and a channel's prefetch is a lease pool. Only this module knows both vocabularies.
 //!
-//! `map/record.rs` makes messages into records and back, `map/queue.rs` declarations of queues into their settings, to which `map/policy.rs` adds what
-//! operators say of them.
+//! `map/record.rs` converts messages to records and back. `map/queue.rs` turns queue declarations into settings, and
+//! `map/policy.rs` applies policies on top.
 //!
-//! What only AMQP knows of an object is kept beside it as `stored`, a field table: of an exchange `type` and `arguments`, of a
-//! queue its arguments, `x-queue-type` always among them.
+//! AMQP-only details live in an object's `stored` field table. An exchange stores `type` and `arguments`. A queue
+//! stores its arguments, always including `x-queue-type`.
 
 pub mod policy;
 pub mod queue;
@@ -25,18 +25,18 @@ use model::random::Random;
 use policy::Policies;
 use std::sync::Arc;
 
-/// A name as the kernel has it.
+/// Converts a name for the kernel.
 ///
 /// # Errors
-/// It is not UTF-8.
+/// The name is not UTF-8.
 pub fn name(name: &ShortString) -> Result<Arc<str>, Refusal> {
     name.as_str().map(Arc::from).ok_or_else(|| Refusal::Name { name: name.clone() })
 }
 
-/// How an exchange routes, by its type; and whether it keeps messages back first.
+/// The routing kind of an exchange type, and whether the exchange delays messages.
 ///
 /// # Errors
-/// There is no such type, or its own arguments are wrong.
+/// The type is unknown, or its arguments are invalid.
 pub fn exchange_kind(kind: &ShortString, arguments: &Table) -> Result<(Kind, bool), Refusal> {
     if kind == "x-delayed-message" {
         let Some(Value::String(behind)) = arguments.get("x-delayed-type") else { return Err(Refusal::DelayedType) };
@@ -46,7 +46,8 @@ pub fn exchange_kind(kind: &ShortString, arguments: &Table) -> Result<(Kind, boo
     }
     let kind = match kind.as_bytes() {
         b"direct" => Kind::Direct,
-        // A RabbitMQ that federates an exchange of ours declares the second, and takes everything that comes there. Nobody federates back.
+        // A downstream RabbitMQ declares `x-federation-upstream` and consumes everything routed there. Polylog never
+        // federates back, so no loop can form.
         b"fanout" | b"x-federation-upstream" => Kind::Fanout,
         b"topic" => Kind::Pattern,
         b"headers" => Kind::Headers,
@@ -70,10 +71,10 @@ fn hash_of(arguments: &Table) -> Result<HashOf, Refusal> {
     }
 }
 
-/// An exchange as it is to be made.
+/// The settings for a new exchange.
 ///
 /// # Errors
-/// As [`exchange_kind`], or the name of its alternate is none.
+/// As [`exchange_kind`], or the alternate exchange's name is not UTF-8.
 pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Result<RoutedTopicSettings, Refusal> {
     let (kind, delays) = exchange_kind(&declare.kind, &declare.arguments)?;
     let alternate = alternate(&policies.of_exchange(declare.exchange.as_bytes()).arguments(&declare.arguments))?;
@@ -92,10 +93,10 @@ pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Resu
     })
 }
 
-/// Where what finds no queue goes on.
+/// The exchange that receives unroutable messages.
 ///
 /// # Errors
-/// Its name is none.
+/// The name is not UTF-8.
 fn alternate(arguments: &Table) -> Result<Option<Arc<str>>, Refusal> {
     match arguments.get("alternate-exchange") {
         Some(Value::String(alternate)) => ShortString::new(alternate).map(|alternate| name(&alternate)).transpose(),
@@ -103,7 +104,8 @@ fn alternate(arguments: &Table) -> Result<Option<Arc<str>>, Refusal> {
     }
 }
 
-/// The type and the arguments that an exchange was declared with. One that another head made has the plain type of its kind.
+/// The type and arguments that an exchange was declared with. An exchange from another head gets its kind's standard
+/// type.
 pub fn exchange_stored(settings: &RoutedTopicSettings) -> (ShortString, Table) {
     let stored = Table::new(settings.stored.clone()).unwrap_or_default();
     let arguments = match stored.get("arguments") {
@@ -124,7 +126,7 @@ pub fn exchange_stored(settings: &RoutedTopicSettings) -> (ShortString, Table) {
     (kind.unwrap_or_else(|| plain.into()), arguments)
 }
 
-/// The exchanges that every vhost has from the beginning.
+/// The exchanges that exist in every vhost.
 const PREDECLARED: [(&str, &str); 6] = [
     ("amq.direct", "direct"),
     ("amq.fanout", "fanout"),
@@ -134,7 +136,7 @@ const PREDECLARED: [(&str, &str); 6] = [
     ("amq.rabbitmq.trace", "topic"),
 ];
 
-/// Makes those that are not there yet.
+/// Commands that create any missing predeclared exchanges.
 pub fn predeclare(random: &mut Random, policies: &Policies) -> impl Iterator<Item = Command> {
     PREDECLARED.iter().map(|(name, kind)| {
         let declare = ExchangeDeclare {
@@ -150,16 +152,16 @@ pub fn predeclare(random: &mut Random, policies: &Policies) -> impl Iterator<Ite
     })
 }
 
-/// A new one.
+/// Generates a random topic id.
 pub fn topic_id(random: &mut Random) -> TopicId {
     let bits = (u128::from(random.u64()) << 64) | u128::from(random.u64());
     TopicId::from_random(bits.to_be_bytes())
 }
 
-/// A binding's table: as it is kept, and what it asks of headers, where the exchange looks at them.
+/// Converts binding arguments to their stored form and to the conditions for a headers exchange.
 ///
 /// # Errors
-/// `x-match` says nothing that is known.
+/// `x-match` has an unknown value.
 pub fn binding_arguments(arguments: &Table) -> Result<routing::Arguments, Refusal> {
     if arguments.is_empty() {
         return Ok(routing::Arguments::default());
@@ -176,7 +178,7 @@ pub fn binding_arguments(arguments: &Table) -> Result<routing::Arguments, Refusa
         Some(value) => return Err(Refusal::Match { value: value.type_name().into() }),
     };
     let asked = Asked::of(matching, arguments.raw().map(|field| (field.name, routing_value(&field))));
-    // The same fields in another order are the same binding.
+    // Field order does not distinguish bindings.
     let mut fields: Vec<RawField<'_>> = arguments.raw().collect();
     fields.sort_by_key(|field| field.name);
     let mut stored = BytesMut::with_capacity(arguments.as_bytes().len());
@@ -198,7 +200,7 @@ fn routing_value<'a>(field: &RawField<'a>) -> routing::Value<'a> {
     }
 }
 
-/// What stands in a field of a message's headers, owned: `headers` holds the field.
+/// The owned value of a header. `field` must point into `headers`.
 fn attribute_value(headers: &Table, field: &RawField<'_>) -> kernel::queue::AttributeValue {
     use kernel::queue::AttributeValue;
     match routing_value(field) {
@@ -216,7 +218,7 @@ enum Number {
     Float(f64),
 }
 
-/// Times count as numbers. (`u64` beyond the largest `i64` is no time that anybody has lived.)
+/// Timestamps count as numbers. No realistic timestamp exceeds `i64::MAX`.
 fn number(field: &RawField<'_>) -> Option<Number> {
     fn bytes<const N: usize>(value: &[u8]) -> [u8; N] {
         value.first_chunk().copied().unwrap_or([0; N])
@@ -236,7 +238,7 @@ fn number(field: &RawField<'_>) -> Option<Number> {
     }))
 }
 
-/// What a client does with deliveries.
+/// Maps a client's settlement to the kernel's.
 pub fn how(settlement: Settlement) -> How {
     match settlement {
         Settlement::Ack => How::Ack,
@@ -245,7 +247,7 @@ pub fn how(settlement: Settlement) -> How {
     }
 }
 
-/// A text within a table's bytes.
+/// Writes a short string. `text` must be at most 255 bytes.
 fn put_short(out: &mut BytesMut, text: &[u8]) {
     out.put_u8(text.len() as u8);
     out.put_slice(text);

@@ -3,13 +3,13 @@
 
 use model::random::Random;
 
-/// The 64 letters of URL-safe base64.
+/// The URL-safe base64 alphabet.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// 128 bits in base64.
 const NAME_LETTERS: usize = 22;
 
-/// A name as RabbitMQ makes them: the prefix, then 128 bits in 22 URL-safe letters.
+/// Generates a name in RabbitMQ's format: the prefix, then 128 bits as 22 URL-safe characters.
 pub fn name(random: &mut Random, prefix: &str) -> String {
     let mut bits = (u128::from(random.u64()) << 64) | u128::from(random.u64());
     let mut name = String::with_capacity(prefix.len() + NAME_LETTERS);

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One connection's machine: bytes in, requests to the kernel's side out; answers and deliveries in, bytes out.
+//! The protocol state machine of one connection: bytes in, requests out; answers and deliveries in, bytes out.
 //!
-//! Owns: the handshake, heartbeats, the close from either side, which channels there are, the bounds of the connection.
-//! Must not know: sockets, clocks, threads; what the kernel does with a request; who may come in.
+//! Owns: the handshake, heartbeats, closing from either side, the set of channels, the connection's limits.
+//! Must not know: sockets, clocks, threads, users, or how the kernel executes a request.
 //!
 //! ```text
-//! header --AMQP 0 0 9 1--> starting --start-ok--> securing --let in--> tuning --tune-ok--> opening --let into the vhost--> running
-//! running --close, a hard error, forced--> releasing --released--> (close-ok or close is sent) closed --close-ok, time--> ended
-//! before running, what is refused is told, if the client can be told, and then: closed; else: silent, for a while, then ended
+//! header --AMQP 0 0 9 1--> starting --start-ok--> securing --login--> tuning --tune-ok--> opening --vhost--> running
+//! running --close, hard error, forced--> releasing --released, send close(-ok)--> closed --close-ok, timeout--> ended
+//! handshake error --> closed, if the client accepts a close; otherwise silent --timeout--> ended
 //! ```
-//! While releasing, the kernel takes back what the connection held, so that whoever sees the close sees that done. Whoever is refused before
-//! it was let in waits [`SILENT_MS`] for nothing, so that guessing passwords takes time.
+//! The close is sent only after the connection's resources are released, so the client never sees them still held. A
+//! silently rejected client waits [`SILENT_MS`], which slows password guessing.
 //!
-//! Bounds: publishes and methods with `nowait` that the kernel has not answered, what waits for its turn, what has not been taken for sending, undecided confirms:
-//! at any of them the connection is not read (`wants_input`). Transactions and message sizes: refused beyond. Channels: `channel_max`.
+//! Bounds: reading pauses (`wants_input`) at the limits on publishes in flight, `nowait` methods, queued input, unsent
+//! output and pending confirms. Oversized transactions and messages are rejected. `channel_max` limits channels.
 //!
-//! Driver: after every call take `poll_request` and `poll_output` until they give nothing, then look at `poll_timeout`, `wants_input` and
-//! `poll_close`. When `wants_input` turns true, call `handle_input` again, with or without new bytes. Give answers in the order of
-//! the requests of a channel. When the socket ends, whoever drives it tells the kernel itself, whether or not `ConnectionGone` was asked.
+//! Driver: after every call, drain `poll_request` and `poll_output`, then check `poll_timeout`, `wants_input` and
+//! `poll_close`. When `wants_input` turns true, call `handle_input` again, even without new bytes. Answer each
+//! channel's requests in order. When the socket closes, notify the kernel even without a `ConnectionGone` request.
 
 pub mod channel;
 pub mod confirms;
@@ -57,24 +57,24 @@ use transaction::Settled;
 
 /// The smallest frame size that a client may ask for, from the specification.
 const FRAME_BYTES_MIN: u32 = 4096;
-/// Frames before a size is agreed on: start-ok may be longer than the smallest frame when it carries a token.
+/// Frame limit before tuning. A start-ok that carries a token can exceed the minimum frame size.
 const EARLY_FRAME_BYTES_MAX: u32 = 8192;
-/// How long whoever is refused without a word is kept waiting, as by RabbitMQ.
+/// Delay before a silently rejected client is disconnected, as in RabbitMQ.
 const SILENT_MS: u64 = 3000;
-/// How long a close is waited to be answered, or the socket to be closed; no longer than a heartbeat, as by RabbitMQ.
+/// Time to wait for close-ok or for the socket to close. Capped at the heartbeat interval, as in RabbitMQ.
 const CLOSING_S: u16 = 30;
 
-/// A channel, and which of those that had its number: what is said of an earlier one is not taken for the later one's.
+/// A channel number and its generation, so a late reply cannot reach a reopened channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChannelKey {
     pub number: u16,
     pub life: u64,
 }
 
-/// What a message says besides where it goes.
+/// A message's properties and body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
-    /// As they came.
+    /// The encoded properties, as received.
     pub properties: Bytes,
     pub body: Bytes,
 }
@@ -85,24 +85,24 @@ impl Content {
     }
 }
 
-/// Tells the session which publish is answered, or which of a channel that followed each other.
+/// Identifies one publish, or a run of consecutive publishes on a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PublishTicket {
     pub channel: ChannelKey,
-    /// The number of the first, if the channel confirms.
+    /// The sequence number of the first publish, in confirm mode.
     pub confirm: Option<u64>,
     pub count: u32,
     pub bytes: usize,
 }
 
 impl PublishTicket {
-    /// Takes in the one that followed on the same channel.
+    /// Extends the run with the channel's next publish.
     pub fn join(&mut self, next: PublishTicket) {
         self.count += next.count;
         self.bytes += next.bytes;
     }
 
-    /// The first so many of them, and the others.
+    /// Splits the run after `count` publishes.
     pub fn part(self, count: u32) -> (PublishTicket, PublishTicket) {
         let confirm = self.confirm.map(|first| first + u64::from(count));
         (PublishTicket { count, ..self }, PublishTicket { confirm, count: self.count - count, bytes: 0, ..self })
@@ -121,7 +121,7 @@ pub struct Publish {
 /// A message on its way to a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// What the kernel's side knows it by.
+    /// The kernel's handle for this delivery.
     pub lease: Lease,
     pub redelivered: bool,
     pub exchange: ShortString,
@@ -129,12 +129,12 @@ pub struct Delivery {
     pub content: Content,
 }
 
-/// What a client does with a delivery.
+/// The client's verdict on a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlement {
     Ack,
     Requeue,
-    /// Dropped, or to the dead letters.
+    /// Drop or dead-letter the message.
     Discard,
 }
 
@@ -144,17 +144,18 @@ impl Settlement {
     }
 }
 
-/// What the kernel's side is asked. Each says how it is answered.
+/// Work for the session's caller. Each variant names the call that answers it.
 #[derive(Debug)]
 pub enum Request {
-    /// Who is this? [`Session::handle_login`].
+    /// Authenticate the client. Answer with [`Session::handle_login`].
     Login(Credentials),
-    /// May it use that vhost? [`Session::handle_open`].
+    /// Authorise access to the vhost. Answer with [`Session::handle_open`].
     Open { virtual_host: ShortString },
-    /// Exchanges, queues, bindings, `basic.get`: [`Session::handle_answer`] (if it says `nowait`: [`Session::handle_done`]),
-    /// [`Session::handle_got`] or [`Session::handle_refusal`].
+    /// An exchange, queue or binding method, or `basic.get`. Answer with [`Session::handle_answer`],
+    /// [`Session::handle_done`] (for `nowait`), [`Session::handle_got`] or [`Session::handle_refusal`].
     Method { channel: ChannelKey, method: Method },
-    /// As `Method`; the tag is there even if the client left it open. What may be out to it, and to all of the channel that share a limit.
+    /// Answered like `Method`. The consumer tag is always filled in. `prefetch` limits this consumer, `shared` the
+    /// channel.
     Consume {
         channel: ChannelKey,
         consumer: u64,
@@ -162,21 +163,22 @@ pub enum Request {
         prefetch: Option<NonZeroU16>,
         shared: Option<Shared>,
     },
-    /// [`Session::handle_cancelled`]. Until then it is delivered to.
+    /// Answer with [`Session::handle_cancelled`]. Deliveries continue until then.
     Cancel { channel: ChannelKey, consumer: u64 },
-    /// What may be out to all consumers of the channel that share a limit; these share it from now on. No answer.
+    /// Sets the channel-wide prefetch and adds the `joining` consumers to it. No answer.
     Share { channel: ChannelKey, shared: Shared, joining: Vec<u64> },
-    /// [`Session::handle_returned`] if it is to be returned, then [`Session::handle_published`] or [`Session::handle_refusal`].
+    /// Call [`Session::handle_returned`] for a returned message, then [`Session::handle_published`] or
+    /// [`Session::handle_refusal`].
     Publish(Box<Publish>),
     /// No answer.
     Settle { settlement: Settlement, leases: Vec<Lease> },
-    /// All that is out goes back to its queues; answered with recover-ok.
+    /// Requeue all unacknowledged deliveries. Answer with recover-ok.
     Recover { channel: ChannelKey, leases: Vec<Lease> },
-    /// All at once or not at all: returns as for `Publish`, then commit-ok or a refusal.
+    /// Apply atomically. Answer with returns as for `Publish`, then commit-ok or an error.
     Commit { channel: ChannelKey, publishes: Vec<Publish>, settled: Vec<Settled> },
-    /// What the channel held goes back: [`Session::handle_channel_released`].
+    /// Release the channel's resources. Answer with [`Session::handle_channel_released`].
     ChannelGone { channel: ChannelKey, leases: Vec<Lease> },
-    /// The same for the connection, its exclusive queues included: [`Session::handle_released`].
+    /// Release the connection's resources, including exclusive queues. Answer with [`Session::handle_released`].
     ConnectionGone,
 }
 
@@ -186,7 +188,7 @@ pub enum Opened {
     Yes,
     NoSuchVhost,
     NoAccess,
-    /// So many connections are there already, and may be.
+    /// The vhost has reached its connection limit.
     VhostFull {
         limit: u64,
     },
@@ -195,7 +197,7 @@ pub enum Opened {
     },
 }
 
-/// Why the connection must be closed, for one log line. What is already in `poll_output` should still be sent.
+/// The reason for closing, for the log. The driver should still drain `poll_output`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Close {
     pub reason: String,
@@ -209,13 +211,13 @@ enum State {
     Tuning,
     Opening,
     Running,
-    /// With the close that is to be sent; `None`: the client's own close is to be answered.
+    /// Holds the close to send afterwards. `None` if the client closed and expects close-ok.
     Releasing(Option<ConnectionClose>),
     /// A close or close-ok was sent.
     Closed {
         until_us: u64,
     },
-    /// Nothing more is said or heard.
+    /// The session sends nothing and discards input.
     Silent {
         until_us: u64,
     },
@@ -223,7 +225,7 @@ enum State {
 }
 
 impl State {
-    /// As RabbitMQ's texts name it.
+    /// The state's name in RabbitMQ's error texts.
     fn name(&self) -> &'static str {
         match self {
             State::Header => "pre_init",
@@ -238,7 +240,7 @@ impl State {
     }
 }
 
-/// What of the client's capabilities changes what it is told.
+/// The client capabilities that affect which methods the server sends.
 #[derive(Clone, Copy, Debug, Default)]
 struct ClientCapabilities {
     authentication_failure_close: bool,
@@ -246,19 +248,19 @@ struct ClientCapabilities {
     consumer_cancel_notify: bool,
 }
 
-/// See the module.
+/// The AMQP protocol state of one connection.
 #[derive(Debug)]
 pub struct Session {
     settings: Arc<Settings>,
     random: Random,
     state: State,
-    /// The kernel's side is asked whether to go on, and nothing is read meanwhile.
+    /// A login or open request is pending, so reading is paused.
     asked: bool,
     handshake_until_us: u64,
     client_properties: Table,
     capabilities: ClientCapabilities,
     mechanism: ShortString,
-    /// Who a certificate says it is.
+    /// The user from the client's TLS certificate.
     vouched: Option<ShortString>,
     user: ShortString,
     virtual_host: ShortString,
@@ -268,30 +270,30 @@ pub struct Session {
     heartbeat: Option<Heartbeat>,
     channels: BTreeMap<u16, Channel>,
     channel_lives: u64,
-    /// Channels that have something to tell of their publishes.
+    /// Channels with confirms to send.
     news: BTreeSet<u16>,
-    /// Channels whose undecided publishes are at their bound.
+    /// Channels whose confirm window is full.
     crowded: BTreeSet<u16>,
     inflight_bytes: usize,
     held_bytes: usize,
-    /// Of bodies that came in part.
+    /// Bytes of partly received bodies.
     gathered_bytes: usize,
     silent_count: usize,
     transaction_bytes: u64,
     blocked: Option<ShortString>,
-    /// It was told so, and is not read.
+    /// The client published during a resource alarm, so reading is paused.
     is_blocked: bool,
-    /// Framing is lost: after the close nothing is read any more.
+    /// Framing is lost, so further input is discarded.
     lost: bool,
     requests: VecDeque<Request>,
     output: Output,
-    /// Of the input, what was there and not taken: more than that is something new.
+    /// Input left unconsumed by the last call. Longer input means that new bytes arrived.
     left_bytes: usize,
     close: Option<Close>,
 }
 
 impl Session {
-    /// `seed` feeds the session's random names, so that the driver decides what is random.
+    /// `seed` determines all generated names, so the driver controls randomness.
     pub fn new(settings: Arc<Settings>, seed: u64, now: Now) -> Session {
         Session {
             random: Random::new(seed),
@@ -328,7 +330,7 @@ impl Session {
         }
     }
 
-    /// Who is connected, once it is let in.
+    /// The user name. Valid after login.
     pub fn user(&self) -> &ShortString {
         &self.user
     }
@@ -337,7 +339,7 @@ impl Session {
         &self.virtual_host
     }
 
-    /// As the client describes itself.
+    /// The properties that the client sent in `connection.start-ok`.
     pub fn client_properties(&self) -> &Table {
         &self.client_properties
     }
@@ -365,7 +367,7 @@ impl Session {
         self.channels.get(&channel.number)?.consumer_tag(consumer)
     }
 
-    /// What waits to be sent.
+    /// Bytes waiting to be sent.
     pub fn output_bytes(&self) -> usize {
         self.output.bytes()
     }
@@ -374,7 +376,7 @@ impl Session {
         self.channels.len()
     }
 
-    /// Takes all whole frames out of `input` (as slices, not copies) and leaves the rest. Stops early when a bound is reached.
+    /// Consumes the complete frames in `input` without copying. Stops early at a flow-control limit.
     pub fn handle_input(&mut self, now: Now, input: &mut BytesMut) {
         if input.len() > self.left_bytes
             && let Some(heartbeat) = &mut self.heartbeat
@@ -408,7 +410,7 @@ impl Session {
         self.left_bytes = input.len();
     }
 
-    /// `poll_timeout` came due.
+    /// Call when the deadline from `poll_timeout` has passed.
     pub fn handle_timeout(&mut self, now: Now) {
         match self.state {
             State::Silent { until_us } | State::Closed { until_us } if now.mono_us >= until_us => {
@@ -424,14 +426,14 @@ impl Session {
         let wants_input = self.wants_input();
         if let Some(heartbeat) = &mut self.heartbeat {
             if !wants_input {
-                // It is not read, so it cannot be blamed for its silence.
+                // Reading is paused, so missing heartbeats are not the client's fault.
                 heartbeat.received(now);
             }
             if heartbeat.is_over(now) {
                 self.end("no heartbeat came");
             } else if heartbeat.must_send(now) {
                 heartbeat.sent(now);
-                // What waits to be sent says as much.
+                // Pending output already serves as a heartbeat.
                 if self.output.bytes() == 0 {
                     self.output.heartbeat();
                 }
@@ -439,12 +441,12 @@ impl Session {
         }
     }
 
-    /// The next request for the kernel's side.
+    /// The next request for the caller.
     pub fn poll_request(&mut self) -> Option<Request> {
         self.requests.pop_front()
     }
 
-    /// The next bytes to be sent, in order. Take them only as the peer does: what is not taken counts as under way.
+    /// The next bytes to send. Poll only as fast as the peer reads: unsent output applies backpressure.
     pub fn poll_output(&mut self, now: Now) -> Option<Bytes> {
         while let Some(number) = self.news.pop_first() {
             self.with_channel(number, |channel, cx| channel.tell_confirms(cx));
@@ -457,7 +459,7 @@ impl Session {
         Some(piece)
     }
 
-    /// When `handle_timeout` wants to be called (monotonic microseconds).
+    /// The next deadline for `handle_timeout`, in monotonic microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
         let state_us = match self.state {
             State::Silent { until_us } | State::Closed { until_us } => Some(until_us),
@@ -470,12 +472,12 @@ impl Session {
         [state_us, heartbeat_us].into_iter().flatten().min()
     }
 
-    /// Set once the connection is over: send what is in `poll_output`, then close the socket.
+    /// `Some` once the connection has ended: drain `poll_output`, then close the socket.
     pub fn poll_close(&self) -> Option<&Close> {
         self.close.as_ref()
     }
 
-    /// False while a bound is reached, or an answer decides how to go on: the driver then reads no more from the socket.
+    /// False at a flow-control limit or while a login or open is pending. The driver then stops reading the socket.
     pub fn wants_input(&self) -> bool {
         !self.asked
             && !self.is_blocked
@@ -487,19 +489,19 @@ impl Session {
             && self.output.bytes() < self.settings.output_bytes_max
     }
 
-    /// Memory of what the client has sent and nobody else has yet: parts of messages, what waits for its turn, open transactions.
+    /// Input buffered in the session: partial messages, queued methods and open transactions.
     pub fn arriving_bytes(&self) -> usize {
         self.gathered_bytes + self.held_bytes + usize::try_from(self.transaction_bytes).unwrap_or(usize::MAX)
     }
 
-    /// The client has shown a certificate of this user, before it said anything.
+    /// Records the user from the client's TLS certificate. Call before the first input.
     pub fn handle_vouched(&mut self, user: ShortString) {
         self.vouched = Some(user);
     }
 
-    // What the kernel's side answers.
+    // Answers to requests.
 
-    /// Whether the credentials are somebody's.
+    /// Accepts or rejects the login.
     pub fn handle_login(&mut self, now: Now, is_let_in: bool) {
         if !matches!(self.state, State::Securing) || !std::mem::take(&mut self.asked) {
             return;
@@ -513,7 +515,7 @@ impl Session {
         self.say(ConnectionTune { channel_max, frame_max, heartbeat: heartbeat_s });
     }
 
-    /// Whether the vhost may be used.
+    /// Accepts or rejects `connection.open`.
     pub fn handle_open(&mut self, now: Now, opened: Opened) {
         if !matches!(self.state, State::Opening) || !std::mem::take(&mut self.asked) {
             return;
@@ -534,36 +536,36 @@ impl Session {
         }
     }
 
-    /// The answer that a channel waits for.
+    /// Sends the answer to a channel's synchronous method.
     pub fn handle_answer(&mut self, now: Now, channel: ChannelKey, method: &Method) {
         self.with_key(channel, |channel, cx| channel.answer(cx, method));
         self.advance(now, channel);
     }
 
-    /// A method with `nowait` is done: nobody is told, but as many more may come.
+    /// Completes a `nowait` method, which frees its slot. Sends nothing.
     pub fn handle_done(&mut self, channel: ChannelKey) {
         self.with_key(channel, |channel, _| channel.done());
     }
 
-    /// The answer to `basic.get`: a message and how many are left, or nothing.
+    /// Answers `basic.get` with a message and the remaining count, or with get-empty.
     pub fn handle_got(&mut self, now: Now, channel: ChannelKey, got: Option<(Delivery, u32)>) {
         self.with_key(channel, |channel, cx| channel.answer_get(cx, got));
         self.advance(now, channel);
     }
 
-    /// Something that a channel asked for is refused: that closes it, or the connection.
+    /// Fails a channel's request. A soft error closes the channel, a hard error the connection.
     pub fn handle_refusal(&mut self, now: Now, channel: ChannelKey, method: MethodId, refusal: Refusal) {
         if self.with_key(channel, |channel, _| channel.is_open()) == Some(true) {
             self.fail_on_channel(now, channel.number, Failure { refusal, method });
         }
     }
 
-    /// A publish with `mandatory` found nobody: it goes back. Comes before what becomes of it.
+    /// Returns an unroutable `mandatory` message. Call before `handle_published`.
     pub fn handle_returned(&mut self, channel: ChannelKey, method: &BasicPublish, content: &Content) {
         self.with_key(channel, |channel, cx| channel.returned(cx, method, content));
     }
 
-    /// A publish is where it should be, or was rejected. A refused one is told too, besides its refusal.
+    /// Reports the outcome of a publish. Call for failed publishes too, in addition to `handle_refusal`.
     pub fn handle_published(&mut self, ticket: PublishTicket, outcome: Outcome) {
         self.inflight_bytes = self.inflight_bytes.saturating_sub(ticket.bytes);
         if self.with_key(ticket.channel, |channel, _| channel.published(ticket, outcome)) == Some(true) {
@@ -571,47 +573,47 @@ impl Session {
         }
     }
 
-    /// Whether a channel should be sent more than it was.
+    /// Whether a channel can take more deliveries.
     pub fn has_room(&self, channel: ChannelKey) -> bool {
         let found = self.channels.get(&channel.number).filter(|found| found.key() == channel);
         self.output.bytes() < self.settings.output_bytes_max / 2
             && found.is_some_and(|channel| channel.unacked_count() < self.settings.unacked_max)
     }
 
-    /// Sends a message to a consumer. False: there is no such consumer any more, and the message should go back.
+    /// Sends a message to a consumer. Returns false if the consumer is gone; the caller then requeues the message.
     pub fn handle_delivery(&mut self, channel: ChannelKey, consumer: u64, delivery: Delivery) -> bool {
         self.with_key(channel, |channel, cx| channel.deliver(cx, consumer, delivery)) == Some(true)
     }
 
-    /// A consumer that the client cancelled is gone: nothing more is delivered to it.
+    /// Completes the client's `basic.cancel`. No delivery follows.
     pub fn handle_cancelled(&mut self, now: Now, channel: ChannelKey, consumer: u64) {
         self.with_key(channel, |channel, cx| channel.cancelled(cx, consumer));
         self.advance(now, channel);
     }
 
-    /// The channel that has this delivery out.
+    /// The channel on which this delivery is unacknowledged.
     pub fn channel_with(&self, lease: Lease) -> Option<ChannelKey> {
         self.channels.values().find(|channel| channel.has_out(lease)).map(Channel::key)
     }
 
-    /// A channel waits for an answer.
+    /// Whether a channel awaits an answer.
     pub fn is_waiting(&self, channel: ChannelKey) -> bool {
         self.channels.get(&channel.number).is_some_and(|found| found.key() == channel && found.is_waiting())
     }
 
-    /// A consumer is no more: its queue is gone, say.
+    /// Cancels a consumer from the server side, for example after its queue is deleted.
     pub fn handle_consumer_cancelled(&mut self, channel: ChannelKey, consumer: u64) {
         self.with_key(channel, |channel, cx| channel.consumer_cancelled(cx, consumer));
     }
 
-    /// What a channel held is taken back.
+    /// Completes `ChannelGone`.
     pub fn handle_channel_released(&mut self, channel: ChannelKey) {
         if self.with_key(channel, |channel, cx| channel.released(cx)) == Some(true) {
             self.channels.remove(&channel.number);
         }
     }
 
-    /// What the connection held is taken back.
+    /// Completes `ConnectionGone`.
     pub fn handle_released(&mut self, now: Now) {
         let State::Releasing(close) = &mut self.state else { return };
         let close = close.take();
@@ -624,7 +626,7 @@ impl Session {
         self.wait_for_end(now);
     }
 
-    /// Resources are short, or no longer: whoever publishes is told if it can be told, and is not read.
+    /// Raises or clears a resource alarm. The alarm pauses reading from a publisher and notifies it, if supported.
     pub fn handle_blocked(&mut self, now: Now, reason: Option<&str>) {
         self.blocked = reason.map(ShortString::clipped);
         if self.blocked.is_none() && std::mem::take(&mut self.is_blocked) {
@@ -637,7 +639,7 @@ impl Session {
         }
     }
 
-    /// The connection must go: an operator says so, its vhost is deleted, the broker stops.
+    /// Closes the connection on an operator's request, on deletion of its vhost, or at shutdown.
     pub fn handle_forced_close(&mut self, now: Now, reason: &str) {
         match self.state {
             State::Running => self.fail(now, MethodId::NONE, Refusal::Forced { reason: reason.to_string() }),
@@ -646,10 +648,10 @@ impl Session {
         }
     }
 
-    // What the client says.
+    // Input from the client.
 
     fn begin(&mut self, header: &[u8]) {
-        // The header of 0-9, which some clients send, means the same.
+        // Some clients send the 0-9 header, which is compatible.
         if header != frame::PROTOCOL_HEADER && header != b"AMQP\x01\x01\x00\x09" {
             self.output.raw(&frame::PROTOCOL_HEADER);
             return self.end("another protocol");
@@ -724,7 +726,7 @@ impl Session {
         }
     }
 
-    /// After a close, or before one that waits: only the client's own close counts, and its answer to ours.
+    /// Handles a frame while closing. Only `connection.close` and close-ok have an effect.
     fn late_frame(&mut self, came: Frame) {
         if (came.kind, came.channel) != (frame::METHOD, 0) {
             return;
@@ -746,7 +748,7 @@ impl Session {
                 self.ask(Request::Open { virtual_host: open.virtual_host });
                 Ok(())
             }
-            // For logins that expire. None does here, so any secret is as good as the last, as with RabbitMQ's own users.
+            // Logins never expire here, so any new secret is accepted, as for RabbitMQ's internal users.
             (Method::ConnectionUpdateSecret(_), State::Running) => {
                 self.say(ConnectionUpdateSecretOk {});
                 Ok(())
@@ -755,7 +757,7 @@ impl Session {
                 self.release(None);
                 Ok(())
             }
-            // RabbitMQ takes this for a mistake; clients that give up in the handshake are better served with an answer.
+            // RabbitMQ treats a close during the handshake as an error. Answering is kinder to the client.
             (Method::ConnectionClose(_), _) => {
                 self.say(ConnectionCloseOk {});
                 self.wait_for_end(now);
@@ -783,7 +785,7 @@ impl Session {
         Ok(())
     }
 
-    /// The client's answer decides, within what was offered.
+    /// Adopts the client's values if they are within the server's offer.
     fn tune_ok(&mut self, now: Now, tune_ok: &ConnectionTuneOk) -> Result<(), Refusal> {
         let offered = &self.settings;
         negotiated("frame_max", tune_ok.frame_max, FRAME_BYTES_MIN, offered.frame_max)?;
@@ -800,7 +802,7 @@ impl Session {
         self.requests.push_back(request);
     }
 
-    /// Nothing that comes on it counts, but closes.
+    /// Whether the channel is closing and ignores everything but close and close-ok.
     fn is_deaf(&self, number: u16) -> bool {
         self.channels.get(&number).is_some_and(|channel| !channel.is_open())
     }
@@ -870,7 +872,7 @@ impl Session {
                 self.fail_on_channel(now, number, Failure { refusal, method: BasicPublish::ID });
             }
             Err(refusal @ Refusal::NoMethod) => self.fail(now, MethodId::NONE, refusal),
-            // The method whose content it should have been.
+            // Blame the method that the content belongs to.
             Err(refusal) => self.fail(now, BasicPublish::ID, refusal),
         }
     }
@@ -926,7 +928,7 @@ impl Session {
         Some(done)
     }
 
-    // How it ends.
+    // Closing.
 
     fn fail_on_channel(&mut self, now: Now, number: u16, failure: Failure) {
         let Failure { refusal, method } = failure;
@@ -943,7 +945,7 @@ impl Session {
         self.look_at_window(number);
     }
 
-    /// Something closes the connection.
+    /// Closes the connection with an error.
     fn fail(&mut self, now: Now, method: MethodId, refusal: Refusal) {
         let close = ConnectionClose {
             reply_code: refusal.code().number(),
@@ -964,7 +966,7 @@ impl Session {
         }
     }
 
-    /// Gives everything back, channel by channel, before the last word is said.
+    /// Releases every channel before the final close or close-ok is sent.
     fn release(&mut self, close: Option<ConnectionClose>) {
         let numbers: Vec<u16> = self.channels.keys().copied().collect();
         for number in numbers {
@@ -981,14 +983,14 @@ impl Session {
         self.requests.push_back(Request::ConnectionGone);
     }
 
-    /// The last word is said.
+    /// Waits for the client to disconnect after the final close or close-ok.
     fn wait_for_end(&mut self, now: Now) {
         let wait_s = if self.heartbeat_s == 0 { CLOSING_S } else { self.heartbeat_s.min(CLOSING_S) };
         let until_us = now.mono_us_after_ms(u64::from(wait_s) * 1000);
         self.heartbeat = None;
         self.asked = false;
         self.state = match self.lost {
-            // What comes cannot be read, so its answer cannot be waited for; a while for ours to arrive.
+            // Without framing, close-ok cannot be recognised. Linger so that our close reaches the client.
             true => State::Silent { until_us: now.mono_us_after_ms(SILENT_MS) },
             false => State::Closed { until_us },
         };

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Policies of each vhost: how they are kept among its settings, and as the head needs them.
+//! Stores each vhost's policies in its settings and parses them for the head.
 //!
-//! Owns: the layout, and reading it once for each change. Must not know: what a policy's settings mean (the head does), who may change them.
+//! Owns: the storage layout and the cache of parsed policies.
+//! Must not know: the meaning of a policy, or the permissions to change one.
 //!
-//! A setting each: `policies/NAME`, or `operator-policies/NAME` for those that keep limits, as the management API calls the two. The value is JSON: `pattern`,
-//! `apply-to`, `priority`, `definition`.
+//! Each policy is one setting, `policies/NAME` or `operator-policies/NAME`, named as in the management API. The value
+//! is JSON with `pattern`, `apply-to`, `priority` and `definition`.
 
 use crate::json;
 use crate::wire::Table;
@@ -18,10 +19,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub const OPERATORS: &str = "operator-policies";
 pub const KINDS: [&str; 2] = ["policies", OPERATORS];
 
-/// Vhosts whose policies are kept read. Beyond, all are read again.
+/// Cache capacity. A full cache is cleared.
 const VHOSTS_MAX: usize = 10_000;
 
-/// The setting that a policy is.
+/// The name of the setting that stores a policy.
 pub fn setting(of: &str, name: &str) -> String {
     format!("{of}/{name}")
 }
@@ -30,13 +31,13 @@ pub fn setting(of: &str, name: &str) -> String {
 pub fn kept<'a>(namespace: &'a Namespace, of: &str) -> impl Iterator<Item = (&'a str, Map<String, Value>)> {
     let prefix = setting(of, "");
     namespace.settings.iter().filter_map(move |(setting, value)| {
-        // What is there was written here.
+        // Only the broker writes these values, so they are valid JSON.
         Some((setting.strip_prefix(&*prefix)?, serde_json::from_str(value).ok()?))
     })
 }
 
 /// # Errors
-/// What is wrong with it, for people.
+/// A readable reason why the policy is invalid.
 pub fn read(of: &str, name: &str, written: &Map<String, Value>) -> Result<Policy, String> {
     let text = |field: &str| written.get(field).and_then(Value::as_str);
     let definition = match written.get("definition") {
@@ -53,7 +54,7 @@ pub fn read(of: &str, name: &str, written: &Map<String, Value>) -> Result<Policy
     })
 }
 
-/// Policies, and the vhost that they were read from.
+/// Parsed policies and the vhost snapshot that they came from.
 #[derive(Debug)]
 struct Read {
     from: Arc<Namespace>,

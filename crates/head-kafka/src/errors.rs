@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Kernel errors to the protocol's numbers, exhaustively: a new kernel error does not compile until it has a number here.
+//! Maps kernel errors to Kafka error codes. The matches are exhaustive, so a new kernel error must get a code.
 //!
-//! Rules. A known outcome is never UNKNOWN_SERVER_ERROR. What was certainly not done and may work later gets a number that
-//! clients retry; what may or may not have been done gets REQUEST_TIMED_OUT, the one number that clients read as "possibly
-//! done". The numbers clients treat alike are chosen by their text.
+//! A known outcome is never UNKNOWN_SERVER_ERROR. A definite but transient failure gets a retriable code. An uncertain
+//! outcome gets REQUEST_TIMED_OUT, the only code that clients read as "possibly done". Among equivalent codes, the one
+//! with the clearest message wins.
 
 use crate::wire::ErrorCode;
 use kernel::error::{
@@ -28,16 +28,16 @@ pub fn publish(error: &PublishError) -> ErrorCode {
         PublishError::Epoch(mismatch) => epoch(mismatch),
         PublishError::TooLarge { .. } => ErrorCode::MessageTooLarge,
         PublishError::OutOfSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
-        // Clients take this for success without an offset, which it is.
+        // Clients correctly treat this code as success without an offset.
         PublishError::DuplicateForgotten => ErrorCode::DuplicateSequenceNumber,
         PublishError::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        // The topic has become a compacted one just now: clients look again, and by then the head knows it too.
+        // The topic just became compacted. The client retries, and by then the head checks the keys.
         PublishError::KeysUnknown => ErrorCode::NotLeaderOrFollower,
         PublishError::KeyMissing { .. } | PublishError::Malformed => ErrorCode::InvalidRecord,
-        // Its head has a reason of its own to refuse it, and says that.
+        // The verb replaces this code with its own reason for the rejection.
         PublishError::NotStored => ErrorCode::InvalidRecord,
         PublishError::NotInTransaction => ErrorCode::InvalidTxnState,
-        // Retried by every client as "certainly not appended"; the answer's throttle time says when.
+        // Every client retries this code as "not appended". The response's throttle time sets the backoff.
         PublishError::Overloaded { .. } => ErrorCode::NotEnoughReplicas,
         PublishError::StorageFull => ErrorCode::KafkaStorageError,
         PublishError::LogFailed => ErrorCode::RequestTimedOut,
@@ -52,14 +52,13 @@ pub fn read(error: &ReadError) -> ErrorCode {
         ReadError::Denied => ErrorCode::TopicAuthorizationFailed,
         ReadError::Epoch(mismatch) => epoch(mismatch),
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        // Not KAFKA_STORAGE_ERROR, which consumers retry for ever in silence: this one reaches the application.
+        // Consumers silently retry KAFKA_STORAGE_ERROR forever, whereas this code reaches the application.
         ReadError::Corrupt(_) => ErrorCode::CorruptMessage,
         ReadError::Storage => ErrorCode::KafkaStorageError,
     }
 }
 
-/// A topic that was found by its id and is gone before its shard was asked: the client hears of the id, not of a name that it did
-/// not say.
+/// Reports UNKNOWN_TOPIC_ID for a topic that was requested by id and deleted after the catalog lookup.
 pub fn by_id(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition => ErrorCode::UnknownTopicId,
@@ -94,7 +93,7 @@ pub fn declare(error: &DeclareError) -> ErrorCode {
     }
 }
 
-/// Metadata that was to make a topic: what will pass by itself is LEADER_NOT_AVAILABLE, upon which every client asks again.
+/// Auto-creation through Metadata. Transient errors become LEADER_NOT_AVAILABLE, which every client retries.
 pub fn auto_create(error: &DeclareError) -> ErrorCode {
     match error {
         DeclareError::Exists | DeclareError::Overloaded { .. } | DeclareError::LogFailed | DeclareError::NotOwner => {
@@ -113,7 +112,7 @@ pub fn alter(error: &AlterError) -> ErrorCode {
     match error {
         AlterError::NotFound => ErrorCode::UnknownTopicOrPartition,
         AlterError::Denied => ErrorCode::TopicAuthorizationFailed,
-        // Planned anew, so often; clients may ask again.
+        // The verb has used up its own retries; the client may try again.
         AlterError::Changed => ErrorCode::RequestTimedOut,
         AlterError::Fewer { .. } | AlterError::PartitionCount { .. } => ErrorCode::InvalidPartitions,
         AlterError::Setting(_) => ErrorCode::InvalidConfig,
@@ -145,7 +144,7 @@ pub fn describe(error: &DescribeError) -> ErrorCode {
     }
 }
 
-/// Settings that are not a topic's.
+/// Broker and group configs.
 pub fn configs(error: &CoordinatorError) -> ErrorCode {
     match error {
         CoordinatorError::Denied => ErrorCode::ClusterAuthorizationFailed,
@@ -168,7 +167,7 @@ pub fn delete(error: &DeleteError) -> ErrorCode {
     }
 }
 
-/// InitProducerId. All but the first are retried by clients.
+/// InitProducerId. Clients retry every code but the first.
 pub fn producer(error: &ProducerError) -> ErrorCode {
     match error {
         ProducerError::Denied => ErrorCode::ClusterAuthorizationFailed,
@@ -179,17 +178,17 @@ pub fn producer(error: &ProducerError) -> ErrorCode {
     }
 }
 
-/// The requests of groups. After COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR clients look for the coordinator and try again;
-/// REQUEST_TIMED_OUT would end most of them.
+/// Group requests. After COORDINATOR_NOT_AVAILABLE or NOT_COORDINATOR, clients rediscover the coordinator and retry.
+/// Most clients treat REQUEST_TIMED_OUT as fatal here.
 pub fn coordinator(error: &CoordinatorError) -> ErrorCode {
     match error {
         CoordinatorError::Denied => ErrorCode::GroupAuthorizationFailed,
         CoordinatorError::NotFound | CoordinatorError::NotOwner => ErrorCode::NotCoordinator,
         CoordinatorError::TooLarge => ErrorCode::MessageTooLarge,
-        // To wait and ask again is all that clients do about it.
+        // Clients simply back off and retry.
         CoordinatorError::Overloaded { .. } => ErrorCode::CoordinatorLoadInProgress,
         CoordinatorError::StorageFull => ErrorCode::CoordinatorNotAvailable,
-        // What may have been done is the same when it is done again.
+        // The outcome is uncertain, but group requests are idempotent.
         CoordinatorError::LogFailed => ErrorCode::CoordinatorNotAvailable,
     }
 }
@@ -207,14 +206,14 @@ pub fn commit(error: &CoordinatorError) -> ErrorCode {
     }
 }
 
-/// A batch that was refused before it came to the kernel.
+/// A batch that failed validation in the head.
 pub fn batch(error: &BatchError) -> ErrorCode {
     match error {
         BatchError::Length | BatchError::Crc => ErrorCode::CorruptMessage,
         BatchError::TooLarge { .. } => ErrorCode::MessageTooLarge,
-        // The lowest three bits are the compression; five to seven have no meaning.
+        // The lowest three bits select the codec; values 5 to 7 are undefined.
         BatchError::Attributes(attributes) if attributes & 7 > 4 => ErrorCode::UnsupportedCompressionType,
-        // Message sets (magic 0 and 1) included: that is what Apache Kafka 4 answers in versions that are for batches only.
+        // Includes message sets (magic 0 and 1), as in Apache Kafka 4.
         BatchError::Empty
         | BatchError::Magic(_)
         | BatchError::Attributes(_)

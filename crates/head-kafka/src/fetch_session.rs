@@ -1,29 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a connection remembers between fetches: its incremental session (KIP-227) and which partitions it has read to the end.
+//! A connection's state between fetches: its incremental fetch session (KIP-227) and its caught-up partitions.
 //!
-//! A session is the list of partitions that a client wants, so that later requests name only what changed, and later answers
-//! only what is new. A connection has at most one; making another forgets the first, whose client then gets
-//! FETCH_SESSION_ID_NOT_FOUND and starts again with a full fetch. Sessions end with their connection.
+//! A fetch session lists the partitions that a client follows, so later requests and responses carry only changes. A
+//! connection has at most one session, which ends with the connection. A new session evicts the old one, whose client
+//! gets FETCH_SESSION_ID_NOT_FOUND and sends a full fetch.
 //!
-//! A partition read to its end is watched by the kernel; until the watch fires there is nothing new in it, and it is not asked
-//! again, however often the client polls.
+//! The kernel watches each caught-up partition. The head skips that partition until the watch fires, however often the
+//! client polls.
 //!
-//! Bounds: `Settings::fetch_session_partitions_max` for both. A list beyond it is served without a session; a partition beyond it
-//! is not remembered and asked each time.
+//! Bounds: `Settings::fetch_session_partitions_max` limits both. A larger fetch gets no session, and further caught-up
+//! partitions are read on every fetch.
 
 use crate::map::{Sight, TopicKey, Watermarks};
 use model::PartitionId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A partition's number within its session, in the order they were named.
+/// A partition's number within its session, in order of first mention.
 pub type Slot = u64;
 
-/// What the client wants of one partition.
+/// The client's fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Want {
     pub fetch_offset: i64,
     pub bytes_max: i32,
-    /// -1: the client does not say.
+    /// -1 if the client sent none.
     pub leader_epoch: i32,
 }
 
@@ -33,15 +33,15 @@ pub struct Wanted {
     pub topic: TopicKey,
     pub index: i32,
     pub want: Want,
-    /// Where it was found last, so that a watch of that partition finds its way here.
+    /// The partition that this entry last resolved to, for routing wakes.
     pub partition: Option<PartitionId>,
-    /// What the client was told last; `None`: it must be told.
+    /// The watermarks last sent to the client. `None` forces the partition into the next response.
     pub told: Option<(i64, i64)>,
-    /// It stands in `Session::ask`.
+    /// Whether the slot is queued in `FetchSession::ask`.
     asking: bool,
 }
 
-/// See the module.
+/// The partitions that a client follows, and the order in which to read them.
 #[derive(Debug, Default)]
 pub struct FetchSession {
     pub id: i32,
@@ -52,7 +52,7 @@ pub struct FetchSession {
     slots: BTreeMap<Slot, Wanted>,
     by_key: BTreeMap<(TopicKey, i32), Slot>,
     by_partition: BTreeMap<PartitionId, Slot>,
-    /// Those that may have something, in the order of their turn.
+    /// Partitions that may have new data, in reading order.
     ask: VecDeque<Slot>,
     next_slot: Slot,
 }
@@ -70,7 +70,7 @@ impl FetchSession {
         self.slots.is_empty()
     }
 
-    /// Adds a partition, or changes what is wanted of it. Either way its turn comes.
+    /// Adds or updates a partition, and queues it for reading.
     pub fn want(&mut self, topic: &TopicKey, index: i32, want: Want) {
         let key = (topic.clone(), index);
         let slot = match self.by_key.get(&key) {
@@ -94,7 +94,7 @@ impl FetchSession {
         self.ask_again(slot);
     }
 
-    /// Removes a partition, if it is there.
+    /// Removes a partition, if present.
     pub fn forget(&mut self, topic: &TopicKey, index: i32) {
         if let Some(slot) = self.by_key.remove(&(topic.clone(), index))
             && let Some(wanted) = self.slots.remove(&slot)
@@ -104,7 +104,7 @@ impl FetchSession {
         }
     }
 
-    /// Puts a partition at the end of the turns.
+    /// Appends a partition to the read queue, unless already queued.
     pub fn ask_again(&mut self, slot: Slot) {
         if let Some(wanted) = self.slots.get_mut(&slot)
             && !wanted.asking
@@ -114,10 +114,10 @@ impl FetchSession {
         }
     }
 
-    /// Takes all turns out, in order.
+    /// Drains the read queue.
     pub fn take_turns(&mut self) -> VecDeque<Slot> {
         let turns = std::mem::take(&mut self.ask);
-        // What was forgotten since is passed over.
+        // Skip partitions removed in the meantime.
         let mut taken = VecDeque::with_capacity(turns.len());
         for slot in turns {
             if let Some(wanted) = self.slots.get_mut(&slot) {
@@ -128,7 +128,7 @@ impl FetchSession {
         taken
     }
 
-    /// Gives back turns that were not used: they come first next time.
+    /// Returns unread partitions to the front of the read queue.
     pub fn give_back_turns(&mut self, turns: VecDeque<Slot>) {
         for slot in turns.into_iter().rev() {
             if let Some(wanted) = self.slots.get_mut(&slot)
@@ -152,7 +152,7 @@ impl FetchSession {
         self.slots.keys().copied()
     }
 
-    /// Notes where the partition of a slot is.
+    /// Records the partition that a slot resolves to.
     pub fn found_at(&mut self, slot: Slot, partition: Option<PartitionId>) {
         let Some(wanted) = self.slots.get_mut(&slot) else { return };
         if wanted.partition != partition {
@@ -171,12 +171,12 @@ impl FetchSession {
     }
 }
 
-/// The epoch after `epoch`; they wrap to 1, because 0 and -1 have meanings of their own.
+/// The next session epoch. Wraps to 1, because 0 and -1 are reserved.
 pub fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
 }
 
-/// A partition read to its end: nothing new until its watch fires.
+/// A partition that was read to its end and has no new data until its watch fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CaughtUp {
     pub at: i64,
@@ -185,13 +185,12 @@ pub struct CaughtUp {
     pub watermarks: Watermarks,
 }
 
-/// See the module.
+/// All fetch state of one connection.
 #[derive(Debug, Default)]
 pub struct FetchMemory {
     pub session: Option<FetchSession>,
     caught_up: BTreeMap<PartitionId, CaughtUp>,
-    /// Partitions that a fetch without session had no room for, in the order of their turn: first in the next one, so that
-    /// none starves.
+    /// Partitions that did not fit into the last sessionless fetch. The next fetch reads them first, so none starves.
     pub unserved: Vec<PartitionId>,
 }
 
@@ -206,7 +205,7 @@ impl FetchMemory {
         }
     }
 
-    /// A watch fired: the partition has something new, or is gone.
+    /// Handles a fired watch: the partition has new data or was deleted.
     pub fn wake(&mut self, partition: PartitionId) {
         self.caught_up.remove(&partition);
         if let Some(session) = &mut self.session

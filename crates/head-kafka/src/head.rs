@@ -155,7 +155,7 @@ fn broker_config(declared: &Declared, values: &Values) -> Arc<[(Arc<str>, Arc<st
     entries.iter().map(|(name, value)| (Arc::from(*name), Arc::from(value.to_string()))).collect()
 }
 
-/// An address as Apache Kafka writes it: `/127.0.0.1`, and for version 6 all eight groups without zeros left out.
+/// Formats an address as Apache Kafka does: `/127.0.0.1`, or all eight groups for IPv6.
 fn client_host(peer: IpAddr) -> Arc<str> {
     let host = match peer.to_canonical() {
         IpAddr::V4(address) => format!("/{address}"),

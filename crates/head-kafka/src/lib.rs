@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The Kafka head: speaks the protocol of Apache Kafka 4.3.1's client listener.
+//! The Kafka head: speaks the client protocol of Apache Kafka 4.3.1.
 //!
-//! Spoken: what stands in `ApiKey::ALL` (`wire/api_key.rs`), each kind in every version that Apache Kafka 4.3.1 announces: producing and
-//! fetching, topics and their settings, consumer groups of the classic protocol. The error numbers are in `errors.rs`, an overview is in
-//! `docs/internals/kafka-head.md`.
-//! Not spoken, and not announced: transactions, share groups, groups of the protocol of KIP-848, ACLs, SASL. Message sets (record formats
-//! 0 and 1) are refused.
+//! `ApiKey::ALL` (`wire/api_key.rs`) lists the supported APIs, each in every version that Kafka 4.3.1 announces. They
+//! cover producing, fetching, topics, configs and classic consumer groups. `errors.rs` maps error codes, and
+//! `docs/internals/kafka-head.md` gives an overview.
 //!
-//! Owns: one connection's machine ([`session::Session`]) and the machine across connections ([`coordinator`]). Must not know: sockets,
-//! threads, clocks, random sources, other heads.
+//! Neither supported nor announced: transactions, share groups, KIP-848 groups, ACLs, SASL. Message sets (record
+//! formats 0 and 1) are rejected.
+//!
+//! Owns: the state machine of a connection ([`session::Session`]) and the state shared across connections
+//! ([`coordinator`]).
+//! Must not know: sockets, threads, clocks, random sources, other heads.
 
 pub mod admin;
 mod config;
@@ -31,45 +33,45 @@ pub use head::Kafka;
 pub use metadata_cache::MetadataCache;
 use std::sync::Arc;
 
-/// What a listener tells its clients, and the bounds of its connections.
+/// A listener's advertised identity and per-connection limits.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// 22 characters, the same for the life of the data.
+    /// 22 characters, fixed for the life of the data directory.
     pub cluster_id: Arc<str>,
     pub node_id: i32,
     /// Where clients of this listener should connect.
     pub advertised_host: Arc<str>,
     pub advertised_port: u16,
-    /// Partitions of a topic whose maker did not say.
+    /// Partition count of a topic created without an explicit count.
     pub default_partitions: u32,
-    /// Metadata makes missing topics, where the client allows it.
+    /// Metadata creates missing topics if the client allows it.
     pub auto_create_topics: bool,
-    /// Replication factors other than 1 and -1 are taken (and mean 1).
+    /// Accepts replication factors other than 1 and -1, and treats them as 1.
     pub accept_any_replication_factor: bool,
     /// Largest request.
     pub request_bytes_max: u32,
-    /// Requests of one connection that are under way at once, in bytes and in number: beyond, no more is read from it.
+    /// Limits on a connection's requests in flight. Reading pauses at either limit.
     pub inflight_bytes_max: usize,
     pub inflight_requests_max: usize,
-    /// Answers that are made in one go, before the driver takes them and lets others have their turn; the last may exceed it.
+    /// Output produced before the session yields to the driver. The last response may exceed the limit.
     pub output_bytes_max: usize,
     /// The driver stops reading while more than this many bytes of answers wait for the socket.
     pub unsent_bytes_max: usize,
-    /// A fetch answers with at most this much, whatever the client would take (the first batch always fits).
+    /// Cap on a fetch response, whatever the client requests. The first batch is always returned.
     pub fetch_bytes_max: u32,
-    /// Incremental fetch sessions and partitions remembered for one connection.
+    /// Partitions that a connection tracks between fetches.
     pub fetch_session_partitions_max: usize,
-    /// A request that has begun must arrive at this pace at least, after `request_grace_ms`.
+    /// Minimum arrival rate of a partly received request, after `request_grace_ms`.
     pub request_bytes_per_s_min: u32,
     pub request_grace_ms: u32,
     /// A connection without any request for this long is closed.
     pub idle_ms_max: u64,
-    /// What clients were last told of all topics.
+    /// Cached Metadata responses for all topics.
     pub metadata_cache: MetadataCache,
-    /// Where records are kept, as clients are told; and the volume that it stands on.
+    /// The log directory reported to clients, and its volume.
     pub log_dir: Arc<str>,
     pub volume: Arc<Volume>,
-    /// The broker's settings that the driver knows better than this head, by the protocol's names.
+    /// Broker config values that the driver supplies, under Kafka's names.
     pub broker_config: Arc<[(Arc<str>, Arc<str>)]>,
 }
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The only file that holds both vocabularies: the protocol's words become kernel commands here, and kernel replies become the
-//! protocol's words.
+//! Translates Kafka requests to kernel commands, and kernel replies to responses. Only this file knows both
+//! vocabularies.
 //!
-//! A topic is a topic, a partition index is a row of its placements, a leader epoch is the shard's. Batches go through as
-//! received, but for topics that ask for more: LogAppendTime patches the header (time, one attribute, checksum; the records stay
-//! as they are), a compacted topic has its records looked at for keys.
+//! A partition index selects a row of the topic's placements, and the leader epoch follows the shard's epoch. Batches
+//! pass through unchanged, with two exceptions. LogAppendTime patches the header's timestamp, attribute and checksum. A
+//! compacted topic has its records checked for keys.
 
 use crate::config::TopicConfig;
 use crate::coordinator::configs;
@@ -32,7 +32,7 @@ use model::random::Random;
 use model::{LeaderEpoch, Now, Offset, PartitionId, ShardId, TopicId, crc};
 use std::sync::Arc;
 
-/// Where a partition is.
+/// A partition's id, shard and leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     pub shard: ShardId,
@@ -40,12 +40,12 @@ pub struct Place {
     pub leader_epoch: i32,
 }
 
-/// Why something is refused here, without the kernel: the number, and a line for people.
+/// An error that the head detects itself: a code and a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub code: ErrorCode,
     pub message: String,
-    /// Which record of the batch it was, where one can be named.
+    /// The index of the offending record in its batch, if known.
     pub record: Option<i32>,
 }
 
@@ -63,7 +63,7 @@ pub enum TopicKey {
 }
 
 impl TopicKey {
-    /// The topic of that name or id.
+    /// Looks up the topic by name or id.
     pub fn find<'a>(&self, catalog: &'a Catalog, who: &Ctx) -> Result<&'a Arc<Topic>, ErrorCode> {
         match self {
             TopicKey::Name(name) => topic_named(catalog, who, name),
@@ -80,7 +80,7 @@ pub fn topic_with_id<'a>(catalog: &'a Catalog, who: &Ctx, id: Uuid) -> Result<&'
     catalog.by_id(who, TopicId(id)).filter(|topic| is_topic_name(&topic.name)).ok_or(ErrorCode::UnknownTopicId)
 }
 
-/// The place of a partition of a topic.
+/// Resolves a partition index.
 pub fn place(catalog: &Catalog, topic: &Topic, index: i32) -> Result<Place, ErrorCode> {
     let row = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
     let placement = row.ok_or(ErrorCode::UnknownTopicOrPartition)?;
@@ -91,32 +91,32 @@ pub fn place(catalog: &Catalog, topic: &Topic, index: i32) -> Result<Place, Erro
     })
 }
 
-/// A leader epoch in a request: -1 = the client does not say.
+/// Converts a request's leader epoch; -1 means none.
 fn believed_epoch(leader_epoch: i32) -> Option<LeaderEpoch> {
     (leader_epoch >= 0).then_some(LeaderEpoch(leader_epoch))
 }
 
-/// Offsets are unsigned in the kernel; the protocol's never get near the sign bit.
+/// Converts the kernel's unsigned offset. Real offsets never approach the sign bit.
 pub fn offset(offset: Offset) -> i64 {
     i64::try_from(offset.0).unwrap_or(i64::MAX)
 }
 
 // Produce
 
-/// A publish.
+/// A publish command and the context for its response.
 pub struct Publishing {
     pub command: Command,
-    /// The time that the broker stamps on its records; -1: none, the client's times stand.
+    /// The LogAppendTime stamped on the batch, or -1 if the client's timestamps apply.
     pub log_append_time_ms: i64,
-    /// Why it is refused, unless it repeats what was taken already ([`PublishError::NotStored`]).
+    /// The error to report if the batch turns out not to be a duplicate ([`PublishError::NotStored`]).
     pub refusal: Option<Box<Refusal>>,
 }
 
-/// Compressed records of one request are looked into here as long as they inflate to no more than this, which takes less than a
-/// millisecond of the connection's thread. The shard has the others looked into elsewhere.
+/// Budget per request for decompressing records on the connection's thread, worth under a millisecond. The shard
+/// offloads the key checks beyond this budget.
 pub const INFLATED_HERE_MAX: usize = 256 * 1024;
 
-/// Checks the records of one partition and makes the command. `inflated_left` is what is left of `INFLATED_HERE_MAX`.
+/// Validates one partition's records and builds the command. `inflated_left` is the remaining decompression budget.
 pub fn publish(
     topic: &Topic,
     place: &Place,
@@ -130,7 +130,7 @@ pub fn publish(
     if let Some(header) = Header::read(records)
         && header.magic == 2
     {
-        // What the protocol asks of a batch beyond its own soundness.
+        // Produce has rules beyond the batch's own integrity.
         if header.bytes > records.len() {
             return Err(Refusal::new(ErrorCode::InvalidRecord, "there is no whole record batch"));
         }
@@ -153,7 +153,8 @@ pub fn publish(
         log_append_time_ms = i64::try_from(now.wall_ms).unwrap_or(i64::MAX);
         batch = stamped(&batch, log_append_time_ms, bytes_max).map_err(refused)?;
     } else if let Err(too_far) = within_time_window(batch.header(), &config, now) {
-        // The first copy may have come in time: what was acknowledged is not refused because its answer was lost and time went on.
+        // This may be a retry of a batch that was stored in time but whose response was lost. A duplicate must still
+        // succeed.
         if !batch.header().idempotent() {
             return Err(too_far);
         }
@@ -192,7 +193,7 @@ fn without_key(record: i32) -> Refusal {
     Refusal { record: Some(record), ..refusal }
 }
 
-/// The batch with the broker's time: all its records are then of that time.
+/// Copies the batch with LogAppendTime set, which overrides every record's timestamp.
 fn stamped(batch: &Batch, time_ms: i64, bytes_max: usize) -> Result<Batch, BatchError> {
     const ATTRIBUTES: usize = 21;
     const MAX_TIMESTAMP: usize = 35;
@@ -205,12 +206,12 @@ fn stamped(batch: &Batch, time_ms: i64, bytes_max: usize) -> Result<Batch, Batch
     Batch::check(bytes.into(), bytes_max)
 }
 
-/// The header's two times stand for those of all records, so that nothing is inflated for this.
+/// Checks only the header's two timestamps, to avoid decompressing the records.
 fn within_time_window(header: &Header, config: &TopicConfig, now: Now) -> Result<(), Refusal> {
     let now_ms = i64::try_from(now.wall_ms).unwrap_or(i64::MAX);
     let (before_max_ms, after_max_ms) = config.timestamp_window_ms();
     let outside = |time_ms: i64| {
-        // -1: the record has no time.
+        // -1 means no timestamp.
         time_ms != -1
             && (time_ms.saturating_sub(now_ms) > after_max_ms || now_ms.saturating_sub(time_ms) > before_max_ms)
     };
@@ -226,7 +227,7 @@ fn within_time_window(header: &Header, config: &TopicConfig, now: Now) -> Result
     Ok(())
 }
 
-/// The answer for one partition, and for how long the client should hold back (0: not at all).
+/// The response for one partition, and the throttle time in milliseconds.
 pub fn published(
     index: i32,
     log_append_time_ms: i64,
@@ -268,7 +269,7 @@ pub fn published(
     }
 }
 
-/// The answer for one partition that took nothing.
+/// The error response for one partition.
 pub fn unpublished(index: i32, refusal: Refusal) -> PartitionProduceResponse {
     let Refusal { code, message, record } = refusal;
     let message = (!message.is_empty()).then(|| Text::from(message));
@@ -287,7 +288,7 @@ pub fn unpublished(index: i32, refusal: Refusal) -> PartitionProduceResponse {
 
 // Fetch
 
-/// How far a consumer sees: 0 = everything, 1 = committed only.
+/// A consumer's isolation level: read_uncommitted (0) or read_committed (1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sight {
     pub committed_only: bool,
@@ -299,7 +300,7 @@ impl Sight {
     }
 }
 
-/// A read of one partition that, if it reaches the end, sets a watch numbered as the partition.
+/// Builds a read that sets a watch if it reaches the end. The watch id is the partition id.
 pub fn read(place: &Place, from: u64, bytes_max: u32, sight: Sight, leader_epoch: i32) -> Command {
     Command::Read(Read {
         partition: place.partition,
@@ -311,18 +312,18 @@ pub fn read(place: &Place, from: u64, bytes_max: u32, sight: Sight, leader_epoch
     })
 }
 
-/// What a read found.
+/// The result of reading one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     pub pieces: Vec<Bytes>,
     pub bytes: usize,
     pub watermarks: Watermarks,
     pub aborted: Option<Vec<AbortedTransaction>>,
-    /// Everything there is has been read: the offset from which the kernel now watches.
+    /// If the read reached the end, the offset from which the kernel now watches.
     pub caught_up_at: Option<u64>,
 }
 
-/// A partition's bounds, as the protocol says them; -1: not known.
+/// A partition's offsets in the protocol's terms; -1 means unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermarks {
     pub log_start_offset: i64,
@@ -334,7 +335,7 @@ impl Watermarks {
     pub const UNKNOWN: Watermarks = Watermarks { log_start_offset: -1, last_stable_offset: -1, high_watermark: -1 };
 }
 
-/// Takes in a reply to [`read`].
+/// Converts the reply to a [`read`].
 pub fn found(from: u64, sight: Sight, reply: ReadReply) -> Found {
     let next = next_offset(&reply.pieces).map_or(from, |next| next.max(from));
     let end = if sight.committed_only { reply.stable } else { reply.high };
@@ -369,7 +370,7 @@ fn next_offset(pieces: &[Bytes]) -> Option<u64> {
     next
 }
 
-/// The answer for one partition.
+/// The response for one partition.
 pub fn partition_data(index: i32, found: Found) -> PartitionData {
     PartitionData {
         partition_index: index,
@@ -385,24 +386,24 @@ pub fn partition_data(index: i32, found: Found) -> PartitionData {
 
 // ListOffsets
 
-/// What a "timestamp" asks for.
+/// The meaning of a ListOffsets timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
     Ask(LocateBy),
-    /// About the second tier, which does not exist: "no such offset".
+    /// A query about tiered storage, which never finds an offset.
     Nothing,
 }
 
-/// The meaning of a timestamp in a request of that version.
+/// Interprets a ListOffsets timestamp for a request version.
 pub fn question(timestamp: i64, version: i16) -> Result<Question, ErrorCode> {
     match timestamp {
         // Latest, earliest.
         -1 => Ok(Question::Ask(LocateBy::End)),
         -2 => Ok(Question::Ask(LocateBy::Start)),
         -3 if version >= 7 => Ok(Question::Ask(LocateBy::MaxTimestamp)),
-        // Earliest on this broker's own disk: there is no other.
+        // Earliest local offset. All data is local.
         -4 if version >= 8 => Ok(Question::Ask(LocateBy::Start)),
-        // Latest that is tiered; earliest that waits to be.
+        // Latest tiered offset; earliest offset pending upload.
         -5 if version >= 9 => Ok(Question::Nothing),
         -6 if version >= 11 => Ok(Question::Nothing),
         timestamp if timestamp >= 0 => Ok(Question::Ask(LocateBy::Timestamp(timestamp))),
@@ -419,7 +420,7 @@ pub fn locate(place: &Place, by: LocateBy, sight: Sight, leader_epoch: i32) -> C
     })
 }
 
-/// The answer for one partition. `None`: no record answers the question.
+/// The response for one partition. `None` means that no record matches.
 pub fn located(index: i32, located: Option<Located>) -> ListOffsetsPartitionResponse {
     let answer = located.and_then(|located| Some((located, located.offset?)));
     ListOffsetsPartitionResponse {
@@ -447,13 +448,13 @@ pub fn is_topic_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && name.len() <= TOPIC_NAME_BYTES_MAX && name.bytes().all(letter)
 }
 
-/// A topic whose name differs from this one only in dots and underscores. Apache Kafka makes no such pair, because its metrics
-/// could not tell them apart, and tools rely on that.
+/// Finds a topic whose name differs only in dots and underscores. Apache Kafka forbids such pairs because their metrics
+/// collide, and tools rely on that.
 pub fn colliding<'a>(catalog: &'a Catalog, who: &'a Ctx, name: &str) -> Option<&'a Arc<Topic>> {
     catalog.alike(who, name)
 }
 
-/// A topic to be made, and where to ask for it.
+/// The shard and command that create a topic.
 pub fn declare(
     catalog: &Catalog,
     who: &Ctx,
@@ -473,7 +474,7 @@ pub fn declare(
     (catalog.cell(who.namespace), Command::DeclareTopic(declare))
 }
 
-/// What the kernel acts upon of a topic's settings. Whether it was declared as a queue is not Kafka's to say.
+/// The kernel's settings for a topic config. Kafka clients cannot change `is_queue`.
 pub fn topic_settings(config: &TopicConfig, is_queue: bool) -> TopicSettings {
     let (lag_ms_min, lag_ms_max) = config.compaction_lag_ms();
     TopicSettings {
@@ -492,7 +493,7 @@ pub fn topic_settings(config: &TopicConfig, is_queue: bool) -> TopicSettings {
     }
 }
 
-/// A topic whose settings are to be changed from what they are in the catalog, and where to ask for it.
+/// The shard and command that replace a topic's config, provided the topic still matches the catalog.
 pub fn alter(
     catalog: &Catalog,
     who: &Ctx,
@@ -505,13 +506,13 @@ pub fn alter(
     (catalog.cell(who.namespace), Command::AlterTopic(alter))
 }
 
-/// A topic whose settings act differently now, because what it was not given has another default; and where to ask for it.
+/// The shard and command that apply changed broker defaults to a topic. `None` if the topic is unaffected.
 pub fn follow(catalog: &Catalog, who: &Ctx, topic: &Topic, config: &TopicConfig) -> Option<(ShardId, Command)> {
     (topic_settings(config, topic.settings.is_queue) != topic.settings)
         .then(|| alter(catalog, who, topic, config, false))
 }
 
-/// A topic that is to have so many partitions, and where to ask for it.
+/// The shard and command that raise a topic's partition count.
 pub fn grow(
     catalog: &Catalog,
     who: &Ctx,
@@ -539,7 +540,7 @@ pub fn delete(catalog: &Catalog, who: &Ctx, topic: &Topic) -> (ShardId, Command)
     (catalog.cell(who.namespace), Command::DeleteTopic { topic: topic.id })
 }
 
-/// The bits of what the asker may do to a topic, numbered as the protocol's ACL operations.
+/// The client's authorised operations on a topic, as a bit set of ACL operation codes.
 pub fn topic_operations(who: &Ctx, topic: &Topic) -> i32 {
     let resource = Resource::Topic { namespace: topic.namespace, name: &topic.name };
     // Read, write, create, delete, alter, describe, describe configs, alter configs.
@@ -556,7 +557,7 @@ pub fn topic_operations(who: &Ctx, topic: &Topic) -> i32 {
     operations(who, resource, &BITS)
 }
 
-/// The topic, if the asker may read it.
+/// The topic, if the client may read it.
 pub fn readable<'a>(who: &Ctx, topic: &'a Arc<Topic>) -> Result<&'a Topic, ErrorCode> {
     let resource = Resource::Topic { namespace: topic.namespace, name: &topic.name };
     match auth::decide(&who.principal, who.namespace, resource, Action::Read) {
@@ -565,7 +566,7 @@ pub fn readable<'a>(who: &Ctx, topic: &'a Arc<Topic>) -> Result<&'a Topic, Error
     }
 }
 
-/// The bits of what the asker may do to the whole system.
+/// The client's authorised operations on the cluster.
 pub fn cluster_operations(who: &Ctx) -> i32 {
     // Create, alter, describe, cluster action, describe configs, alter configs, idempotent write.
     const BITS: [(Action, u8); 7] = [
@@ -580,7 +581,7 @@ pub fn cluster_operations(who: &Ctx) -> i32 {
     operations(who, Resource::Node, &BITS)
 }
 
-/// The bits of what the asker may do to a group.
+/// The client's authorised operations on a group.
 pub fn group_operations(who: &Ctx) -> i32 {
     // Read, delete, describe, describe configs, alter configs.
     const BITS: [(Action, u8); 5] =
@@ -594,17 +595,17 @@ fn operations(who: &Ctx, resource: Resource<'_>, bits: &[(Action, u8)]) -> i32 {
         .fold(0, |all, (_, bit)| all | 1 << bit)
 }
 
-/// May the asker do this to the whole system?
+/// Whether the client may perform `action` on the cluster.
 pub fn may(who: &Ctx, action: Action) -> bool {
     auth::decide(&who.principal, who.namespace, Resource::Node, action) == Verdict::Allow
 }
 
-/// Something asked of the settings that are not a topic's, and where.
+/// The shard and command for a request to the config coordinator.
 pub fn configs(catalog: &Catalog, who: &Ctx, ask: &configs::Ask) -> (ShardId, Command) {
     (catalog.cell(who.namespace), Command::Coordinator { which: configs::CONFIGS, input: ask.encode() })
 }
 
-/// The epoch of the shard that decides about topics.
+/// The epoch of the shard that manages the namespace's topics.
 pub fn cell_epoch(catalog: &Catalog, who: &Ctx) -> i32 {
     let placement = Placement { partition: PartitionId(0), shard: catalog.cell(who.namespace), epoch_base: 0 };
     catalog.leader_epoch(&placement).0
@@ -612,7 +613,7 @@ pub fn cell_epoch(catalog: &Catalog, who: &Ctx) -> i32 {
 
 // DeleteRecords, OffsetForLeaderEpoch, DescribeLogDirs, DescribeProducers
 
-/// Removes the records before an offset; -1: all there are.
+/// Deletes the records before an offset; -1 deletes all records.
 pub fn trim(place: &Place, before: i64) -> Result<(ShardId, Command), ErrorCode> {
     let before = match before {
         -1 => None,
@@ -621,13 +622,13 @@ pub fn trim(place: &Place, before: i64) -> Result<(ShardId, Command), ErrorCode>
     Ok((place.shard, Command::Trim(Trim { partition: place.partition, before })))
 }
 
-/// Asks where the records of an epoch end. `None`: it is no epoch.
+/// Looks up the end offset of a leader epoch. `None` if the epoch is negative.
 pub fn epoch_end(place: &Place, epoch: i32, current_epoch: i32) -> Option<(ShardId, Command)> {
     let by = LocateBy::EpochEnd(believed_epoch(epoch)?);
     Some((place.shard, locate(place, by, Sight { committed_only: false }, current_epoch)))
 }
 
-/// The answer for one partition. `None`, or no offset: nothing is known of such an epoch.
+/// The response for one partition. An unknown epoch yields -1.
 pub fn epoch_ended(partition: i32, located: Option<Located>) -> EpochEndOffset {
     let answer = located.and_then(|located| Some((located.leader_epoch.0, offset(located.offset?))));
     let (leader_epoch, end_offset) = answer.unwrap_or((-1, -1));
@@ -638,7 +639,7 @@ pub fn describe(place: &Place, producers_max: u32) -> (ShardId, Command) {
     (place.shard, Command::Describe(Describe { partition: place.partition, producers_max }))
 }
 
-/// A partition's producers, as the protocol says them. None of them has a transaction open.
+/// Converts a partition's producer states. No producer has an open transaction.
 pub fn producers(described: &Described) -> Vec<ProducerState> {
     let producer = |producer: &DescribedProducer| ProducerState {
         producer_id: producer.id.0,
@@ -653,19 +654,19 @@ pub fn producers(described: &Described) -> Vec<ProducerState> {
 
 // InitProducerId
 
-/// A new producer, and where to ask for it.
+/// The shard and command that allocate a producer id.
 pub fn init_producer() -> (ShardId, Command) {
     (ShardId::META, Command::InitProducer)
 }
 
-/// Its id and epoch, as the protocol says them.
+/// The new producer's id and epoch.
 pub fn producer(ready: ProducerReady) -> (i64, i16) {
     (ready.id.0, ready.epoch.0)
 }
 
 // Groups
 
-/// Something for the group coordinator, and where it is.
+/// The shard and command for a request to the group coordinator.
 pub fn ask(catalog: &Catalog, who: &Ctx, ask: &Ask) -> (ShardId, Command) {
     (catalog.cell(who.namespace), Command::Coordinator { which: coordinator::GROUPS, input: ask.encode() })
 }

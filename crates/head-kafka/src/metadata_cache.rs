@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The last descriptions of all topics, kept for whoever asks for everything next: of 20,000 partitions they are half a megabyte, which takes
-//! ten milliseconds to write, and clients ask for it again and again.
+//! Caches encoded Metadata responses for all topics. With 20,000 partitions, a response is half a megabyte and takes 10
+//! ms to encode, and clients request it often.
 //!
-//! Owns: when one still holds. Must not know: what it says.
+//! Owns: cache invalidation.
+//! Must not know: the content of a response.
 //!
-//! Bound: `KEPT_MAX` of them, one for each way to ask, as far as these are in use. Whoever sends one shares its bytes.
+//! Bound: `KEPT_MAX` responses, one per distinct key. Connections share the cached bytes.
 
 use crate::wire::Format;
 use bytes::Bytes;
@@ -16,19 +17,19 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 const KEPT_MAX: usize = 4;
-/// Shorter ones are written as fast as they are found.
+/// A smaller response is as fast to encode as to look up.
 const KEPT_BYTES_MIN: usize = 16 * 1024;
 
-/// Who asks, how, and where: all that an answer depends on beside the topics.
+/// The cache key: every input of a response besides the catalog.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Asked {
     principal: Principal,
     namespace: NamespaceId,
     format: Format,
-    /// The address that clients are told.
+    /// The advertised address.
     host: Arc<str>,
     port: u16,
-    /// What the client may do is to be told, with the cluster and with each topic.
+    /// Whether to include authorised operations for the cluster and for each topic.
     operations: [bool; 2],
 }
 
@@ -46,12 +47,12 @@ struct Kept {
     answer: Bytes,
 }
 
-/// See the module. Clones are the same memory.
+/// A cache of encoded responses. Clones share the same entries.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataCache(Arc<Mutex<VecDeque<Kept>>>);
 
 impl MetadataCache {
-    /// The answer to this, if topics are still what they were.
+    /// The cached response, if the catalog has not changed since.
     pub fn find(&self, catalog: &Catalog, asked: &Asked) -> Option<Bytes> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let holds = |kept: &&Kept| kept.edition == *catalog.edition() && kept.asked == *asked;

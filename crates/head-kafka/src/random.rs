@@ -18,7 +18,7 @@ pub fn uuid(random: &mut Random) -> String {
     written
 }
 
-/// A number above zero, as ids of the protocol are.
+/// A positive number, as the protocol requires for ids.
 pub fn positive_i32(random: &mut Random) -> i32 {
     ((random.u64() >> 33) as i32).max(1)
 }

@@ -4,14 +4,16 @@
 //! Owns: framing, the order of requests, the bounds of the connection, its time-outs.
 //! Must not know: sockets, clocks, threads; what a request means (that is `verbs/`).
 //!
-//! Order. Responses leave in the order of their requests. A request starts when all before it are answered, with one exception:
-//! Produce starts while only Produces are before it. So a producer's pipeline is as deep as it likes, its batches reach the shard
-//! in the order they were sent, and whatever follows a Produce on its connection sees what it wrote; Apache Kafka, which takes
-//! one request of a connection at a time, promises no less. (A Produce whose records take long to look into is answered first.)
+//! Order. Responses leave in the order of their requests. A request starts when all before it are answered, with one
+//! exception: Produce starts while only Produces are before it. So a producer's pipeline is as deep as it likes, its
+//! batches reach the shard in the order they were sent, and whatever follows a Produce on its connection sees what it
+//! wrote; Apache Kafka, which takes one request of a connection at a time, promises no less. (A Produce whose records
+//! take long to look into is answered first.)
 //!
-//! Bounds: `inflight_requests_max` and `inflight_bytes_max` (requests not yet answered, as sent and as decoded, and answers not yet taken);
-//! `output_bytes_max` of answers alone, so that few short requests make no heap of long answers and do not hold the thread for all of them. At a bound the connection is not read.
-//! One request of up to `request_bytes_max` may pass the byte bound, and one answer the other.
+//! Bounds: `inflight_requests_max` and `inflight_bytes_max` (requests not yet answered, as sent and as decoded, and
+//! answers not yet taken); `output_bytes_max` of answers alone, so that few short requests make no heap of long answers
+//! and do not hold the thread for all of them. At a bound the connection is not read. One request of up to
+//! `request_bytes_max` may pass the byte bound, and one answer the other.
 
 use crate::Settings;
 use crate::verbs::fetch::FetchMemory;
@@ -30,7 +32,7 @@ use std::sync::Arc;
 /// A session keeps this much of its client id; the protocol allows 32 KiB.
 const CLIENT_ID_CHARS_MAX: usize = 255;
 
-/// See the module.
+/// The Kafka protocol state of one connection.
 pub struct Session {
     settings: Arc<Settings>,
     ctx: Arc<Ctx>,
@@ -40,11 +42,11 @@ pub struct Session {
     client_host: Arc<str>,
     random: Random,
     fetches: FetchMemory,
-    /// Requests not answered yet, in the order they came.
+    /// Unanswered requests, in arrival order.
     queue: VecDeque<Queued>,
-    /// The number of the first in `queue`; they count up and wrap.
+    /// The wrapping sequence number of `queue[0]`.
     front: u32,
-    /// How many of `queue` have been started: they are the first ones.
+    /// Length of the started prefix of `queue`.
     started: usize,
     queue_bytes: usize,
     commands: VecDeque<(ShardId, Ticket, Command)>,
@@ -52,7 +54,7 @@ pub struct Session {
     output_bytes: usize,
     served: VecDeque<Served>,
     arriving: Option<Arriving>,
-    /// When a request last came or was answered.
+    /// Time of the last request or response.
     active_us: u64,
     closing: Option<Close>,
 }
@@ -61,23 +63,23 @@ struct Queued {
     key: ApiKey,
     format: Format,
     correlation_id: i32,
-    /// Of its frame, and of its lists once decoded.
+    /// Size of the frame plus its decoded arrays.
     bytes: usize,
     arrived_us: u64,
     state: State,
 }
 
 enum State {
-    /// With what the client calls itself. Both are slices of the request, which is given back once it is started.
+    /// The request and its client id. Both pin the input buffer until the request starts.
     Waiting(Request, Text),
     Running(Running),
-    /// Waits for its turn to leave.
+    /// The response waits for earlier responses.
     Answered(Vec<Bytes>),
-    /// While one of the above is being taken out and put back.
+    /// A placeholder while the state is moved out.
     Moving,
 }
 
-/// A request that has begun to arrive, and when it is given up if nothing more of it comes.
+/// A partly received request and its deadline.
 #[derive(Clone, Copy, Debug)]
 struct Arriving {
     give_up_us: u64,
@@ -145,7 +147,7 @@ impl contract::Session for Session {
             if !self.at_bound() {
                 return self.close("a request does not arrive".to_owned());
             }
-            // While a bound keeps the connection from being read, the peer cannot be blamed.
+            // Reading is paused, so the delay is not the peer's fault.
             let give_up_us = give_up_us(&self.settings, now, None, arriving.bytes);
             self.arriving = Some(Arriving { give_up_us, ..arriving });
         }
@@ -208,8 +210,8 @@ impl contract::Session for Session {
 }
 
 impl Session {
-    /// `client_host` is where the client is, as group descriptions show it: `/127.0.0.1`, as Apache Kafka writes addresses.
-    /// `seed` feeds the session's random bits (topic ids, member ids, fetch session ids), so that the driver decides what is random.
+    /// `client_host` appears in group descriptions, in Kafka's format: `/127.0.0.1`. `seed` determines topic ids,
+    /// member ids and fetch session ids, so the driver controls randomness.
     pub fn new(settings: Arc<Settings>, ctx: Ctx, client_host: Arc<str>, seed: u64, now: Now) -> Session {
         Session {
             settings,
@@ -233,7 +235,7 @@ impl Session {
         }
     }
 
-    /// A shard answered a command of this session.
+    /// Handles a shard's reply to a command.
     pub(crate) fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
         let (sequence, part) = ((ticket.0 >> 32) as u32, ticket.0 as u32);
         let at = sequence.wrapping_sub(self.front) as usize;
@@ -241,7 +243,7 @@ impl Session {
         self.advance(now, catalog);
     }
 
-    /// A watch fired.
+    /// Handles a fired watch, which may complete a waiting fetch.
     pub(crate) fn handle_wake(&mut self, now: Now, catalog: &Catalog, watch: u64) {
         let partition = PartitionId(watch);
         self.fetches.wake(partition);
@@ -254,7 +256,7 @@ impl Session {
         }
     }
 
-    /// A fetch that waits for more answers with what it has: the driver needs the memory.
+    /// Completes a waiting fetch with the data read so far, because the driver needs the memory.
     fn answer_fetch_early(&mut self, now: Now, catalog: &Catalog) {
         if let Some(at) = self.running_fetch() {
             self.step(now, catalog, at, |running, cx| match running {
@@ -271,7 +273,7 @@ impl Session {
             || self.output_bytes >= self.settings.output_bytes_max.max(1)
     }
 
-    /// It is the peer's turn: to ask, or to take its last answers.
+    /// Whether no request is queued or arriving.
     fn is_quiet(&self) -> bool {
         self.queue.is_empty() && self.arriving.is_none()
     }
@@ -284,7 +286,7 @@ impl Session {
         self.closing.get_or_insert(Close::Fault(reason));
     }
 
-    /// Notes how much of the next request is there.
+    /// Updates the deadline of the partly received request.
     fn note_arrival(&mut self, now: Now, bytes: usize) {
         let before = self.arriving;
         let fresh = bytes.saturating_sub(before.map_or(0, |before| before.bytes));
@@ -313,13 +315,13 @@ impl Session {
         });
     }
 
-    /// Where the running fetch stands in the queue. There is at most one, and nothing is started behind it.
+    /// The queue index of the running fetch, which is always the last started request.
     fn running_fetch(&self) -> Option<usize> {
         let at = self.started.checked_sub(1)?;
         matches!(self.queue.get(at)?.state, State::Running(Running::Fetch(_))).then_some(at)
     }
 
-    /// Lets finished requests leave and waiting ones start.
+    /// Moves finished responses to the output and starts waiting requests.
     fn advance(&mut self, now: Now, catalog: &Catalog) {
         loop {
             while let Some(State::Answered(_)) = self.queue.front().map(|queued| &queued.state) {
@@ -361,7 +363,7 @@ impl Session {
         }
     }
 
-    /// Lets a running request make a step.
+    /// Applies `step` to a running request.
     fn step(
         &mut self,
         now: Now,
@@ -423,9 +425,9 @@ impl Session {
     }
 }
 
-/// A request that has begun may take `request_grace_ms`, and a second more for each `request_bytes_per_s_min` it brings. No more
-/// than another grace can be saved up: a peer that sends most of a large request at once and then nothing would hold that memory
-/// for as long as the whole of it may take at the slowest pace.
+/// The deadline of a partial request: `request_grace_ms`, plus one second per `request_bytes_per_s_min` received. The
+/// deadline is at most two grace periods away. Otherwise a peer could send most of a large request, stall, and pin that
+/// memory for hours.
 fn give_up_us(settings: &Settings, now: Now, before: Option<Arriving>, fresh_bytes: usize) -> u64 {
     let grace_us = u64::from(settings.request_grace_ms) * 1000;
     let pace = u64::from(settings.request_bytes_per_s_min.max(1));

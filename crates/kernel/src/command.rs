@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a head can ask of a shard, in neutral words. One command, one reply (`reply.rs`), except where said.
+//! The protocol-neutral commands that a head sends to a shard.
 //!
-//! The numbering of the whole set is the design's; the commands of queues, subscriptions, holds, bindings and transactions join
-//! this enum with the protocols that need them.
+//! Each command gets exactly one reply (`reply.rs`) unless its documentation says otherwise.
 
 use crate::auth::Principal;
 use crate::queue::{
@@ -18,78 +17,78 @@ use std::sync::Arc;
 
 pub use crate::origin::Origin;
 
-/// Who asks: carried by every command, and stored with every intent that outlives it.
+/// The caller's identity. Every command carries it, and work that outlives the command stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ctx {
     pub principal: Principal,
     pub namespace: NamespaceId,
-    /// Replies and wakes go here.
+    /// The recipient of replies and wakes.
     pub holder: HolderId,
 }
 
-/// See the module.
+/// A request from a head to a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Appends one batch to a partition. Replied when durable.
+    /// Appends one batch to a partition. Replies once the batch is durable.
     Publish(Publish),
-    /// The same on a condition. Replied as it is.
+    /// Like `Publish`, but only if `condition` holds.
     PublishIf { condition: Condition, publish: Box<Publish> },
-    /// Reads whole batches. Never waits for data: replied with what is there, or when the medium has answered.
+    /// Reads whole batches. May wait for the medium, but never for new records.
     Read(Read),
     /// Finds an offset.
     Locate(Locate),
-    /// Moves a partition's start. Replied when durable.
+    /// Advances a partition's start offset. Replies once the trim is durable.
     Trim(Trim),
-    /// Makes a topic. To the namespace's cell. Replied when every partition can be used and all of it is durable.
+    /// Creates a topic in the namespace's cell. Replies once every partition is durable and usable.
     DeclareTopic(DeclareTopic),
-    /// Changes a topic's settings, or gives it more partitions. To the namespace's cell. Replied when every shard acts upon it and
-    /// all of it is durable.
+    /// Changes a topic's settings or adds partitions, in the namespace's cell. Replies once every shard has applied the
+    /// change durably.
     AlterTopic(AlterTopic),
-    /// Removes a topic and all its records. To the namespace's cell. Replied when durable.
+    /// Deletes a topic and its records, in the namespace's cell. Replies once the deletion is durable.
     DeleteTopic { topic: TopicId },
-    /// Tells what there is of a partition.
+    /// Describes a partition.
     Describe(Describe),
-    /// Hands out a new producer id. To [`model::ShardId::META`]. Replied when the id can never be handed out again.
+    /// Allocates a producer id on [`model::ShardId::META`]. Replies once the id can never be allocated again.
     InitProducer,
-    /// A head's coordinator verb, opaque here. Replied when what it decided is durable.
+    /// An opaque request to a head's coordinator. Replies once the coordinator's decision is durable.
     Coordinator { which: u8, input: Bytes },
-    /// The holder is gone: its watches end, its leases go back, its exclusive queues are removed. No reply.
+    /// The holder has disconnected: ends its watches, releases its leases and deletes its exclusive queues. No reply.
     Gone,
 
-    // Of queues (`queue.rs`), to the namespace's cell.
-    /// Makes a topic that routes, or finds it. Replied with [`crate::Reply::RoutedTopic`].
+    // The remaining commands concern queues (`queue.rs`) and go to the namespace's cell.
+    /// Creates or finds a routed topic. Replies with [`crate::Reply::RoutedTopic`].
     DeclareRoutedTopic(DeclareRoutedTopic),
-    /// Replied with [`crate::Reply::Done`].
+    /// Changes a routed topic's settings. Replies with [`crate::Reply::Done`].
     AlterRoutedTopic(Alter<RoutedTopicSettings>),
-    /// Removes a topic that routes, and the bindings from and to it. Replied with [`crate::Reply::Done`].
+    /// Deletes a routed topic and all bindings from and to it. Replies with [`crate::Reply::Done`].
     DeleteRoutedTopic { name: Arc<str>, if_unused: bool },
-    /// Makes a queue, or finds it. Replied with [`crate::Reply::Queue`].
+    /// Creates or finds a queue. Replies with [`crate::Reply::Queue`].
     DeclareQueue(DeclareQueue),
-    /// Replied with [`crate::Reply::Done`].
+    /// Changes a queue's settings. Replies with [`crate::Reply::Done`].
     AlterQueue(Alter<QueueSettings>),
-    /// Removes a queue with what is in it. Replied with [`crate::Reply::Done`]: how many records were ready.
+    /// Deletes a queue and its records. Replies with [`crate::Reply::Done`] and the number of ready records.
     DeleteQueue { name: Arc<str>, if_unused: bool, if_empty: bool },
-    /// Settles what is ready. Replied with [`crate::Reply::Done`]: how many.
+    /// Discards all ready records. Replies with [`crate::Reply::Done`] and their number.
     Purge { queue: Arc<str> },
-    /// Replied with [`crate::Reply::Done`], also where the binding is there already.
+    /// Adds a binding. Replies with [`crate::Reply::Done`], even if the binding exists.
     Bind(Bind),
-    /// Replied with [`crate::Reply::Done`], also where there is no such binding.
+    /// Removes a binding. Replies with [`crate::Reply::Done`], even if the binding does not exist.
     Unbind(Bind),
-    /// Replied with [`crate::Reply::Routed`].
+    /// Publishes a batch through a routed topic. Replies with [`crate::Reply::Routed`].
     Route(Box<Route>),
-    /// Replied with [`crate::Reply::Committed`].
+    /// Publishes and settles atomically. Replies with [`crate::Reply::Committed`].
     Atomic(Box<Atomic>),
-    /// Replied with [`crate::Reply::Done`]; deliveries come after it.
+    /// Starts a consumer. Replies with [`crate::Reply::Done`] before the first delivery.
     Consume(Consume),
-    /// Nothing is delivered to it any more; what it holds stays leased to its holder. Replied with [`crate::Reply::Done`].
+    /// Stops a consumer; its unsettled records stay leased to its holder. Replies with [`crate::Reply::Done`].
     Cancel { consumer: ConsumerId },
-    /// No reply.
+    /// Changes flow-control credit. No reply.
     Credit(Credit),
-    /// Takes the next record. Replied with [`crate::Reply::Taken`].
+    /// Takes the next record of a queue. Replies with [`crate::Reply::Taken`].
     Take { queue: Arc<str>, no_ack: bool },
-    /// No reply.
+    /// Acknowledges, releases or rejects leased records. No reply.
     Settle(Settle),
-    /// Replied with [`crate::Reply::Surveyed`].
+    /// Lists objects for operators. Replies with [`crate::Reply::Surveyed`].
     Survey(Survey),
 }
 
@@ -139,7 +138,7 @@ impl Command {
         }
     }
 
-    /// Does a reply come?
+    /// True if the command gets a reply.
     pub fn is_answered(&self) -> bool {
         !matches!(self, Command::Gone | Command::Credit(_) | Command::Settle(_))
     }
@@ -148,25 +147,25 @@ impl Command {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publish {
     pub partition: PartitionId,
-    /// The sender's belief, if it has one: another epoch is refused.
+    /// The epoch that the sender expects, if any. A mismatch rejects the batch.
     pub leader_epoch: Option<LeaderEpoch>,
     pub batch: Batch,
-    /// Somebody has looked, and every record has a key. A topic that is compacted takes nothing else. Heads look only where they know the
-    /// topic to be; that it has become so since is for them to hear ([`crate::error::PublishError::KeysUnknown`]).
+    /// The head has verified that every record has a key, as a compacted topic requires. Heads check only topics that
+    /// they know to be compacted. If the topic has changed since, they get [`crate::error::PublishError::KeysUnknown`].
     pub has_keys: bool,
     pub origin: Origin,
     /// The kernel also routes the records to the queues that are bound to the topic.
     pub feeds_queues: bool,
 }
 
-/// What must hold for a publish of which its head is not sure.
+/// A precondition of a publish that the head cannot check itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// The numbered batch is in the log already. The head would refuse it now (for its time, say), but what was acknowledged is not
-    /// refused when it comes again. Else nothing is appended: [`crate::error::PublishError::NotStored`].
+    /// The sequenced batch is already in the log. The head would reject the batch now, for example for its timestamp,
+    /// but retrying an acknowledged batch must succeed. Otherwise fails with [`crate::error::PublishError::NotStored`].
     Stored,
-    /// Every record has a key. The head does not know yet: the records inflate to so much that looking takes long, so the shard has it done
-    /// elsewhere. Until it is replied to, later batches of the same sender must wait, or they come first.
+    /// Every record has a key. The batch is too expensive to decompress in the head, so the shard checks it in the
+    /// background. To keep order, the head must hold the sender's later batches until the reply arrives.
     Keyed,
 }
 
@@ -174,22 +173,22 @@ pub enum Condition {
 pub struct Read {
     pub partition: PartitionId,
     pub from: Offset,
-    /// The first batch is returned whole even when it is larger; after it, whole batches while they fit.
+    /// Size limit of the reply. The first batch is always returned whole, even if it is larger.
     pub bytes_max: u32,
     pub isolation: Isolation,
     pub leader_epoch: Option<LeaderEpoch>,
-    /// When nothing (more) is readable at the end of this read, the holder is woken once ([`crate::Effect::Wake`] with this
-    /// number) as soon as more is, the partition's start has moved, or it is gone. A watch that is set already costs nothing, so a caught-up
-    /// partition is asked for once, not once per poll.
+    /// Sets a one-shot watch if this read reaches the end of the partition. The holder gets [`crate::Effect::Wake`]
+    /// with this number when more records are readable, the start moves, or the partition is deleted. A pending watch
+    /// is free, so a head asks about a caught-up partition once, not once per poll.
     pub watch: Option<u64>,
 }
 
-/// How far a reader sees.
+/// The isolation level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// Everything durable, decided or not.
+    /// All durable records, including those of open transactions.
     High,
-    /// Up to the first undecided transaction; aborted records are named in the reply.
+    /// Records before the first open transaction. The reply lists aborted records.
     Stable,
 }
 
@@ -207,84 +206,85 @@ pub enum LocateBy {
     Start,
     /// The offset the next visible record will get (`high` or `stable`, by isolation).
     End,
-    /// The first record whose time is at or after this (milliseconds since 1970).
+    /// The first record with a timestamp at or after this time (milliseconds since 1970).
     Timestamp(i64),
-    /// The record with the largest time; the first of them if several.
+    /// The first record with the largest timestamp.
     MaxTimestamp,
-    /// Where the records of this leader epoch end: the last epoch up to this one that has records, and the offset after its last.
-    /// A reader whose position is beyond it has read what is not there any more.
+    /// The latest leader epoch up to this one that has records, and its end offset. A reader beyond that offset has
+    /// read truncated records.
     EpochEnd(LeaderEpoch),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trim {
     pub partition: PartitionId,
-    /// `None`: everything visible now.
+    /// `None` trims all currently visible records.
     pub before: Option<Offset>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeclareTopic {
-    /// Random bytes from the head's driver, made into the topic's id.
+    /// The new topic's id: random bytes from the head's driver.
     pub topic: TopicId,
     pub name: Arc<str>,
     pub partition_count: u32,
     pub settings: TopicSettings,
-    /// Only checks: nothing is made, the reply is what making it would have answered.
+    /// Dry run: replies as usual but creates nothing.
     pub validate_only: bool,
 }
 
-/// All of the topic's settings, new; and how many partitions it should have.
+/// Replaces a topic's settings and partition count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterTopic {
     pub topic: TopicId,
-    /// What the change was planned from: refused when it is not so any more.
+    /// The settings that the caller last saw. The command fails if they have changed.
     pub seen: TopicSettings,
     pub seen_partition_count: u32,
     pub settings: TopicSettings,
-    /// Never fewer than there are.
+    /// At least the current count.
     pub partition_count: u32,
-    /// Only checks: nothing is changed, the reply is what changing it would have answered.
+    /// Dry run: replies as usual but changes nothing.
     pub validate_only: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Describe {
     pub partition: PartitionId,
-    /// At most so many producers are told, the first by id.
+    /// Maximum number of producers to report, lowest ids first.
     pub producers_max: u32,
 }
 
-/// What the kernel acts upon of a topic's settings, and what it keeps for the head that set them.
+/// A topic's settings: those that the kernel enforces, and those that it stores for the head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
-    /// Records older than this are removed; `None` = never for their age.
+    /// Retention removes records older than this. `None`: no age limit.
     pub retention_ms: Option<u64>,
-    /// The oldest records of a partition beyond this are removed; `None` = never for their size.
+    /// Retention removes a partition's oldest records beyond this size. `None`: no size limit.
     pub retention_bytes: Option<u64>,
-    /// Largest batch.
+    /// Maximum batch size.
     pub batch_bytes_max: u32,
-    /// Of records with the same key only the last is kept; `None`: all are.
+    /// Compaction keeps only the last record of each key. `None`: no compaction.
     pub compaction: Option<Compaction>,
-    /// It was declared as a queue that keeps what it is sent. Such a one is bound to topics that route, as queues are; any other is one with the topic
-    /// that routes and has its name.
+    /// The topic was declared as a stream: a queue that retains its records. A stream is bound to routed topics like a
+    /// queue. Any other topic joins the routed topic of the same name.
     pub is_queue: bool,
-    /// Name and value as the head's users wrote them, sorted by name, opaque here.
+    /// Opaque name-value pairs as the user wrote them, sorted by name.
     pub stored: Arc<[(Arc<str>, Arc<str>)]>,
 }
 
 /// When and how a topic's partitions are compacted (`spill/compaction.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
-    /// Records younger than this stay, whatever follows them.
+    /// Records younger than this are never compacted away.
     pub lag_ms_min: u64,
-    /// A record older than this is compacted, however little there is to do.
+    /// A record older than this triggers compaction regardless of the dirty ratio.
     pub lag_ms_max: u64,
-    /// The memory tail of a partition with something older than this is spilled, because only what is stored is compacted.
+    /// A record older than this in the tail triggers a spill, because compaction works only on segments.
     pub tail_ms_max: u64,
-    /// A tombstone (a record without value) stays for so long after it was first found to be the last of its key.
+    /// How long a tombstone (a record without a value) stays after compaction first finds it to be its key's last
+    /// record.
     pub tombstone_ms: u64,
-    /// The part of the stored bytes, in thousandths, that must not have been compacted yet for it to be worth while.
+    /// The uncompacted share of the stored bytes, in thousandths, that triggers compaction.
     pub dirty_permille_min: u32,
 }
 

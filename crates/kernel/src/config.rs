@@ -4,32 +4,34 @@
 use model::ShardId;
 use model::limits::BLOCK_BYTES;
 
-/// See [`ShardConfig::shared_bytes_min`]: to share it takes a hundred bytes of memory for each queue as long as it waits there.
+/// The default of [`ShardConfig::shared_bytes_min`]. A shared run costs each queue about 100 bytes of memory until
+/// consumed.
 pub const SHARED_BYTES_MIN: u64 = 16 * 1024;
 
-/// What is fixed when a shard is opened.
+/// Settings that are fixed when a shard opens.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
     pub shard: ShardId,
     pub shard_count: u32,
-    /// The memory tail (= the unspilled log) may take this many bytes; a spill starts at half of it, admission slows from three
+    /// Size limit of the memory tail, the unspilled WAL. A spill starts at half of the limit, and pacing at three
     /// quarters.
     pub tail_bytes_max: u64,
-    /// Batches of so many bytes or more stay where the log has them, if the log lends.
+    /// Batches of at least this size stay in their WAL slot, if the WAL supports lending.
     pub lent_batch_bytes_min: u64,
-    /// What several queues have stands in a segment once where it is so many bytes one after another. Less is copied for each.
+    /// A segment stores consecutive shared records once if they reach this size. Shorter sequences are copied per
+    /// queue.
     pub shared_bytes_min: u64,
-    /// What was read ahead of cold readers may take this many bytes.
+    /// Memory budget for read-ahead.
     pub read_ahead_bytes_max: u64,
-    /// How often retention is looked at.
+    /// Interval between retention passes.
     pub retention_check_ms: u64,
-    /// Records of volatile queues may take this many bytes of memory. Beyond, they refuse what is sent to them.
+    /// Memory budget for volatile queues. At the limit they reject publishes.
     pub volatile_bytes_max: u64,
-    /// From half of that on, the newest of them rest on the medium, where they may take this many bytes.
+    /// Disk budget for volatile queues. Their newest records move to disk once half of the memory budget is used.
     pub scratch_bytes_max: u64,
-    /// Idle producers are forgotten after this.
+    /// Idle producers expire after this time.
     pub producer_expiry_ms: u64,
-    /// Most producers remembered by the shard, counted per partition; the longest idle are forgotten first.
+    /// Maximum producer windows in the shard, one per producer and partition. The longest idle are evicted first.
     pub producers_max: u32,
 }
 

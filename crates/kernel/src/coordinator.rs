@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The trait of a head's cross-connection machine, run beside a shard (Kafka groups and transactions, MQTT sessions, RocketMQ
-//! clients and queue locks).
+//! The contract for a head's cross-connection state machine, which a shard hosts. Kafka's consumer groups are an
+//! example.
 //!
-//! Owns: the contract between the shard and such a machine. Must not know: what the machine is about.
-//! The machine is deterministic and sans-IO. What it must remember is a *note*: an opaque record in the same frame as whatever
-//! else was decided; `apply` folds notes, live and at replay alike.
+//! Owns: the contract between the shard and a coordinator.
+//! Must not know: what the coordinator manages.
+//!
+//! A coordinator is deterministic and does no IO. It persists its state as *notes*: opaque records that share a frame
+//! with the shard's other decisions. `apply` folds notes, both live and during replay.
 
 use crate::auth::Access;
 use crate::command::Ctx;
@@ -12,65 +14,67 @@ use bytes::Bytes;
 use model::{HolderId, Now, Ticket, TopicId};
 use std::sync::Arc;
 
-/// See the module.
+/// A deterministic state machine whose durable state lives in a shard's WAL.
 pub trait Coordinator: Send {
-    /// Which coordinator of its shard this is: fixed, written on media.
+    /// The coordinator's number within its shard. The number is stored on disk and must never change.
     fn which(&self) -> u8;
-    /// Handles one verb. Changes volatile state only; durable changes are returned as notes and come back through `apply`
-    /// before the machine is called again, and before the replies are released. Volatile state is not taken back when a decision
-    /// is refused: see [`DECISION_BYTES_MAX`].
+    /// Handles one request and changes only volatile state. Durable changes are returned as notes. The shard passes the
+    /// notes to `apply` before the next call and before it releases the replies. A rejected decision does not roll back
+    /// volatile state: see [`DECISION_BYTES_MAX`].
     fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision;
-    /// Its own timer (monotonic microseconds) came due.
+    /// Handles the expiry of the coordinator's timer.
     fn handle_timeout(&mut self, _now: Now) -> Decision {
         Decision::default()
     }
-    /// Does this verb never decide anything? Then it is answered whatever room the log has.
+    /// True if the request is read-only. The shard serves read-only requests even when the WAL is full.
     fn only_reads(&self, _input: &Bytes) -> bool {
         false
     }
-    /// When `handle_timeout` wants to be called next. `None`: never, it has no timer.
+    /// The next deadline for `handle_timeout` in monotonic microseconds, if any.
     fn poll_timeout(&self) -> Option<u64> {
         None
     }
-    /// The holder is gone.
+    /// Handles a holder's disconnect.
     fn handle_gone(&mut self, _now: Now, _holder: HolderId) -> Decision {
         Decision::default()
     }
-    /// Folds one note: total, no clock, no randomness.
+    /// Folds one note. Must not fail, read a clock or use randomness.
     fn apply(&mut self, note: &Note);
-    /// Folds the end of a topic of its namespace: whatever is remembered about it goes. Gives out the keys of the notes that are
-    /// gone with it. Total, like `apply`, and part of the same fold: live and at replay alike.
+    /// Drops all state about a deleted topic and returns the keys of the removed notes. Like `apply`, this must not
+    /// fail and runs both live and during replay.
     fn forget_topic(&mut self, _topic: TopicId) -> Vec<Bytes> {
         Vec::new()
     }
-    /// All durable state as notes, in any order that `apply` accepts, for a checkpoint. Keys are unique.
+    /// Emits all durable state as notes for a checkpoint, in any order that `apply` accepts. Keys are unique.
     fn snapshot(&self, emit: &mut dyn FnMut(Note));
-    /// The value that `snapshot` would give out for this key.
+    /// The value that `snapshot` would emit for this key.
     fn note(&self, key: &Bytes) -> Option<Bytes>;
-    /// What heads are to see of it in the catalog. Only the kernel's own machine has that (`auth/registry.rs`).
+    /// Access tables to publish in the catalog. Only the kernel's own coordinator (`auth/registry.rs`) has any.
     fn access(&self) -> Option<Arc<Access>> {
         None
     }
 }
 
-/// A durable piece of a coordinator's state: the latest value of a key wins, no value removes it.
+/// A durable key-value pair of a coordinator. The latest value wins, and `None` deletes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     pub key: Bytes,
     pub value: Option<Bytes>,
 }
 
-/// Notes of one decision may take this much in a frame. A larger decision is refused as a whole: nothing of it is logged or folded,
-/// and its replies become [`crate::error::CoordinatorError::TooLarge`]. That is a net, not a way: a machine bounds what it remembers
-/// so that it never decides more. (The other refusal, after the log has failed, needs no care: no machine is asked again.)
+/// Maximum encoded size of one decision's notes. The shard neither logs nor applies a larger decision, and replies with
+/// [`crate::error::CoordinatorError::TooLarge`].
+///
+/// This is a safety net: a coordinator must bound its state so that it never reaches the limit. The only other
+/// rejection is a failed WAL, after which no coordinator is called again.
 pub const DECISION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const _: () = assert!(DECISION_BYTES_MAX < model::limits::FRAME_BODY_BYTES_MAX);
 
-/// What a coordinator decided: the notes go into one frame, the replies out when it is durable.
+/// A coordinator's decision. The notes go into one frame, and the replies leave once that frame is durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     pub notes: Vec<Note>,
-    /// To whomever it concerns; a verb may be answered by a later decision.
+    /// Replies to any holder. A later decision may answer an earlier request.
     pub replies: Vec<(HolderId, Ticket, Bytes)>,
 }

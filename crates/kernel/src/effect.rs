@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a shard wants done. The driver takes effects in order and must keep the order of those to one holder.
+//! The outputs of a shard. The driver takes effects in order and must preserve the order per holder.
 
 use crate::auth::cells::Cells;
 use crate::catalog::Catalog;
@@ -11,48 +11,49 @@ use model::media::{BlobOp, BlobTag, MediaError, WalOp};
 use model::{HolderId, PartitionId, ShardEpoch, ShardId, Ticket};
 use std::sync::Arc;
 
-/// See the module.
+/// An action that the driver performs for a shard.
 #[derive(Debug)]
 pub enum Effect {
-    /// To the holder that asked. Everything the reply was read from is durable.
+    /// Answers a command. All state that the reply reflects is durable.
     Reply { holder: HolderId, ticket: Ticket, reply: Reply },
-    /// A watch fired (once): `watch` is the number given in [`crate::command::Read::watch`].
+    /// A one-shot watch fired. `watch` is the number from [`crate::command::Read::watch`].
     Wake { holder: HolderId, watch: u64 },
-    /// Records for consumers of this holder, in their order. Each is durable, as far as its queue is.
+    /// Delivers records to this holder's consumers, in order. Records of durable queues are already durable.
     Deliver { holder: HolderId, deliveries: Vec<Delivery> },
-    /// Something that the holder was not asking for.
+    /// An unsolicited message to a holder.
     Notice { holder: HolderId, notice: Notice },
-    /// This cell's part of the heads' catalog, for [`Catalog::merged`]. The part precedes the replies that depend on it.
+    /// This cell's part of the heads' catalog, for [`Catalog::merged`]. The part precedes the replies that depend on
+    /// it.
     Catalog(Catalog),
-    /// To the shard's log.
+    /// An operation on the shard's WAL.
     Wal(WalOp),
-    /// To the shard's blobs. The outcome comes back through [`crate::Shard::handle_blob`].
+    /// An operation on the shard's blobs. The driver passes the result to [`crate::Shard::handle_blob`].
     Blob(BlobTag, BlobOp),
-    /// To the shard's blobs as well: the driver asks them for `read.next_op()`, lets `read.take()` look at the outcome where there is
-    /// time for it, until there is no next one, and gives `read.finish()` to [`crate::Shard::handle_blocks`].
+    /// A multi-step blob read. The driver submits each `read.next_op()` and passes the result to `read.take()`, outside
+    /// the shard. When no operation remains, it passes `read.finish()` to [`crate::Shard::handle_blocks`].
     Blocks(BlobTag, BlockRead),
-    /// Pure computation that would hold the shard too long: the driver calls `work.run()` elsewhere and gives the result to
-    /// [`crate::Shard::handle_work`].
+    /// Pure computation that would block the shard for too long. The driver calls `work.run()` in the background and
+    /// passes the result to [`crate::Shard::handle_work`].
     Work(Work),
-    /// To another shard of this node, in order.
+    /// Sends a message to another shard of this node, in order.
     Send { shard: ShardId, message: ShardMessage },
-    /// The log has failed. The driver stops accepting, reports not ready, and ends the process, so that a restart begins with
-    /// what is really on the medium.
+    /// The WAL has failed. The driver stops accepting connections, reports not ready and exits, so that a restart
+    /// recovers from the medium's real contents.
     Fatal(MediaError),
 }
 
-/// Message between shards of one node. At start each shard is told what its peers know (`Shard::hello`), which makes up for
-/// messages lost with the previous life.
+/// A message between shards of one node. At startup shards resend their state (`Shard::hello`), which repairs messages
+/// lost in a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardMessage {
-    /// Home to owner: these are all the topics with partitions placed on you; make what is missing, take their settings, drop what
-    /// is not named.
+    /// Home to owner: the full list of topics placed on the owner. The owner creates missing partitions, updates
+    /// settings and drops unlisted partitions.
     Reconcile { epoch: ShardEpoch, topics: Vec<Arc<crate::catalog::Topic>> },
-    /// Home to owner: make the partitions of this topic that are placed on you and missing, and take its settings.
+    /// Home to owner: create this topic's missing partitions and update its settings.
     Place { epoch: ShardEpoch, topic: Arc<crate::catalog::Topic> },
-    /// Home to owner: drop them.
+    /// Home to owner: drop these partitions.
     Unplace { partitions: Vec<PartitionId> },
-    /// Owner to home: what `Place` said of this topic is durable here. One for each.
+    /// Owner to home: a `Place` for this topic is durable. Sent once per `Place`.
     Placed { topic: model::TopicId },
     /// Owner to home: this shard has opened in this epoch.
     Epoch { epoch: ShardEpoch },

@@ -4,7 +4,7 @@
 use model::media::MediaError;
 use model::{Corrupt, ErrorKind, LeaderEpoch, Offset};
 
-/// The client's leader epoch is not the partition's.
+/// The client's leader epoch differs from the partition's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EpochMismatch {
     /// The client is behind: it must learn the new epoch first.
@@ -15,41 +15,41 @@ pub enum EpochMismatch {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PublishError {
-    /// No such partition (any more).
+    /// The partition does not exist.
     NotFound,
     Denied,
     Epoch(EpochMismatch),
-    /// Larger than the topic's limit.
+    /// The batch exceeds the topic's size limit.
     TooLarge {
         bytes_max: u32,
     },
-    /// The numbered batch does not follow the producer's last one.
+    /// The batch's sequence number does not follow the producer's last batch.
     OutOfSequence {
         expected: i32,
     },
-    /// It repeats a batch that has left the dedupe window: it is in the log, its offset is no longer known.
+    /// The batch is a duplicate from before the dedupe window: it is in the log, but its offset is unknown.
     DuplicateForgotten,
-    /// A newer life of this producer exists.
+    /// The producer has a newer epoch.
     ProducerFenced,
-    /// The topic is compacted, and nobody has looked whether every record has a key: look, and publish again.
+    /// The topic is compacted. The head must check that every record has a key and then retry.
     KeysUnknown,
-    /// The topic is compacted, and this record of the batch has none.
+    /// The topic is compacted, and this record has no key.
     KeyMissing {
         record: i32,
     },
-    /// Its records were looked into, and are not well formed.
+    /// The key check found malformed records.
     Malformed,
-    /// It was to be answered only if it is in the log already ([`crate::command::Condition::Stored`]), and is not.
+    /// [`crate::command::Condition::Stored`] was set, but the batch is not in the log.
     NotStored,
-    /// Transactions are not open on this partition.
+    /// No transaction is open on this partition.
     NotInTransaction,
-    /// A bound is reached; nothing was appended. Try again after the time.
+    /// A bound is reached, and nothing was appended. Retry after the given time.
     Overloaded {
         retry_after_ms: u32,
     },
-    /// The medium has no space. Nothing was appended; reads go on.
+    /// The medium is full, and nothing was appended. Reads still work.
     StorageFull,
-    /// The log has failed: whether the batch is in it is not known.
+    /// The WAL has failed. The batch may or may not be stored.
     LogFailed,
     /// The partition's shard is not on this node.
     NotOwner,
@@ -60,14 +60,14 @@ pub enum ReadError {
     NotFound,
     Denied,
     Epoch(EpochMismatch),
-    /// Before the start or beyond the end.
+    /// The offset is before the start or beyond the end.
     OutOfRange {
         start: Offset,
         high: Offset,
     },
-    /// The bytes at rest are damaged there; nothing else is affected.
+    /// The stored bytes at this offset are damaged. Other offsets are unaffected.
     Corrupt(Corrupt),
-    /// The medium did not answer.
+    /// The read from the medium failed.
     Storage,
     /// The partition's shard is not on this node.
     NotOwner,
@@ -88,7 +88,7 @@ pub enum LocateError {
 pub enum TrimError {
     NotFound,
     Denied,
-    /// Beyond what is visible.
+    /// The offset is beyond the high watermark.
     OutOfRange {
         high: Offset,
     },
@@ -103,11 +103,11 @@ pub enum DeclareError {
     Exists,
     /// Empty, too long, `.`, `..`, or a character outside `[A-Za-z0-9._-]`.
     Name(&'static str),
-    /// Zero or more than the bound.
+    /// The count is zero or exceeds `max`.
     PartitionCount {
         max: u32,
     },
-    /// A setting has a value that cannot be acted upon.
+    /// A setting has an invalid value.
     Setting(&'static str),
     Overloaded {
         retry_after_ms: u32,
@@ -122,17 +122,17 @@ pub enum DeclareError {
 pub enum AlterError {
     NotFound,
     Denied,
-    /// It is not as it was seen: look again, and plan the change anew.
+    /// The topic has changed since the caller read it. Read the topic again and retry.
     Changed,
-    /// There are more already: partitions are never taken away.
+    /// The count is below the current count; partitions cannot be removed.
     Fewer {
         current: u32,
     },
-    /// More than the bound.
+    /// The count exceeds `max`.
     PartitionCount {
         max: u32,
     },
-    /// A setting has a value that cannot be acted upon.
+    /// A setting has an invalid value.
     Setting(&'static str),
     Overloaded {
         retry_after_ms: u32,
@@ -171,15 +171,15 @@ pub enum ProducerError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CoordinatorError {
     Denied,
-    /// No coordinator of that number runs beside this shard.
+    /// This shard hosts no coordinator with that number.
     NotFound,
-    /// What it decided does not fit into one frame ([`crate::coordinator::DECISION_BYTES_MAX`]).
+    /// The decision exceeds [`crate::coordinator::DECISION_BYTES_MAX`].
     TooLarge,
-    /// The log has no room. It was not asked; try again after the time.
+    /// The WAL is full, so the coordinator was not called. Retry after the given time.
     Overloaded {
         retry_after_ms: u32,
     },
-    /// The medium has no space, and the log no room. It was not asked.
+    /// The medium and the WAL are full, so the coordinator was not called.
     StorageFull,
     LogFailed,
     /// The coordinator runs on another shard or node.
@@ -187,7 +187,7 @@ pub enum CoordinatorError {
 }
 
 impl PublishError {
-    /// Who must act.
+    /// Classifies the error by who must act.
     pub fn kind(&self) -> ErrorKind {
         match self {
             PublishError::NotFound => ErrorKind::NotFound,
@@ -208,11 +208,11 @@ impl PublishError {
     }
 }
 
-/// Why a shard cannot be opened. All but `Media` name a place that the operator can look at.
+/// The reason why a shard cannot open. Every variant but `Media` names a file that the operator can inspect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpenError {
     Corrupt(Corrupt),
-    /// Written by a newer version: the feature that this one does not know.
+    /// A newer version wrote the file, using this unknown feature.
     Newer {
         name: String,
         feature: String,

@@ -4,7 +4,7 @@
 use crate::survey::Flow;
 use model::Lsn;
 
-/// Figures for `/metrics` and for tests; all cheap.
+/// Counters and gauges for `/metrics` and tests, all cheap to compute.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardFigures {
     pub partitions: u64,
@@ -13,11 +13,11 @@ pub struct ShardFigures {
     pub tail_bytes: u64,
     pub tail_batches: u64,
     pub segment_count: u64,
-    /// With those of log slots that they have.
+    /// Includes the WAL slots lent to segments.
     pub segment_bytes: u64,
-    /// Slots of the log in which records of segments stand.
+    /// WAL slots that hold segment records.
     pub lent_slots: u64,
-    /// Of runs in them that a partition refers to.
+    /// Bytes of the runs that a partition still refers to.
     pub segment_live_bytes: u64,
     pub applied: Lsn,
     pub durable: Lsn,
@@ -26,45 +26,45 @@ pub struct ShardFigures {
     pub appended_bytes: u64,
     pub read_bytes: u64,
     pub cold_read_bytes: u64,
-    /// Cold reads that found what they wanted read ahead, or on its way.
+    /// Cold reads served by a finished or in-flight read-ahead.
     pub read_ahead_hits: u64,
-    /// What was read ahead and is held, or on its way.
+    /// Read-ahead bytes buffered or in flight.
     pub read_ahead_bytes: u64,
     pub spills: u64,
     pub spill_failures: u64,
-    /// Times that what is set aside for a full disk was used.
+    /// Number of times that the disk reserve was used.
     pub reserve_uses: u64,
-    /// It is in use: publishes are refused until it is whole again.
+    /// The disk reserve is in use. Publishes are rejected until it is restored.
     pub reserve_in_use: bool,
-    /// Bytes of batches that were not copied into a segment, because the log lent it the slots in which they stand.
+    /// Batch bytes that spills left in lent WAL slots instead of copying.
     pub spilled_in_place_bytes: u64,
-    /// Slots that went back to the log when their segments were removed.
+    /// Slots returned to the WAL when their segments were deleted.
     pub lent_slots_freed: u64,
     pub checkpoints: u64,
     pub merges: u64,
-    /// What merges have read of their sources, and in how many reads.
+    /// Number of source reads by merges; the next field counts their bytes.
     pub merge_reads: u64,
     pub merge_read_bytes: u64,
     pub compactions: u64,
-    /// A spill with its checkpoint is under way.
+    /// A spill or its checkpoint is in progress.
     pub spill_running: bool,
     /// Stored bytes that retention has removed.
     pub retention_bytes: u64,
     pub parked_publishes: u64,
     pub duplicate_publishes: u64,
-    /// Batches whose compressed records turned out not to be well formed when a reader inside the broker opened them.
+    /// Batches whose compressed records the broker found to be malformed when scanning them.
     pub malformed_batches: u64,
     pub corrupt_reads: u64,
     pub queues: u64,
     pub queue_consumers: u64,
-    /// Records in queues: for the next consumer, and given to one or held back.
+    /// Records ready for delivery. The next field counts leased and delayed records.
     pub queue_ready: u64,
     pub queue_unsettled: u64,
-    /// Of volatile queues, on the medium.
+    /// Bytes of volatile queues on disk.
     pub scratch_bytes: u64,
-    /// Records that came for queues, each once, and those for which there was none.
+    /// Records published for queues, counted before fan-out. The next field counts those that reached no queue.
     pub queue_received: u64,
     pub queue_unroutable: u64,
-    /// Of all queues, gone ones too.
+    /// Totals over all queues, including deleted ones.
     pub queue_flow: Flow,
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What always holds, as predicates: called by property tests and by the simulator at every step.
+//! The kernel's invariants as predicates. Property tests and the simulator check them at every step.
 
 use crate::log::partition::Partition;
 use crate::shard::Shard;
@@ -7,7 +7,7 @@ use crate::subscription::Ledger;
 use model::Offset;
 use std::collections::BTreeMap;
 
-/// One partition's invariants (`log/partition.rs`).
+/// Checks one partition's invariants (`log/partition.rs`).
 pub fn partition(partition: &Partition) -> Result<(), &'static str> {
     if partition.visible_start > partition.start {
         return Err("the visible start is beyond the decided one");
@@ -47,7 +47,7 @@ pub fn partition(partition: &Partition) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// A shard's invariants (`shard.rs`), its partitions included.
+/// Checks the invariants of a shard (`shard.rs`) and of all its partitions.
 pub fn shard(shard: &Shard) -> Result<(), String> {
     let journal = shard.journal();
     let (state, tail, segments) = (journal.state(), journal.tail(), journal.segments());
@@ -93,12 +93,12 @@ pub fn shard(shard: &Shard) -> Result<(), String> {
     Ok(())
 }
 
-/// A ledger's invariants (`subscription/lane.rs`): every record in exactly one state, and none miscounted.
+/// Checks a ledger (`subscription/lane.rs`): every record is in exactly one state, and all counts match.
 pub fn ledger(ledger: &Ledger) -> Result<(), String> {
     ledger.holds()
 }
 
-/// That a partition whose log was never salvaged has every record from its start to its end.
+/// Checks that a partition has no gaps between its start and its end. Salvaged partitions may have gaps.
 pub fn dense(partition: &Partition) -> Result<(), &'static str> {
     let runs = partition.runs.iter().map(|run| (run.first, run.end));
     let entries = partition.tail.iter().map(|entry| (entry.base, entry.end()));

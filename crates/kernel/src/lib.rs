@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The one storage kernel: a shard is a state machine, commands and completions in, effects out.
+//! The storage kernel. A shard is a state machine: commands and completions go in, and effects come out.
 //!
-//! Owns: the log's semantics, the catalogs, what is durable and therefore visible, the bytes at rest.
-//! Must not know: any protocol, any socket, file, clock, thread or random source. `now` and random bits are arguments.
+//! Owns: log semantics, the catalogs, durability and visibility, and the on-disk formats.
+//! Must not know: protocols, sockets, files, clocks, threads or random sources. Time and random bits are arguments.
 
 pub mod auth;
 pub mod catalog;

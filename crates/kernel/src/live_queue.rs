@@ -9,29 +9,29 @@ use crate::survey::Flow;
 use model::{Lsn, NamespaceId};
 use std::sync::Arc;
 
-/// A queue with what moves in it.
+/// A queue with its ledger and runtime state.
 #[derive(Debug)]
 pub struct LiveQueue {
     pub queue: Arc<Queue>,
     pub namespace: NamespaceId,
     pub ledger: Ledger,
-    /// Some record expires by itself, perhaps one that is settled by now.
+    /// Some record has its own TTL. That record may already be settled.
     pub expires: bool,
 
     // Volatile.
-    /// What the ledger has decided in this drain, and no frame holds yet.
+    /// Outcomes of this drain that are not logged yet.
     pub decided: Vec<Outcome>,
-    /// What is delivered waits for this frame: the last that says how far records may have been, or for which a consumer's own answer waits.
+    /// Deliveries wait for this frame, which holds the latest delivery watermark or releases a consume reply.
     pub deliver_after: Lsn,
-    /// When somebody last had a use for it (monotonic microseconds).
+    /// Monotonic time of the last use.
     pub used_us: u64,
-    /// A timer is set for then; 0: none is.
+    /// Deadline of the armed timer, or 0.
     pub timer_us: u64,
-    /// It has a turn at the end of this drain.
+    /// The queue is scheduled for a turn.
     pub has_turn: bool,
-    /// Queues that nothing has come to have none.
+    /// Traffic counters, allocated on first use.
     pub flow: Option<Box<Flow>>,
-    /// What of it is in the sums over all queues.
+    /// This queue's current contribution to the shard-wide totals.
     pub counted: Counted,
 }
 
@@ -64,7 +64,7 @@ impl LiveQueue {
         }
     }
 
-    /// The same queue, with other settings.
+    /// Replaces the queue's settings.
     pub fn set_queue(&mut self, queue: Arc<Queue>) {
         self.ledger.set_settings(queue.settings.ledger.clone());
         self.queue = queue;

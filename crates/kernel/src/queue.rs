@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The vocabulary of queues: what a head can ask of the shard that is its namespace's cell, and what it is told.
+//! The queue API between heads and a namespace's cell.
 //!
-//! Owns: commands, replies and deliveries about topics with a routing facet, bindings, queues and their consumers. Must not know: how any of it is
-//! decided (`shard/queues.rs`), any protocol.
+//! Owns: the commands, replies and deliveries for routed topics, bindings, queues and consumers.
+//! Must not know: how commands are decided (`shard/queues/`), or any protocol.
 //!
-//! Everything here goes to the cell of the namespace ([`crate::Catalog::cell`]), in the order in which the holder said it, and names are looked up
-//! there. So what a client declares without waiting for an answer can be used by the next word it says.
-//! Names are those of one namespace, of up to 255 bytes; topics and queues have a table each. The topic without a name is always there: it leads to the
-//! queue that the key names, and cannot be bound, changed or removed.
+//! All commands go to the namespace's cell ([`crate::Catalog::cell`]) in the holder's order, and the cell resolves the
+//! names. A client can therefore use an object right after declaring it, without waiting for the reply.
+//!
+//! Names are scoped to a namespace and have at most 255 bytes. Topics and queues have separate name tables. The default
+//! topic has the empty name and always exists. It routes to the queue that the key names, and cannot be bound, changed
+//! or deleted.
 
 use crate::origin::Origin;
 use crate::routing::{self, BindError, Kind};
@@ -17,22 +19,22 @@ use model::batch::Batch;
 use model::{HolderId, PartitionId, TopicId};
 use std::sync::Arc;
 
-/// Ids of queues from here on are volatile ones': never written down.
+/// The first id of volatile queues. These ids are never written to disk.
 pub const VOLATILE_FROM: u64 = 1 << 63;
 
-/// How long an object is there.
+/// The lifetime of an object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Life {
-    /// Until it is removed. It survives restarts, with what is in it.
+    /// Lives until deleted. The object and its records survive restarts.
     #[default]
     Durable,
-    /// Until it is removed, or the node stops. Nothing of it is logged; records live in memory.
+    /// Lives until deleted or until the node stops. Nothing is logged, and records live in memory.
     Volatile,
-    /// As volatile, and no longer than the holder that declared it, who alone may use it.
+    /// Volatile and exclusive to the declaring holder. Deleted when that holder disconnects.
     Holder(HolderId),
 }
 
-/// A topic that routes.
+/// A topic that routes records to queues and other topics through bindings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoutedTopic {
     pub id: TopicId,
@@ -44,20 +46,20 @@ pub struct RoutedTopic {
 pub struct RoutedTopicSettings {
     pub kind: Kind,
     pub life: Life,
-    /// Goes with the last binding from it, once it had one.
+    /// Delete the topic when its last outgoing binding is removed.
     pub auto_delete: bool,
-    /// Takes records from other topics only.
+    /// Accepts records only from other topics.
     pub internal: bool,
-    /// What finds nothing here is routed there.
+    /// The topic that receives records that match no binding here.
     pub alternate: Option<Arc<str>>,
-    /// Records that ask for a delay ([`Route::delay_ms`]) wait for it. Elsewhere nobody looks at that.
+    /// The topic honours [`Route::delay_ms`]. Other topics ignore it.
     pub delays: bool,
-    /// As the head that declared it writes it: compared by heads, opaque here.
+    /// The declaring head's own encoding of the settings. Opaque to the kernel; heads compare it.
     pub stored: Bytes,
 }
 
 impl RoutedTopicSettings {
-    /// A durable one of which nothing more is asked.
+    /// Default settings for a durable topic of this kind.
     pub fn plain(kind: Kind) -> RoutedTopicSettings {
         RoutedTopicSettings {
             kind,
@@ -71,10 +73,10 @@ impl RoutedTopicSettings {
     }
 }
 
-/// A queue.
+/// A queue's identity and settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queue {
-    /// That of its first lane. See [`VOLATILE_FROM`].
+    /// The id of the queue's partition. See [`VOLATILE_FROM`].
     pub id: PartitionId,
     pub name: Arc<str>,
     pub settings: Arc<QueueSettings>,
@@ -83,54 +85,56 @@ pub struct Queue {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueSettings {
     pub life: Life,
-    /// Goes with its last consumer, once it had one.
+    /// Delete the queue when its last consumer leaves.
     pub auto_delete: bool,
-    /// Goes when nobody has used it for so long.
+    /// Delete the queue after it has been unused for this long.
     pub unused_ms_max: Option<u64>,
-    /// Records have a priority up to this.
+    /// The highest record priority.
     pub priority_max: u8,
-    /// Records go to consumers only: [`crate::Command::Take`] is refused ([`QueueError::NotForThis`]).
+    /// Only consumers get records: [`crate::Command::Take`] fails with [`QueueError::NotForThis`].
     pub consumers_only: bool,
-    /// How records are treated.
+    /// TTL, length limits and delivery rules.
     pub ledger: Arc<subscription::Settings>,
     pub dead_letter: Option<DeadLetter>,
-    /// As the head that declared it writes it: compared by heads, opaque here.
+    /// The declaring head's own encoding of the settings. Opaque to the kernel; heads compare it.
     pub stored: Bytes,
 }
 
-/// Where what is rejected, expired, dropped or failed goes.
+/// The destination of rejected, expired, dropped and repeatedly failed records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
     pub topic: Arc<str>,
-    /// `None`: the record's own keys.
+    /// Replaces the routing key. `None` keeps the record's own keys.
     pub key: Option<Arc<[u8]>>,
 }
 
-/// Makes a topic that routes, if there is none of that name. Replied with the one that is there then: whether it is what was wanted, heads compare.
+/// Creates a routed topic unless the name exists. The reply holds the actual topic, which the head compares with the
+/// request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeclareRoutedTopic {
-    /// Random bytes from the head's driver, made into the topic's id.
+    /// The new topic's id: random bytes from the head's driver.
     pub id: TopicId,
     pub name: Arc<str>,
-    /// `None`: only looked for.
+    /// `None` only looks the topic up.
     pub settings: Option<Arc<RoutedTopicSettings>>,
-    /// Where it leads on was not said by whoever declares it, who need not be allowed to write there then.
+    /// A policy set the alternate, so the caller needs no write permission on it.
     pub by_policy: bool,
-    /// Every namespace has it, whoever comes first: no right is needed to make it.
+    /// The topic is predefined in every namespace, so creating it needs no permission.
     pub is_given: bool,
 }
 
-/// Makes a queue, if there is none of that name. Replied with the one that is there then.
+/// Creates a queue unless the name exists. The reply holds the actual queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeclareQueue {
     pub name: Arc<str>,
-    /// `None`: only looked for.
+    /// `None` only looks the queue up.
     pub settings: Option<Arc<QueueSettings>>,
-    /// As for topics: said of where its dead letters go.
+    /// A policy set the dead-letter topic, so the caller needs no write permission on it.
     pub by_policy: bool,
 }
 
-/// Gives what is there other settings; how long it lives stays. Replied with how many were changed: 0, if it is gone, or not as it was seen any more.
+/// Replaces an object's settings, except its lifetime. The reply counts changed objects: 0 if the object is gone or no
+/// longer matches `seen`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alter<T> {
     pub name: Arc<str>,
@@ -142,7 +146,7 @@ pub struct Alter<T> {
 pub struct Declared<T> {
     pub object: Arc<T>,
     pub existed: bool,
-    /// Of a queue.
+    /// Number of ready records, for a queue.
     pub ready: u64,
     pub consumers: u64,
 }
@@ -157,44 +161,44 @@ pub struct Bind {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BindTo {
-    /// Or a topic with partitions, where no queue is called so.
+    /// A queue, or a partitioned topic if no queue has this name.
     Queue(Arc<str>),
     Topic(Arc<str>),
 }
 
-/// Sends records to a topic that routes. Replied when what was decided is durable, as far as it is for a durable queue.
+/// Publishes records to a routed topic. The reply waits until all durable destinations have them durably.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// Empty: the topic without a name.
+    /// Empty for the default topic.
     pub topic: Arc<str>,
-    /// At least one. The first is the records' own, the others lead to further queues.
+    /// At least one routing key. The first is the records' own key; the others add destinations.
     pub keys: Vec<Bytes>,
-    /// What may be asked for besides the keys; `None`: there is nothing.
+    /// Further routing inputs, if any.
     pub attributes: Option<Box<Attributes>>,
-    /// One record or several, for which all of this is the same.
+    /// One or more records that share all other fields.
     pub batch: Batch,
     pub origin: Origin,
     pub priority: u8,
-    /// They expire so long after they came.
+    /// Time to live, counted from arrival.
     pub ttl_ms: Option<u64>,
-    /// They are routed so much later, where the topic delays.
+    /// Delay before routing, if the topic supports delays.
     pub delay_ms: Option<u64>,
 }
 
 impl Route {
-    /// Records for which nothing is asked but to be routed by these keys.
+    /// A publish with routing keys and no other options.
     pub fn plain(topic: Arc<str>, keys: Vec<Bytes>, batch: Batch, origin: Origin) -> Route {
         Route { topic, keys, attributes: None, batch, origin, priority: 0, ttl_ms: None, delay_ms: None }
     }
 }
 
-/// What routing may look at besides keys.
+/// Routing inputs other than keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
     pub headers: Vec<(Bytes, AttributeValue)>,
     pub message_id: Option<Bytes>,
     pub correlation_id: Option<Bytes>,
-    /// In decimal.
+    /// As decimal text.
     pub timestamp: Option<Bytes>,
 }
 
@@ -209,55 +213,55 @@ pub enum AttributeValue {
     Other(Bytes),
 }
 
-/// Two of no number are the same here: these are compared to find changes, never to match.
+/// Equality only detects changes and never decides a route, so it is harmless that NaN differs from itself.
 impl Eq for AttributeValue {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Routed {
-    /// How many queues took the records. None: they went nowhere.
+    /// Number of queues that accepted the records; 0 if none did.
     pub queues: u32,
-    /// A queue that is full refused so many of the records, which are the last of them. (Others may have taken these too.)
+    /// A full queue rejected this many records from the end of the batch. Other queues may have accepted them.
     pub refused: u32,
 }
 
-/// Begins to give a queue's records to a consumer, as [`crate::Effect::Deliver`].
+/// Starts a consumer, which receives a queue's records as [`crate::Effect::Deliver`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consume {
     pub queue: Arc<str>,
-    /// Chosen by the head, unique among those of its holder.
+    /// Chosen by the head and unique within the holder.
     pub consumer: ConsumerId,
     pub priority: i32,
     pub no_ack: bool,
     pub exclusive: bool,
-    /// Leases it may hold; `None`: any number.
+    /// Prefetch limit: the most leases that the consumer may hold. `None` is unlimited.
     pub records_max: Option<u32>,
-    /// Leases that it and all others of this holder with the same pool may hold together.
+    /// A prefetch limit shared with the holder's other consumers in the same pool.
     pub pool: Option<Pool>,
-    /// There is room to send so many bytes, the last record not counted.
+    /// Initial byte credit. The last record may exceed it.
     pub room_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pool {
-    /// Chosen by the head, unique among those of its holder.
+    /// Chosen by the head and unique within the holder.
     pub id: u64,
     pub records_max: u32,
 }
 
-/// A change of what a consumer may be given. Not replied.
+/// A flow-control update for consumers. Gets no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Credit {
-    /// What was sent has left: so many bytes more may come.
+    /// Returns byte credit after deliveries have been sent.
     Room { consumer: ConsumerId, bytes: u64 },
-    /// From now on.
+    /// Sets the consumer's prefetch limit.
     Records { consumer: ConsumerId, records_max: Option<u32> },
-    /// From now on.
+    /// Sets a pool's prefetch limit.
     Pool(Pool),
-    /// The consumer shares this pool from now on, with what it holds.
+    /// Moves the consumer and its current leases into this pool.
     Join { consumer: ConsumerId, pool: Pool },
 }
 
-/// A lease, for who holds it.
+/// A holder's reference to an unsettled delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lease {
     pub queue: PartitionId,
@@ -273,80 +277,80 @@ pub struct Settle {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum How {
-    /// Done with.
+    /// Removes the record as processed.
     Ack,
-    /// Back to its place, for anybody.
+    /// Requeues the record at its original position.
     Release,
-    /// Not wanted: dropped, or to the dead letters.
+    /// Dead-letters the record, or drops it if the queue has no dead-letter topic.
     Reject,
 }
 
-/// A record for a consumer, or for who took it.
+/// A record delivered to a consumer or returned by a take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// `None`: it was taken.
+    /// `None` for a take.
     pub consumer: Option<ConsumerId>,
     pub lease: Lease,
     pub redelivered: bool,
-    /// How often it has failed before, where that is counted.
+    /// Number of earlier failed deliveries, if the queue counts them.
     pub failures: u32,
-    /// Milliseconds since 1970, as its batch says.
+    /// The record's timestamp in milliseconds since 1970.
     pub timestamp_ms: i64,
-    /// Key, value and headers, as its batch has them: for [`model::batch::Record::of`].
+    /// Encoded key, value and headers, for [`model::batch::Record::of`].
     pub record: Bytes,
-    /// What it takes of the consumer's room: to be given back with [`Credit::Room`] when it has left.
+    /// Byte credit used. The head returns it with [`Credit::Room`] after sending the record.
     pub room_bytes: u32,
     pub origin: Origin,
-    /// It was given up before, and sent on.
+    /// Set if the record has been dead-lettered.
     pub deaths: Option<Arc<Deaths>>,
 }
 
-/// What a dead letter has been through, kept beside its record, which stays as it was published.
+/// A record's dead-letter history. Stored beside the record, which stays as published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deaths {
-    /// Where the last queue that gave it up sent it.
+    /// The destination of the latest dead-lettering.
     pub sent: Sent,
-    /// One for each queue and reason, the latest first.
+    /// One row per queue and reason, latest first.
     pub rows: Vec<Death>,
 }
 
-/// Where a queue sends what it gives up.
+/// The topic and keys with which a dead letter was republished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
     pub topic: Arc<str>,
     pub keys: Vec<Bytes>,
 }
 
-/// A queue gave a record up.
+/// Counts how often one queue dead-lettered a record for one reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Death {
     pub queue: Arc<str>,
     pub why: Why,
     pub count: u64,
-    /// The first time, wall clock.
+    /// Wall-clock time of the first occurrence.
     pub first_ms: u64,
-    /// How it had come to that queue; `None`: as it was published.
+    /// The route by which the record reached that queue. `None` for the original publish.
     pub sent: Option<Sent>,
 }
 
-/// What came of a take.
+/// The result of a take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakenRecord {
     pub delivery: Delivery,
-    /// Still there.
+    /// Number of ready records left.
     pub ready: u64,
 }
 
-/// Told to a holder without being asked.
+/// An unsolicited message to a holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// Its queue is gone: nothing more comes.
+    /// The consumer's queue was deleted.
     ConsumerGone(ConsumerId),
-    /// A record was held longer than the queue allows.
+    /// A lease exceeded the queue's acknowledgement timeout.
     Late { consumer: Option<ConsumerId>, lease: Lease, lease_ms_max: u64 },
 }
 
-/// All at once or not at all.
+/// Publishes and settlements that commit together or not at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Atomic {
     pub routes: Vec<Route>,
@@ -354,42 +358,42 @@ pub struct Atomic {
 }
 
 impl Atomic {
-    /// Of the batches.
+    /// Total size of the batches.
     pub fn batch_bytes(&self) -> usize {
         self.routes.iter().map(|route| route.batch.bytes().len()).sum()
     }
 }
 
-/// Why something about queues is refused.
+/// The reason why a queue command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueError {
     /// No such topic.
     NoTopic,
     /// No such queue.
     NoQueue,
-    /// The principal may not. `what`: which object, for the answer.
+    /// The principal lacks permission on the object `what`.
     Denied {
         what: Denied,
     },
-    /// Another holder has it for itself.
+    /// The queue is exclusive to another holder.
     Locked,
-    /// The topic without a name, or an internal one, or one of the kernel's own, or a queue that is for consumers only, is not for this; or a lease that
-    /// is to be settled with something else has ended.
+    /// The object does not support the operation: a default, internal or kernel-owned topic, or a consumers-only queue.
+    /// Also returned when an atomic group settles a lease that has ended.
     NotForThis,
-    /// It is to be removed only if it is not used, and is used.
+    /// `if_unused` was set, but the object has consumers or bindings.
     InUse,
-    /// It is to be removed only if it is empty, and is not.
+    /// `if_empty` was set, but the queue has records.
     NotEmpty,
     Bind(BindError),
-    /// The consumer's number is taken.
+    /// The consumer id is already in use.
     ConsumerExists,
-    /// Another consumer has the queue for itself, or this one wants it so and others are there.
+    /// The queue has an exclusive consumer, or an exclusive consumer was requested while others exist.
     ConsumerExclusive,
-    /// A bound is reached. `retry_after_ms`: it may be otherwise then; `None`: not by itself.
+    /// A bound is reached. `retry_after_ms` is `None` if waiting will not help.
     Overloaded {
         retry_after_ms: Option<u32>,
     },
-    /// The bindings are such that this record takes too long.
+    /// Routing this record exceeds the step limit.
     TooCostly,
     TooLarge {
         bytes_max: u32,
@@ -402,7 +406,7 @@ pub enum QueueError {
     NotOwner,
 }
 
-/// What somebody may not.
+/// The object and action that were denied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Denied {
     Topic {
@@ -413,7 +417,7 @@ pub enum Denied {
         name: Arc<str>,
         action: crate::auth::Action,
     },
-    /// The topic, but not this key.
+    /// The topic is permitted, but this key is not.
     Key {
         topic: Arc<str>,
         key: Arc<[u8]>,

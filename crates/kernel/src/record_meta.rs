@@ -1,16 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The slip: what the kernel keeps with a record, beside what its publisher said.
+//! Record metadata that the kernel stores in addition to the publisher's data.
 //!
-//! Owns: its bytes, how it is put on a record and taken off. Must not know: when a record needs one (`shard/queues/`).
+//! Owns: its encoding, and attaching it to and stripping it from records.
+//! Must not know: when a record needs metadata (`shard/queues/`).
 //!
-//! Few records have one: those that expire by themselves, that were sent with several keys, or have died somewhere before. It is the record's
-//! first header, so that it goes wherever the record goes; no head puts a client's header there, and consumers of queues never see it.
+//! Few records have metadata: those with their own TTL, several routing keys, a delay or a dead-letter history. The
+//! metadata is the record's first header, so it travels with the record. No head puts a client's header in that
+//! position, and queue consumers never see it.
 //!
-//! Layout of the header `polylog` (`text`, `bytes` = varint length, then as long; an optional number is one more, or 0):
+//! Layout of the header `polylog` (`text`, `bytes` = varint length, then the bytes; an optional number is value + 1, or
+//! 0):
 //! ```text
-//! came ms varint, optional | expires ms varint, optional | priority u8 | keys varint, each { bytes }
-//! | waits u8: 0, or 1 and { due ms varint | topic text | ttl ms varint, optional }
-//! | [sent | rows varint, each { why u8 | count varint | first ms varint | queue text | u8 0, or 1 and how it had come there: sent }]
+//! arrival ms varint, optional | expires ms varint, optional | priority u8 | keys varint, each { bytes }
+//! | delayed u8: 0, or 1 and { due ms varint | topic text | ttl ms varint, optional }
+//! | [sent | rows varint, each { why u8 | count varint | first ms varint | queue text
+//!                               | u8 0, or 1 and the route to that queue: sent }]
 //! sent: topic text | keys varint, each { bytes }
 //! ```
 
@@ -26,35 +30,35 @@ use std::sync::Arc;
 
 const NAME: &[u8] = b"polylog";
 
-/// Most queues and reasons that a record remembers to have died of. Beyond, the one longest ago is forgotten.
+/// Maximum rows in a dead-letter history. The oldest row is dropped first.
 const ROWS_MAX: usize = 64;
 
-/// See the module.
+/// The kernel's metadata for one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordMeta {
-    /// When it came (wall clock, milliseconds), where its own time says something else.
+    /// Wall-clock arrival time, if it differs from the record's timestamp.
     pub came_ms: Option<u64>,
-    /// When it expires by itself.
+    /// The deadline of the record's own TTL.
     pub expires_ms: Option<u64>,
     pub priority: u8,
-    /// What it was sent with, where that is not its own key alone.
+    /// All routing keys, unless the record's own key is the only one.
     pub keys: Vec<Bytes>,
     pub deaths: Option<Arc<Deaths>>,
-    /// It waits to be routed.
+    /// Set while the record is delayed.
     pub later: Option<Later>,
 }
 
-/// How a record goes on that waits for its time.
+/// The pending route of a delayed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Later {
-    /// Not before then (wall clock, milliseconds).
+    /// The earliest wall-clock time to route the record.
     pub due_ms: u64,
     pub topic: Arc<str>,
-    /// From then on.
+    /// The TTL, which starts when the delay ends.
     pub ttl_ms: Option<u64>,
 }
 
-/// Those two of a slip, which are looked at wherever a record becomes the next of its queue.
+/// The two metadata fields that are read whenever a record reaches the front of its queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
     pub came_ms: Option<u64>,
@@ -66,7 +70,7 @@ fn of<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
 }
 
 impl Times {
-    /// `None`: the record has no slip.
+    /// Returns `None` if the record has no metadata.
     pub fn of(record: &Record<'_>) -> Option<Times> {
         Some(read_times(&mut Fields::of(of(record)?)))
     }
@@ -77,12 +81,12 @@ fn read_times(fields: &mut Fields<'_>) -> Times {
 }
 
 impl RecordMeta {
-    /// Is there nothing to be kept?
+    /// True if there is nothing to store.
     pub fn is_empty(&self) -> bool {
         *self == RecordMeta::default()
     }
 
-    /// What a record has with it. One that is not well formed says nothing.
+    /// Reads a record's metadata. Missing or malformed metadata gives the default.
     pub fn read(record: &Record<'_>) -> RecordMeta {
         let Some(stored) = of(record) else { return RecordMeta::default() };
         let mut fields = Fields::of(stored);
@@ -100,7 +104,7 @@ impl RecordMeta {
         }
     }
 
-    /// The same records, each with this slip. `None`: they cannot be opened.
+    /// Copies the batch with this metadata on every record. `None` if the batch cannot be decoded.
     pub fn put_on(&self, batch: &Batch) -> Option<Batch> {
         let mut out = Vec::new();
         for time in [self.came_ms, self.expires_ms] {
@@ -120,7 +124,7 @@ impl RecordMeta {
         with_header(batch, &out)
     }
 
-    /// The record has died in a queue just now, and is sent on. It keeps no time to live.
+    /// Adds a dead-letter event to the history and clears the record's TTL.
     pub fn dies(self, death: Death, sent: Sent) -> RecordMeta {
         let now_ms = death.first_ms;
         let (before, mut rows) = match self.deaths {
@@ -137,8 +141,8 @@ impl RecordMeta {
         RecordMeta { came_ms: Some(now_ms), expires_ms: None, deaths: Some(Arc::new(Deaths { sent, rows })), ..self }
     }
 
-    /// Would the record, which has died just now, go round in circles by coming to this queue? It has died there before, and nobody has
-    /// rejected it since.
+    /// True if dead-lettering to `queue` would form a cycle: the record died there before, and no consumer has rejected
+    /// it since.
     pub fn circles(&self, queue: &str) -> bool {
         let rows = self.deaths.as_ref().map_or(&[][..], |deaths| &deaths.rows);
         let last_there = rows.iter().position(|row| *row.queue == *queue);
@@ -146,7 +150,7 @@ impl RecordMeta {
     }
 }
 
-/// The same records, each with the header that is a slip before its others.
+/// Copies the batch with the metadata header in front of each record's other headers.
 fn with_header(batch: &Batch, stored: &[u8]) -> Option<Batch> {
     let inner = batch::inflate(batch.bytes(), batch.header()).ok()?;
     let mut headers = Vec::new();
@@ -162,14 +166,15 @@ fn with_header(batch: &Batch, stored: &[u8]) -> Option<Batch> {
     Some(builder.finish(Origin::of_stored(batch.header()).numbering()))
 }
 
-/// Takes the slip off a record: its deaths, and its fields without it. `None`: it has none.
+/// Strips a record's metadata and returns the dead-letter history and the remaining fields. `None` if there is no
+/// metadata.
 pub fn take_off(fields: &Bytes) -> Option<(Option<Arc<Deaths>>, Bytes)> {
     let record = Record::of(fields, 0)?;
     of(&record)?;
     Some((RecordMeta::read(&record).deaths, record.without_first_header().into()))
 }
 
-/// The same of all records of a batch, which have one or none.
+/// Strips the metadata from a batch. Either all of its records have metadata or none has.
 pub fn take_off_all(batch: &Batch) -> Cow<'_, Batch> {
     let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return Cow::Borrowed(batch) };
     let mut builder = Builder::default();

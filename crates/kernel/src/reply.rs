@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a shard answers. A reply is released only when everything it was read from is durable.
+//! A shard's replies. A reply is released only once all state that it reflects is durable.
 
 use crate::command::Command;
 use crate::error::{
@@ -11,7 +11,7 @@ use crate::survey::Surveyed;
 use bytes::Bytes;
 use model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
-/// One variant a command, in the order of [`crate::Command`].
+/// The reply to a [`crate::Command`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     Published(Result<Published, PublishError>),
@@ -26,10 +26,10 @@ pub enum Reply {
     Coordinated(Result<Bytes, CoordinatorError>),
     RoutedTopic(Result<queue::Declared<RoutedTopic>, QueueError>),
     Queue(Result<queue::Declared<Queue>, QueueError>),
-    /// How many records were settled or removed by it, where there is something to count.
+    /// The number of records settled or removed, where that applies.
     Done(Result<u64, QueueError>),
     Routed(Result<Routed, QueueError>),
-    /// One for each route, in their order.
+    /// One result per route, in order.
     Committed(Result<Vec<Routed>, QueueError>),
     /// `None`: nothing is ready.
     Taken(Result<Option<Box<TakenRecord>>, QueueError>),
@@ -39,7 +39,8 @@ pub enum Reply {
 impl Reply {
     /// Returns the answer to a command whose shard is not on this node, or is not the command's owner.
     ///
-    /// The command had no effect, so the client may repeat it at the owner. Returns `None` for a command without a reply.
+    /// The command had no effect, so the client may repeat it at the owner. Returns `None` for a command without a
+    /// reply.
     pub fn not_owner(command: &Command) -> Option<Reply> {
         Some(match command {
             Command::Publish(_) | Command::PublishIf { .. } => Reply::Published(Err(PublishError::NotOwner)),
@@ -77,30 +78,31 @@ pub struct Published {
     pub base_offset: Offset,
     /// The partition's first readable offset.
     pub start: Offset,
-    /// The same numbered batch had been appended before: `base_offset` is where. Nothing was appended now.
+    /// The batch was already appended at `base_offset`, so nothing was appended now.
     pub duplicate: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadReply {
-    /// Whole batches in offset order, one or more to a piece; the first may begin before the offset asked for.
+    /// Whole batches in offset order, one or more per piece. The first batch may start before the requested offset.
     pub pieces: Vec<Bytes>,
-    /// Total of `pieces`.
+    /// Total size of `pieces`.
     pub bytes: usize,
     pub start: Offset,
     pub stable: Offset,
     pub high: Offset,
-    /// Aborted transactions in range: producer and first offset. Empty at isolation [`crate::command::Isolation::High`].
+    /// Aborted transactions in range: producer and first offset. Empty at isolation
+    /// [`crate::command::Isolation::High`].
     pub aborted: Vec<(ProducerId, Offset)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Located {
-    /// `None`: no record answers the question.
+    /// `None` if no record matches.
     pub offset: Option<Offset>,
-    /// The found record's time, where the question was about time.
+    /// The record's timestamp, for a search by time.
     pub timestamp_ms: Option<i64>,
-    /// The partition's; of a record found by time, the record's; of the end of an epoch, the epoch that ends there.
+    /// The record's epoch for a search by time, the ending epoch for `EpochEnd`, and otherwise the partition's epoch.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -125,12 +127,12 @@ pub struct Altered {
 pub struct Described {
     pub start: Offset,
     pub high: Offset,
-    /// What its records take, as they are stored, in memory or at rest.
+    /// Stored size of the records, in memory and on disk.
     pub stored_bytes: u64,
-    /// What cannot be freed yet because of it: what was trimmed of its own runs, and of the dead bytes of the segments that it has
-    /// records in, its part by what it has in them. Those of all partitions together are all dead bytes of segments in use.
+    /// Dead bytes that this partition keeps from being freed: its trimmed run prefixes, plus a proportional share of
+    /// its segments' dead bytes. The sum over all partitions equals the dead bytes of all live segments.
     pub pinned_bytes: u64,
-    /// By id.
+    /// Sorted by id.
     pub producers: Vec<DescribedProducer>,
 }
 
@@ -139,9 +141,9 @@ pub struct Described {
 pub struct DescribedProducer {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
-    /// Of its last record.
+    /// Sequence number of the producer's last record.
     pub last_sequence: i32,
-    /// When it last appended.
+    /// Wall-clock time of the last append.
     pub last_ms: u64,
 }
 
@@ -151,7 +153,7 @@ pub struct ProducerReady {
     pub epoch: ProducerEpoch,
 }
 
-/// The answer to a command whose frame may or may not be in the log.
+/// The error reply for a command whose frame may or may not be in the WAL.
 pub(crate) fn log_failed(reply: &Reply) -> Reply {
     match reply {
         Reply::Published(_) => Reply::Published(Err(PublishError::LogFailed)),

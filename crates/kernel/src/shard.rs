@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A shard: the kernel's state machine. Commands and completions go in, effects come out.
 //!
-//! Owns: which part handles an input, and the order of the parts at the end of a drain. The shard decides nothing itself.
+//! Owns: which part handles an input, and the order of the parts at the end of a drain. The shard decides nothing
+//! itself.
 //! Must not know: any protocol, clock, file or thread.
 //!
 //! ```text
@@ -55,7 +56,7 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Recovery, last step: folds the log's frames over the loaded state. Afterwards everything is as it was at the last durable
+    /// The last step of recovery: replays the WAL over the loaded checkpoint, restoring the state at the last durable
     /// frame.
     pub fn open(
         config: ShardConfig,
@@ -76,18 +77,19 @@ impl Shard {
         Ok(shard)
     }
 
-    /// Called once on every shard after all are open, with every shard's epoch. Emits the first catalog and what peers must know.
+    /// Emits the first catalog and the startup messages to peers. Call once on every shard after all shards are open.
     pub fn hello(&mut self, _now: Now, shard_epochs: Arc<[ShardEpoch]>) {
         self.peers().greet(shard_epochs);
         self.journal.look_after_reserve();
     }
 
-    /// This life's epoch.
+    /// The shard's epoch, which grows with every start.
     pub fn epoch(&self) -> ShardEpoch {
         self.journal.epoch()
     }
 
-    /// Takes a command. Its reply comes as an effect, perhaps at once, perhaps never (a command without reply, or the log fails).
+    /// Accepts a command. The reply arrives as an effect, now or later, unless the command has no reply or the WAL
+    /// fails.
     pub fn submit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
         if !self.peers().owns(ctx, &command)
             && let Some(reply) = Reply::not_owner(&command)
@@ -154,7 +156,7 @@ impl Shard {
         self.coordinators().holder_gone(now, holder);
     }
 
-    /// A message from a peer shard.
+    /// Handles a message from a peer shard.
     pub fn handle_message(&mut self, _now: Now, from: ShardId, message: ShardMessage) {
         if let ShardMessage::Unplace { partitions } = &message {
             // A refused publish leaves a gap even for a partition that was never placed here.
@@ -163,7 +165,7 @@ impl Shard {
         self.peers().message(from, message);
     }
 
-    /// The log answered.
+    /// Handles a WAL completion.
     pub fn handle_wal(&mut self, now: Now, done: WalDone) {
         self.journal.handle_wal(done);
         if self.journal.has_failed() {
@@ -172,21 +174,21 @@ impl Shard {
         }
     }
 
-    /// A blob operation was answered.
+    /// Handles a blob completion.
     pub fn handle_blob(&mut self, now: Now, tag: BlobTag, done: BlobDone) {
         if let Some(io) = self.journal.blob_done(now, tag, done) {
             self.queues().handle_io(now, io);
         }
     }
 
-    /// Blocks were read and checked.
+    /// Handles a finished block read.
     pub fn handle_blocks(&mut self, now: Now, tag: BlobTag, got: Checked) {
         if let Some(io) = self.journal.blocks_done(now, tag, got) {
             self.queues().handle_io(now, io);
         }
     }
 
-    /// A computation is finished.
+    /// Handles a finished background computation.
     pub fn handle_work(&mut self, now: Now, done: WorkDone) {
         let WorkDone::Scanned(Scanned { number, findings }) = done else { return self.journal.work_done(done) };
         match findings {
@@ -199,7 +201,7 @@ impl Shard {
         }
     }
 
-    /// `poll_timeout` came due.
+    /// Handles the deadline from `poll_timeout`.
     pub fn handle_timeout(&mut self, now: Now) {
         if self.journal.has_failed() {
             return;
@@ -216,9 +218,10 @@ impl Shard {
         self.coordinators().handle_timeout(now);
     }
 
-    /// Ends a drain: what was decided since the last call becomes one frame (or several, past the size target) and goes to the
-    /// log, at once if the log is idle, else with what is decided until it is. The driver calls it after every run of the calls
-    /// above and before it takes effects.
+    /// Ends a drain. The driver calls this after each series of the calls above, before it takes effects.
+    ///
+    /// The decisions since the last call form one frame, or several beyond the size target. An idle WAL gets the frame
+    /// immediately; otherwise the frame keeps collecting until the WAL is idle.
     pub fn finish(&mut self, now: Now) {
         if !self.journal.has_failed() {
             // The spill goes first, because it makes the room that parked commands wait for.
@@ -239,7 +242,7 @@ impl Shard {
         self.journal.poll_effect()
     }
 
-    /// When `handle_timeout` wants to be called (monotonic microseconds).
+    /// The next deadline for `handle_timeout`, in monotonic microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
         if self.journal.has_failed() {
             return None;
@@ -250,13 +253,12 @@ impl Shard {
         coordinators.chain(self.journal.poll_timeout()).chain(turns).min()
     }
 
-    /// Asks for a spill and checkpoint now (clean stop). Done when `idle()`.
+    /// Requests an immediate spill and checkpoint, for a clean shutdown. `idle()` reports completion.
     pub fn request_checkpoint(&mut self, _now: Now) {
         self.journal.request_checkpoint();
     }
 
-    /// True when nothing is under way: no frame undurable, no spill, no reply waiting. After the log has failed nothing is waited
-    /// for.
+    /// True if all frames are durable and no spill or reply is pending, or if the WAL has failed.
     pub fn idle(&self) -> bool {
         let at_rest =
             self.journal.is_idle() && self.gate.is_empty() && self.producers.is_idle() && self.peers.is_idle();
@@ -276,7 +278,7 @@ impl Shard {
         figures
     }
 
-    /// Something has been decided that no closed frame holds: the state is ahead of the log.
+    /// True if the open frame holds decisions, so that the state is ahead of the WAL.
     pub fn has_open_frame(&self) -> bool {
         !self.journal.open_frame().is_empty()
     }
@@ -286,8 +288,8 @@ impl Shard {
         self.producers.gaps()
     }
 
-    /// A hash of all durable state at the last applied frame: equal for a live shard and one replayed to the same frame, once that
-    /// frame is closed.
+    /// Hashes all durable state at the last applied frame. Once that frame is closed, a replay up to it gives the same
+    /// hash.
     pub fn state_hash(&self) -> u64 {
         self.journal.state().hash()
     }

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A shard's state: everything that survives, and the one fold that changes it.
+//! A shard's durable state, and the one function that changes it.
 //!
-//! Owns: partitions, hosted topics, the cell catalog, what routes (`routes.rs`), the id counters, the coordinators' notes. Must not know: clocks, settings,
-//! randomness, who asked, what is durable. The live path and replay call the same [`State::apply`], which is total: it cannot
-//! refuse, because what it folds has been decided. [`State::check`] says whether a record read from a medium can have been.
+//! Owns: partitions, hosted topics, the cell catalog, routing state (`routes.rs`), id counters and coordinator notes.
+//! Must not know: clocks, settings, randomness, callers, or the durable mark.
+//!
+//! The live path and replay call the same [`State::apply`]. It cannot fail, because every record is already decided.
+//! [`State::check`] verifies that a record read from disk fits the state.
 //!
 //! Invariants:
-//!   1. Two states that folded the same records have the same `hash`, wherever the batches rest by now.
-//!   2. What a running capture (`capture.rs`) has not written yet is written before it changes.
+//!   1. Two states that applied the same records have the same `hash`, wherever their batches are stored.
+//!   2. A running capture (`capture.rs`) encodes each object before that object changes.
 
 pub mod capture;
 pub mod queues;
@@ -36,11 +38,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 
-/// Most leader epochs remembered of a partition: one is added when something is appended in a new one, after a start. Beyond, the
-/// oldest is forgotten; who asks for its end is told the start of the next that is known, which is never too low.
+/// Maximum leader epochs kept per partition; the first append after each start adds one. A query for an evicted epoch
+/// gets the start of the oldest known epoch, which is never too low.
 const EPOCHS_MAX: usize = 1_000;
 
-/// Partitions by id: found by hash, walked in the order of their ids.
+/// Partitions by id, with hash lookup and ordered iteration.
 #[derive(Debug)]
 pub struct Partitions {
     by_id: HashMap<PartitionId, Box<Partition>, FixedState>,
@@ -73,7 +75,7 @@ impl Partitions {
         self.ids.range(from..).copied()
     }
 
-    /// All of them, ascending by id.
+    /// All partitions, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = &Partition> {
         self.ids.iter().filter_map(|id| self.get(*id))
     }
@@ -89,20 +91,20 @@ impl Partitions {
     }
 }
 
-/// A topic with partitions here.
+/// A topic with partitions on this shard.
 #[derive(Debug)]
 pub struct HostedTopic {
     pub hosted: Arc<Hosted>,
     pub partitions: BTreeSet<PartitionId>,
 }
 
-/// A head's machine, and the last frame that changed what it remembers.
+/// A coordinator, and the last frame that changed its notes.
 pub struct HostedCoordinator {
     pub machine: Box<dyn Coordinator>,
     pub last_lsn: Lsn,
 }
 
-/// See the module.
+/// The result of applying all records up to `applied`.
 pub struct State {
     /// The last frame folded.
     pub applied: Lsn,
@@ -110,37 +112,37 @@ pub struct State {
     pub hosted: BTreeMap<TopicId, HostedTopic>,
     /// The cell's topics, durable or not. Empty in a shard that is not a cell.
     pub topics: Topics,
-    /// The cell's topics that route, and their bindings, durable or not.
+    /// The cell's routed topics and bindings, including volatile ones.
     pub routes: Routes,
-    /// Ids below are given out.
+    /// The first unassigned partition id.
     pub partition_next: u64,
-    /// Ids below are leased.
+    /// The first unleased producer id.
     pub producer_next: u64,
-    /// When the last record came into a queue, as the queues' clock has it (`shard/queues/clock.rs`).
+    /// Queue time (`shard/queues/clock.rs`) of the latest append to any queue.
     pub queue_ms: u64,
     pub coordinators: BTreeMap<u8, HostedCoordinator>,
-    /// Durable queues, which are partitions.
+    /// The name index of durable queues.
     pub queue_names: QueueNames,
 
     // Volatile.
-    /// Of the batches in the tail, each as often as a partition has it.
+    /// Total size of the tail's batches, counting a shared batch once per partition.
     pub spread_bytes: u64,
     pub queues_alike: Alike,
-    /// Of queues whose name a topic with partitions has, too, the first of these: what comes to the queue stands in the topic as well.
+    /// Maps a queue to the first partition of the topic with the same name, which also receives the queue's records.
     queue_logs: BTreeMap<PartitionId, PartitionId>,
-    /// Shared by the partitions of queues.
+    /// The placeholder topic of all queue partitions.
     no_topic: Arc<Hosted>,
-    /// The last frame that changed which partitions are here, and the last that leased producer ids.
+    /// The last frame that created or dropped partitions. The next field is the last frame that leased producer ids.
     pub placement_lsn: Lsn,
     pub producer_ids_lsn: Lsn,
     /// Partitions changed by the frame being folded, once each.
     pub touched: Vec<PartitionId>,
-    /// Producers by idle time, as it was when they were entered here (`Producer::indexed_ms`): the true time is never earlier.
+    /// Producers by their indexed append time (`Producer::indexed_ms`). The real last append is never earlier.
     pub producers_idle: BTreeSet<(u64, PartitionId, ProducerId)>,
     pub producer_count: u64,
-    /// What partitions that are gone leave behind, for the shard to act upon when that is durable.
+    /// Dropped partitions, which the shard cleans up once the drop is durable.
     pub dropped: Vec<Partition>,
-    /// Segments whose files may go once that is durable, and may be missing in a replay.
+    /// Segments whose files may be deleted once the record is durable, and may be missing during replay.
     pub segments_gone: Vec<u64>,
     pub changes: Changes,
 }
@@ -175,7 +177,7 @@ impl State {
         }
     }
 
-    /// Folds one record of frame `lsn`. Frames come in order, a frame's records in theirs.
+    /// Applies one record of frame `lsn`. Records must arrive in log order.
     pub fn apply(&mut self, lsn: Lsn, record: &Record) {
         self.applied = lsn;
         match record {
@@ -184,7 +186,7 @@ impl State {
             Record::Trim { partition, before } => {
                 if let Some(partition) = self.change(*partition, lsn) {
                     partition.start = partition.start.max((*before).min(partition.next));
-                    // The epoch that the start stands in is the first that is still asked for.
+                    // Keep the epoch that contains the start, and all later epochs.
                     let needed = partition.epochs.partition_point(|(_, first)| *first <= partition.start);
                     if needed > 1 {
                         partition.epochs = partition.epochs[needed - 1..].into();
@@ -205,7 +207,7 @@ impl State {
                 let gone = self.topics.get(*topic).cloned();
                 self.topics.delete(lsn, *topic);
                 if let Some(gone) = gone {
-                    // What leads to it leads to its first partition.
+                    // Bindings identify a topic by its first partition.
                     if let Some(first) = gone.partitions.first() {
                         self.routes.queue_gone(first.partition, &mut self.changes.routes);
                     }
@@ -260,7 +262,7 @@ impl State {
         }
     }
 
-    /// Folds a change of what routes; one that does not survive has no record, and is folded by this alone.
+    /// Applies a routing change. Volatile changes have no record and call this directly.
     pub fn change_routes(&mut self, change: &RouteChange) {
         self.routes.apply(change, &mut self.changes.routes);
         if let RouteChange::Put(namespace, routed_topic) = change {
@@ -268,8 +270,8 @@ impl State {
         }
     }
 
-    /// A topic that routes and one with partitions are one if they have the same name: what comes to the first stands in the second too. And so does
-    /// what comes to a queue of that name.
+    /// Links the partitioned topic `name` to the routed topic and the queue of the same name. Its log then receives
+    /// their records too.
     fn join(&mut self, namespace: NamespaceId, name: &Arc<str>) {
         let log = self.topics.catalog.routed_log(namespace, name);
         if let Some(queue) = self.queue_named(namespace, name) {
@@ -280,7 +282,7 @@ impl State {
         }
     }
 
-    /// A queue is gone, and its bindings with it.
+    /// Removes the bindings of a deleted queue.
     pub(crate) fn queue_unbound(&mut self, id: PartitionId) {
         self.routes.queue_gone(id, &mut self.changes.routes);
     }
@@ -296,7 +298,7 @@ impl State {
         if let Some(live) = &mut partition.queue {
             let (first, count, bytes) = (entry.base.0, last_delta + 1, u64::from(append.value_bytes));
             live.expires |= append.expires;
-            // Nobody asks a queue for the end of an epoch, or numbers what it sends to one.
+            // Queues need neither leader epochs nor producer windows.
             live.ledger.apply(&Outcome::Appended { lane: append.lane, first, count, bytes });
             self.queue_ms = self.queue_ms.max(append.appended_ms);
             self.spread_bytes += u64::from(entry.bytes);
@@ -343,7 +345,7 @@ impl State {
                 None => {
                     let mut partition = Partition::new(hosted.clone(), *row);
                     partition.last_lsn = lsn;
-                    // What is appended to it in this frame becomes visible with the frame.
+                    // Appends in this same frame must become visible with the frame.
                     self.touched.push(row.partition);
                     self.changes.made(&mut partition);
                     self.partitions.insert(partition);
@@ -377,8 +379,8 @@ impl State {
         self.dropped.push(*partition);
     }
 
-    /// Could this record have been decided in this state? Asked before a record from a medium is folded: bytes with a good
-    /// checksum can still be those of another log.
+    /// Checks that a replayed record fits the current state. Bytes with a valid checksum can still come from another
+    /// WAL.
     pub fn check(&self, record: &Record) -> Result<(), FormatError> {
         match record {
             Record::Append(Append { partition: id, header, pos, .. }) => {
@@ -418,7 +420,7 @@ impl State {
         }
     }
 
-    /// Takes one object of a checkpoint, before any record is folded.
+    /// Loads one checkpoint object. Call before applying any record.
     pub fn load(&mut self, object: Object) -> Result<(), FormatError> {
         match object {
             Object::Meta { partition_next, producer_next, queue_ms } => {
@@ -444,13 +446,13 @@ impl State {
             Object::RoutedTopic(namespace, routed_topic) => {
                 self.load_route(RouteChange::Put(namespace, Arc::new(routed_topic)))
             }
-            // Whatever it leads to has been loaded: kinds stand in the order of their numbers.
+            // Both ends are already loaded, because objects are sorted by kind.
             Object::Binding(binding) => self.load_route(RouteChange::Bind(Arc::new(binding))),
         }
         Ok(())
     }
 
-    /// For as many partitions and queues as these are: tables that grow by halves are filled several times over.
+    /// Reserves capacity for a checkpoint's partitions and queues, to avoid rehashing during the load.
     pub(crate) fn make_room(&mut self, objects: &BTreeMap<ObjectKey, Vec<u8>>) {
         let partitions = objects.iter().filter(|(key, _)| key.kind == object::PARTITION);
         let (count, queues) = partitions.fold((0, 0), |(count, queues), (_, value)| {
@@ -490,7 +492,7 @@ impl State {
         Ok(())
     }
 
-    /// A hash of all durable state, in an order of its own, so that it does not depend on how the state came about.
+    /// Hashes all durable state in a canonical order that is independent of the state's history.
     pub fn hash(&self) -> u64 {
         let mut hasher = FixedState::with_seed(1).build_hasher();
         self.each_object(&mut |key, value| {

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What operators see of queues and of topics that route: asked for in pieces, so that nobody else waits long for a shard that has a million of them.
+//! Read-only operator queries about queues and routed topics. Results are paged, so that listing a million objects
+//! never blocks the shard for long.
 //!
-//! Owns: the questions and the shapes of the answers. Must not know: how they are shown. Nothing is changed by a survey.
+//! Owns: the query and result types.
+//! Must not know: how results are presented.
 
 use crate::queue::{BindTo, Queue, RoutedTopic};
 use crate::routing::Place;
@@ -11,22 +13,22 @@ use model::{HolderId, PartitionId};
 use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 
-/// A question to a namespace's cell. Only what the asker may know of is told.
+/// A query to a namespace's cell. Results include only objects that the caller may describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Survey {
-    /// Queues by their ids, from this one on. A piece may be empty and not the last.
+    /// A page of queues in id order, starting at `from`. An empty page need not be the last.
     Queues { from: PartitionId },
     /// The same walk with only a name and one figure for each queue: enough to choose a page of a sorted list.
     QueueIndex { from: PartitionId, measure: Option<QueueMeasure> },
     /// One queue.
     Queue { name: Arc<str> },
-    /// One topic that routes.
+    /// One routed topic.
     Topic { name: Arc<str> },
-    /// Topics that route, by name, from behind this one on. The last piece is empty.
+    /// A page of routed topics in name order, after the given name. The last page is empty.
     Topics { behind: Option<Arc<str>> },
-    /// What is bound from a topic, from behind this place on.
+    /// A page of a topic's outgoing bindings, after the given position.
     Bindings { topic: Arc<str>, behind: Option<Place> },
-    /// What leads to a queue or a topic.
+    /// The bindings to a queue or a topic.
     BindingsTo { destination: BindTo },
 }
 
@@ -35,11 +37,11 @@ pub struct Surveyed {
     pub queues: Vec<QueueFigures>,
     /// Boxed, because every [`crate::Reply`] is as large as the largest kind.
     pub index: Box<QueueIndex>,
-    /// Where the next piece of queues begins. `None`: this was the last.
+    /// The start of the next page of queues. `None` on the last page.
     pub next: Option<PartitionId>,
     pub topics: Vec<Arc<RoutedTopic>>,
     pub bindings: Vec<BindingFigures>,
-    /// Behind which the next piece of bindings begins. `None`: this was the last.
+    /// The cursor for the next page of bindings. `None` on the last page.
     pub bindings_behind: Option<Place>,
 }
 
@@ -48,7 +50,7 @@ pub struct BindingFigures {
     pub source: Arc<str>,
     pub destination: BindTo,
     pub key: Arc<[u8]>,
-    /// As the head that set them writes them.
+    /// The head's own encoding of the arguments.
     pub arguments: Bytes,
 }
 
@@ -57,9 +59,9 @@ pub struct QueueFigures {
     pub queue: Arc<Queue>,
     pub depth: Depth,
     pub consumer_count: u64,
-    /// The first of them.
+    /// The first consumers; the list may be truncated.
     pub consumers: Vec<ConsumerFigures>,
-    /// Since somebody last consumed, took or declared it.
+    /// Time since the last consume, take or declare.
     pub unused_ms: u64,
     pub flow: Flow,
 }
@@ -67,29 +69,29 @@ pub struct QueueFigures {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerFigures {
     pub holder: HolderId,
-    /// As its holder numbers it.
+    /// The holder's own id for the consumer.
     pub consumer: ConsumerId,
     pub priority: i32,
     pub no_ack: bool,
     pub exclusive: bool,
-    /// `None`: as many as come.
+    /// Prefetch limit. `None` is unlimited.
     pub records_max: Option<u32>,
     pub leases: u32,
-    /// False: another one is the single active consumer.
+    /// False if another consumer is the single active one.
     pub is_active: bool,
 }
 
-/// Records that have moved through a queue since the node started.
+/// A queue's traffic counters since the node started, in records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flow {
     pub published: u64,
-    /// To consumers that answer, and to those that do not.
+    /// Deliveries to consumers that acknowledge.
     pub delivered: u64,
     pub delivered_no_ack: u64,
-    /// Asked for one by one; the same.
+    /// Takes that require an acknowledgement.
     pub taken: u64,
     pub taken_no_ack: u64,
-    /// Of all these, how many were not the first time.
+    /// Deliveries and takes of any kind that were redeliveries.
     pub redelivered: u64,
     pub acked: u64,
 }
@@ -103,16 +105,16 @@ impl AddAssign<Flow> for Flow {
 }
 
 impl Flow {
-    /// How many counts there are.
+    /// Number of counters.
     pub const COUNTS: usize = 7;
 
-    /// From what [`Flow::counts`] gives.
+    /// The inverse of [`Flow::counts`].
     pub fn of_counts(counts: [u64; Flow::COUNTS]) -> Flow {
         let [published, delivered, delivered_no_ack, taken, taken_no_ack, redelivered, acked] = counts;
         Flow { published, delivered, delivered_no_ack, taken, taken_no_ack, redelivered, acked }
     }
 
-    /// All, in the order of the fields.
+    /// All counters in field order.
     pub fn counts(&self) -> [u64; Flow::COUNTS] {
         let Flow { published, delivered, delivered_no_ack, taken, taken_no_ack, redelivered, acked } = *self;
         [published, delivered, delivered_no_ack, taken, taken_no_ack, redelivered, acked]

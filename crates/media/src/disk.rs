@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What lies below the local medium: a disk of completions.
+//! The completion-based disk interface below the local medium.
 //!
-//! Owns: the operations and what each promises when done. `real.rs` runs them with system calls; the simulator has a faulty one,
-//! so that recovery itself is what gets tested.
-//! Must not know: frames, blobs' contents.
+//! Owns: the operations and their guarantees. `real.rs` implements them with system calls. The simulator's faulty
+//! implementation lets it test the real recovery code.
+//! Must not know: frames, or the contents of blobs.
 //!
-//! Promises, those of a POSIX file system and no more: written bytes survive a loss of power only after `Sync` of their file; a
-//! made, renamed or removed name only after `SyncDir` of its directory; unsynced writes may survive in part, in any order, torn at
-//! any byte. After a failed `Sync` nothing is known of what it covered, and a second `Sync` proves nothing.
+//! The guarantees are those of a POSIX file system, and no more:
+//! - Written bytes survive a power loss only after `Sync` of their file.
+//! - A created, renamed or removed name survives only after `SyncDir` of its directory.
+//! - Unsynced writes may survive partly, in any order, torn at any byte.
+//! - After a failed `Sync`, the data that it covered is in doubt, and a second `Sync` proves nothing.
 
 pub mod real;
 
@@ -16,7 +18,7 @@ use model::ShardId;
 use model::media::{BlobKind, BlobName, MediaError};
 use std::fmt;
 
-/// A file, by role and number: nothing from the wire becomes a path.
+/// Names a file by role and number, so that no client input becomes a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FileName {
     /// `identity`: cluster id, format version, feature flags, shard count.
@@ -25,13 +27,13 @@ pub enum FileName {
     IdentityTmp,
     /// `wal/<shard>/<slot>`.
     WalSlot { shard: ShardId, slot: u32 },
-    /// The same with `.new`, before its rename: a shorter file in its place.
+    /// `wal/<shard>/<slot>.new`: a shorter file that will be renamed over the slot.
     WalSlotNew { shard: ShardId, slot: u32 },
     /// `seg/<shard>/<number>`, `ckpt/<shard>/<number>` or `scratch/<shard>/<number>`.
     Blob(BlobName),
-    /// The same with `.tmp`, before its rename.
+    /// A blob's name with `.tmp`, before its rename.
     BlobTmp(BlobName),
-    /// `reserve/<shard>/<part>`: room set aside. It has no contents.
+    /// `reserve/<shard>/<part>`: preallocated space without contents.
     Reserve { shard: ShardId, part: u32 },
 }
 
@@ -45,7 +47,7 @@ pub enum DirName {
 }
 
 impl FileName {
-    /// Where it stands.
+    /// The directory that contains the file.
     pub fn dir(self) -> DirName {
         match self {
             FileName::Identity | FileName::IdentityTmp => DirName::Root,
@@ -73,12 +75,12 @@ impl fmt::Display for FileName {
 /// One operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOp {
-    /// Makes an empty file; fails if it exists. Directories are made as needed and made durable with `SyncDir`.
+    /// Creates an empty file, and its directories if needed. Fails if the file exists.
     Create { file: FileName },
     /// Writes the parts one after another from `at` on; the file grows if needed.
     WriteAt { file: FileName, at: u64, parts: Vec<Bytes> },
-    /// Gives the file blocks up to `bytes`, if it is shorter, without writing them: they read as zeros, and what is written there later
-    /// finds its place. Not every disk can; what it cannot do it refuses with an error other than `NoSpace`.
+    /// Extends the file to `bytes` with allocated, unwritten blocks that read as zeros. A disk without `fallocate`
+    /// fails with an error other than `NoSpace`.
     Allocate { file: FileName, bytes: u64 },
     /// Makes the file's bytes and length durable (`fdatasync`).
     Sync { file: FileName },
@@ -88,7 +90,7 @@ pub enum DiskOp {
     Rename { from: FileName, to: FileName },
     /// Makes the directory's names durable, and its own name in its parents.
     SyncDir { dir: DirName },
-    /// Names and lengths in the directory, in no promised order. A missing directory is empty. Foreign names are left out.
+    /// Lists names and lengths in any order, skipping unknown names. A missing directory is empty.
     List { dir: DirName },
     /// Removes the file.
     Remove { file: FileName },
@@ -97,23 +99,23 @@ pub enum DiskOp {
 /// Outcome of an operation that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskDone {
-    /// `Create`, `WriteAt` (all of it), `Allocate`, `Sync`, `Rename`, `SyncDir`, `Remove`.
+    /// `Create`, a complete `WriteAt`, `Allocate`, `Sync`, `Rename`, `SyncDir` or `Remove`.
     Done,
     Read(Bytes),
     Listed(Vec<(FileName, u64)>),
 }
 
-/// Why one failed.
+/// The reason why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskError {
     NoSpace,
     Exists,
     Missing,
-    /// Anything else, in the system's words.
+    /// Any other error, with the system's message.
     Io(String),
 }
 
-/// The trait. Completions come in any order; the user keeps what must be ordered ordered by waiting.
+/// A disk whose operations complete in any order. A caller that needs ordering waits for each completion.
 pub trait Disk {
     /// Starts an operation; `tag` comes back with its outcome.
     fn submit(&mut self, tag: u64, op: DiskOp);
@@ -126,7 +128,7 @@ pub trait Disk {
     fn wait_done(&mut self) -> (u64, Result<DiskDone, DiskError>);
 }
 
-/// Runs one operation to its end. For openings and offline tools, where nothing else is under way on the handle.
+/// Runs one operation to completion. For startup and offline tools, when the handle has nothing else in flight.
 pub fn run(disk: &mut dyn Disk, op: DiskOp) -> Result<DiskDone, DiskError> {
     const TAG: u64 = u64::MAX;
     disk.submit(TAG, op);
@@ -165,7 +167,7 @@ pub fn list(disk: &mut dyn Disk, dir: DirName) -> Result<Vec<(FileName, u64)>, D
     }
 }
 
-/// The error for an answer of the wrong kind.
+/// The error for a completion of the wrong kind.
 pub(crate) fn unexpected(done: &DiskDone) -> DiskError {
     let kind = match done {
         DiskDone::Done => "done",
@@ -176,7 +178,7 @@ pub(crate) fn unexpected(done: &DiskDone) -> DiskError {
 }
 
 impl DiskError {
-    /// The same in the words of the storage roles.
+    /// Converts to a media error that names the file.
     pub fn on(self, name: impl fmt::Display) -> MediaError {
         let name = name.to_string();
         match self {

@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The identity of a data directory: the file `identity`.
+//! The `identity` file of a data directory.
 //!
 //! ```text
-//!  0 magic u32 "PLID" | 4 format u16 | 6 zero u16 | 8 features that must be known u32 | 12 features that may be ignored u32
-//! 16 cluster id, 16 bytes | 32 shard count u32 | 36 state u32 (0 = being made, 1 = made) | 40 zeros | 60 crc u32 of the 60 bytes before
+//!  0 magic u32 "PLID" | 4 format u16 | 6 zero u16 | 8 incompatible features u32 | 12 compatible features u32
+//! 16 cluster id 16 B | 32 shard count u32 | 36 state u32 (0 = initializing, 1 = initialized) | 40 zeros
+//! 60 crc u32 of bytes 0..60
 //! ```
-//! Written whole: temporary file, sync, rename, directory synced. While the state is "being made" the logs may be missing; once it is
-//! "made" (`finish`), a directory without its logs is a damaged one and not a new one.
+//! The file is replaced atomically: write a temporary file, fsync, rename, fsync the directory. WALs may be missing
+//! while the directory is initializing. After `finish`, a missing WAL means damage rather than a new directory.
 //!
-//! Owns: the above. Must not know: where the random bytes come from, what else is in the directory.
+//! Owns: this layout and the two states.
+//! Must not know: the source of the random bytes, or the rest of the directory.
 
 use crate::disk::{DirName, Disk, DiskError, DiskOp, FileName, read_all, run};
 use bytes::Bytes;
@@ -24,11 +26,11 @@ const FEATURES_KNOWN: u32 = 0;
 const BYTES: usize = 64;
 const CRC_AT: usize = 60;
 
-/// See the module.
+/// The contents of the `identity` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub cluster_id: [u8; 16],
-    /// Fixed when the directory is made.
+    /// Fixed when the directory is created.
     pub shard_count: u32,
     /// The directory's logs exist. Until then they may be created ([`crate::local::wal::WalOptions::may_create`]).
     pub made: bool,
@@ -38,7 +40,7 @@ pub struct Identity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdentityError {
     Corrupt(Corrupt),
-    /// Written by a newer version: the feature that this one does not know.
+    /// A newer version wrote the file, using this unknown feature.
     Newer {
         name: String,
         feature: String,
@@ -69,10 +71,10 @@ impl fmt::Display for IdentityError {
 
 impl std::error::Error for IdentityError {}
 
-/// The directory's identity, made from `random` and `shard_count` if it has none.
+/// Reads the directory's identity, or creates it from `random` and `shard_count`.
 pub fn open(disk: &mut dyn Disk, random: [u8; 16], shard_count: u32) -> Result<Identity, IdentityError> {
     if let Some(identity) = read(disk)? {
-        // Its name is seen; it need not be durable if the last run was killed in `write`.
+        // The name may be visible but not durable, if the last run was killed in `write`.
         let synced = run(disk, DiskOp::SyncDir { dir: DirName::Root });
         synced.map_err(|error| IdentityError::Media(error.on(FileName::Identity)))?;
         return Ok(identity);
@@ -91,7 +93,7 @@ pub fn read(disk: &mut dyn Disk) -> Result<Option<Identity>, IdentityError> {
     }
 }
 
-/// Notes that the directory's logs exist.
+/// Records that the directory's WALs exist.
 pub fn finish(disk: &mut dyn Disk, identity: Identity) -> Result<Identity, IdentityError> {
     if identity.made {
         return Ok(identity);
@@ -118,7 +120,7 @@ fn write(disk: &mut dyn Disk, identity: Identity) -> Result<(), IdentityError> {
     write(disk).map_err(|error| IdentityError::Media(error.on(FileName::Identity)))
 }
 
-/// The file's bytes.
+/// Encodes the file.
 pub fn encode(identity: Identity) -> Bytes {
     let mut bytes = vec![0; BYTES];
     bytes[0..4].copy_from_slice(&MAGIC);
@@ -131,7 +133,7 @@ pub fn encode(identity: Identity) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// Reads the file's bytes.
+/// Decodes and verifies the file.
 pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
     let corrupt = |at: usize, why: String| {
         IdentityError::Corrupt(Corrupt { name: FileName::Identity.to_string(), at: at as u64, why })

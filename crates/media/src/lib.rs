@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Where bytes rest: implementations of the `Wal` and `Blobs` roles of `model::media`.
+//! Storage media: implementations of the `Wal` and `Blobs` traits of `model::media`.
 //!
-//! Owns: WAL frames and slots, recovery of the log, blob files, the data directory's identity and lock.
-//! Must not know: what a frame's body or a blob holds.
+//! Owns: WAL frames and slots, WAL recovery, blob files, and the data directory's identity and lock.
+//! Must not know: the contents of a frame body or a blob.
 
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The medium that keeps nothing: a log and blobs in memory, for tests and trials.
+//! The in-memory medium: a WAL and blobs without persistence, for tests and trials.
 //!
-//! Owns: one shared map of what was written. A handle can be cloned and "reopened", so that what is written above can be tested as
-//! on any other medium. Must not know: files.
+//! Owns: one shared map of written data. Handles can be cloned and reopened, so recovery can be tested as on any
+//! medium.
+//! Must not know: files.
 
 use bytes::{Bytes, BytesMut};
 use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, MediaError, Wal, WalDone, WalOp, WalOpened};
@@ -10,7 +11,7 @@ use model::{Corrupt, Lsn, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What all handles share.
+/// The storage that all handles share.
 #[derive(Clone, Default)]
 pub struct MemoryMedia {
     kept: Arc<Mutex<Kept>>,
@@ -41,12 +42,12 @@ impl MemoryMedia {
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
-        // A panic elsewhere leaves whole entries behind: every change is one insert or remove.
+        // A panic cannot leave a partial entry, because every change is one insert or remove.
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A log in memory. Every append is "durable" at once.
+/// An in-memory WAL that reports every append as durable immediately.
 pub struct MemoryWal {
     media: MemoryMedia,
     shard: ShardId,
@@ -56,7 +57,7 @@ pub struct MemoryWal {
 }
 
 impl MemoryWal {
-    /// Opens the shard's log; an earlier handle on it is fenced.
+    /// Opens the shard's WAL and fences any earlier handle.
     pub fn open(
         media: &MemoryMedia,
         shard: ShardId,
@@ -68,7 +69,7 @@ impl MemoryWal {
         let from = from.max(Lsn(1));
         let first = log.frames.keys().next().copied().unwrap_or(log.last.next());
         if log.last == Lsn(0) {
-            // Nothing was ever written: the log begins where it is asked to.
+            // A new WAL starts at the requested frame.
             log.last = Lsn(from.0 - 1);
         } else if from < first || from > log.last.next() {
             let why = format!("frame {from} was asked for, there are those from {first} to {}", log.last);
@@ -123,7 +124,7 @@ impl Wal for MemoryWal {
                 }
             }
             WalOp::Settle | WalOp::GiveBack { .. } => {}
-            // Frames are no files here.
+            // This medium has no slot files to lend.
             WalOp::Lend { .. } => self.done.push_back(WalDone::Lent { slots: Vec::new() }),
         }
     }
@@ -136,7 +137,7 @@ impl Wal for MemoryWal {
 /// Blobs in memory.
 pub struct MemoryBlobs {
     media: MemoryMedia,
-    /// In pieces, not whole yet.
+    /// Unfinished multi-part blobs.
     begun: BTreeMap<BlobName, Vec<Bytes>>,
     done: VecDeque<(BlobTag, BlobDone)>,
 }
@@ -205,7 +206,7 @@ impl Blobs for MemoryBlobs {
                 self.media.lock().blobs.remove(&name);
                 BlobDone::Deleted(Ok(()))
             }
-            // Memory is not a disk that could be full.
+            // This medium is never full, so it needs no reserve.
             BlobOp::Reserve { .. } | BlobOp::UseReserve { .. } => BlobDone::Reserved(Ok(())),
         };
         self.done.push_back((tag, done));

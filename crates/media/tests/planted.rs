@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Each planted bug of the medium does what it says: a check that looks for it has something to find. One test, because a bug is
-//! planted in the whole process. Run with `cargo test -p media --features planted,contract --test planted`.
+//! Verifies that each planted media bug causes the failure that it names. This is a single test, because a planted bug
+//! is process-wide. Run `cargo test -p media --features planted,contract --test planted`.
 
 use bytes::Bytes;
 use media::contract::TempDir;
@@ -43,7 +43,7 @@ fn good(lsns: std::ops::RangeInclusive<u64>) -> Vec<(Lsn, Bytes)> {
 
 #[test]
 fn every_planted_bug_of_the_medium_shows() {
-    // A lost sync, or one left out, on a disk that loses power.
+    // A lost or omitted sync, followed by a power loss.
     for bug in [Bug::LostSync, Bug::SyncLeftOut] {
         let disk = TestDisk::new();
         let (mut wal, _) = LocalWal::open(disk.clone(), options(), Lsn(1)).unwrap();
@@ -54,7 +54,7 @@ fn every_planted_bug_of_the_medium_shows() {
         assert_eq!(reopened(&disk, 1), Ok(vec![]), "acknowledged and lost");
     }
 
-    // A lost sync on the real disk: lost when the process dies, here when its handle is dropped.
+    // A lost sync on the real disk. Dropping the handle stands in for killing the process.
     let dir = TempDir::new();
     let (wal, _) = LocalWal::open(RealDisk::open(dir.path()).unwrap(), options(), Lsn(1)).unwrap();
     drop(wal);

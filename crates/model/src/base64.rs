@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Bytes as text (RFC 4648): for keys and values that are no UTF-8, and for topic ids, which are written as Apache Kafka does.
+//! Base64 (RFC 4648), for binary keys and values and for topic ids in Apache Kafka's notation.
 
 const STANDARD: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 const FOR_NAMES: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// With `+`, `/` and padding.
+/// Encodes with `+`, `/` and padding.
 pub fn write(bytes: &[u8]) -> String {
     let mut out = letters(bytes, STANDARD);
     while !out.len().is_multiple_of(4) {
@@ -13,7 +13,7 @@ pub fn write(bytes: &[u8]) -> String {
     out
 }
 
-/// With `-` and `_`, without padding.
+/// Encodes with `-` and `_`, without padding.
 pub fn write_id(bytes: &[u8]) -> String {
     letters(bytes, FOR_NAMES)
 }
@@ -30,7 +30,7 @@ fn letters(bytes: &[u8], alphabet: &[u8; 64]) -> String {
     out
 }
 
-/// Reads what [`write`] writes. `None`: it is not that.
+/// Decodes the output of [`write`]. Returns `None` for invalid input.
 pub fn read(text: &str) -> Option<Vec<u8>> {
     if !text.len().is_multiple_of(4) {
         return None;

@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The record batch: the one format of messages on the wire of Kafka, in the log, in segments and in memory.
+//! The record batch: the single message format on Kafka's wire, in the WAL, in segments and in memory.
 //!
-//! Owns: the header's layout, its checks, the records inside. A batch is kept exactly as received; only base offset and leader
-//! epoch, which lie outside its checksum, are patched.
-//! Must not know: who sent it, where it rests.
+//! Owns: the header layout, validation, and the records inside.
+//! Must not know: who sent a batch, or where it is stored.
+//!
+//! A batch is stored exactly as received. Only the base offset and leader epoch, which its checksum excludes, are
+//! patched.
 //!
 //! Layout (magic 2, all big-endian; the Kafka protocol guide, "Record Batch"):
 //! ```text
-//!  0 base_offset i64 | 8 length i32 (of what follows) | 12 leader_epoch i32 | 16 magic i8 | 17 crc u32 (of all from 21)
+//!  0 base_offset i64 | 8 length i32 (from 12) | 12 leader_epoch i32 | 16 magic i8 | 17 crc u32 (from 21)
 //! 21 attributes i16: bits 0-2 compression, 3 timestamp type, 4 transactional, 5 control, 6 has delete horizon
 //! 23 last_offset_delta i32 | 27 base_timestamp i64 | 35 max_timestamp i64
-//! 43 producer_id i64 | 51 producer_epoch i16 | 53 base_sequence i32 | 57 record_count i32 | 61 records, compressed or not
+//! 43 producer_id i64 | 51 producer_epoch i16 | 53 base_sequence i32 | 57 record_count i32 | 61 records
 //! record: length varint | attributes i8 | timestamp delta varlong | offset delta varint | key | value | headers
 //! ```
 
@@ -22,9 +24,9 @@ use std::fmt;
 
 /// Bytes before the first record.
 pub const HEADER_BYTES: usize = 61;
-/// Bytes before what the `length` field counts.
+/// The `length` field counts the bytes from this position on.
 pub const LENGTH_END: usize = 12;
-/// What the checksum covers starts here.
+/// The checksum covers the bytes from this position on.
 pub const CRC_START: usize = 21;
 
 const ATTRIBUTE_LOG_APPEND_TIME: i16 = 1 << 3;
@@ -32,11 +34,11 @@ const ATTRIBUTE_TRANSACTIONAL: i16 = 1 << 4;
 const ATTRIBUTE_CONTROL: i16 = 1 << 5;
 const ATTRIBUTE_DELETE_HORIZON: i16 = 1 << 6;
 
-/// A batch header, decoded. Nothing of it is checked but that the bytes were there.
+/// A decoded batch header. Its fields are not validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     pub base_offset: Offset,
-    /// Of the whole batch, header included.
+    /// Size of the whole batch, including the header.
     pub bytes: usize,
     pub leader_epoch: LeaderEpoch,
     pub magic: i8,
@@ -52,7 +54,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// Decodes a header. `None` when fewer than [`HEADER_BYTES`] are there, or the length field is negative.
+    /// Decodes a header. `None` if `bytes` is shorter than [`HEADER_BYTES`] or the length field is negative.
     pub fn read(bytes: &[u8]) -> Option<Header> {
         let bytes: &[u8; HEADER_BYTES] = bytes.first_chunk()?;
         let length = i32::from_be_bytes(field(bytes, 8));
@@ -73,7 +75,7 @@ impl Header {
         })
     }
 
-    /// How the records are compressed; `None` for a number that has no meaning.
+    /// The compression codec, or `None` for an unknown codec number.
     pub fn compression(&self) -> Option<Compression> {
         Compression::from_number((self.attributes & 7) as u8)
     }
@@ -93,13 +95,13 @@ impl Header {
         self.attributes & ATTRIBUTE_CONTROL != 0
     }
 
-    /// When compaction may remove the tombstones of this batch: it has found them to be the last of their keys, and stamped
-    /// the batch then. (The base timestamp gives up its place for it; record times count from there all the same.)
+    /// The time from which compaction may remove this batch's tombstones. The horizon replaces the base timestamp, and
+    /// record timestamps stay relative to that field.
     pub fn delete_horizon_ms(&self) -> Option<i64> {
         (self.attributes & ATTRIBUTE_DELETE_HORIZON != 0).then_some(self.base_timestamp_ms)
     }
 
-    /// True when the sender numbered its records, so that a repeat can be told.
+    /// True if the batch has a producer id and sequence numbers for duplicate detection.
     pub fn idempotent(&self) -> bool {
         self.producer_id.0 >= 0
     }
@@ -126,7 +128,7 @@ fn field<const N: usize>(bytes: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
     out
 }
 
-/// Why a batch from outside is refused. The head answers each with its protocol's code.
+/// The reason why a client's batch is rejected. Each head maps it to a protocol error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchError {
     /// No bytes at all.
@@ -135,17 +137,17 @@ pub enum BatchError {
     Length,
     /// More bytes than `BATCH_BYTES_MAX` (or the topic's own limit) allow.
     TooLarge { bytes: usize, bytes_max: usize },
-    /// An older or unknown format: message sets (magic 0 and 1) are not taken.
+    /// An unknown format, or a legacy message set (magic 0 or 1).
     Magic(i8),
     /// The checksum is wrong.
     Crc,
-    /// A compression that does not exist, or attributes a client may not set.
+    /// An unknown codec, or attributes that a client may not set.
     Attributes(i16),
     /// `record_count` is not `last_offset_delta + 1`, is not positive, or is not the number of records there.
     Count,
-    /// The sender's numbering makes no sense (a producer id without epoch or sequence).
+    /// The batch has a producer id but no epoch or sequence.
     Sequence,
-    /// A record inside is not well formed, or bytes are left over.
+    /// A record is malformed, or bytes are left over.
     Record,
 }
 
@@ -169,8 +171,8 @@ impl fmt::Display for BatchError {
 
 impl std::error::Error for BatchError {}
 
-/// One whole batch whose header, checksum and (where they are not compressed) records have been checked. The kernel takes
-/// messages in this form only.
+/// One batch with a validated header and checksum, and validated records unless they are compressed. The kernel accepts
+/// messages only in this form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     bytes: Bytes,
@@ -178,14 +180,14 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Checks `bytes` as exactly one batch from a client. `bytes_max` is the topic's limit for one batch.
+    /// Validates `bytes` as exactly one client batch of at most `bytes_max`.
     ///
-    /// Control batches are refused: only the broker writes them. Records inside a compressed batch are not opened.
+    /// Rejects control batches, which only the broker writes. Does not decompress records.
     pub fn check(bytes: Bytes, bytes_max: usize) -> Result<Batch, BatchError> {
         if bytes.is_empty() {
             return Err(BatchError::Empty);
         }
-        // Magic stands at the same place in all three formats, so an old message set gets its own answer.
+        // All three formats keep the magic at the same position, so a legacy message set gets a specific error.
         if let Some(&magic) = bytes.get(16)
             && magic as i8 != 2
         {
@@ -270,12 +272,12 @@ pub struct Record<'a> {
     /// Encoded headers, `header_count` of them: (key length, key, value length or -1, value).
     pub headers: &'a [u8],
     pub header_count: i32,
-    /// Key, value and headers as they stand in the batch: the same in any batch that the record is packed into.
+    /// The encoded key, value and headers, which stay the same when the record moves to another batch.
     pub fields: &'a [u8],
 }
 
-/// Walks the records of one batch, uncompressed. Ends after `record_count` records or at the first that is not well formed;
-/// bytes left over after the last are reported as an error too.
+/// Iterates over a batch's uncompressed records. Ends after `record_count` records or at the first malformed one.
+/// Trailing bytes are an error too.
 pub struct Records<'a> {
     rest: &'a [u8],
     left: i32,
@@ -284,7 +286,7 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// `records` are the bytes behind the header, already inflated.
+    /// `records` are the decompressed bytes after the header.
     pub fn of(records: &'a [u8], header: &Header) -> Records<'a> {
         Records {
             rest: records,
@@ -294,25 +296,25 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Where the next record begins, in the bytes that this was made of.
+    /// The position of the next record in `records`, which must be this iterator's input.
     pub fn at(&self, records: &[u8]) -> usize {
         records.len() - self.rest.len()
     }
 
-    /// Goes on from a record that [`Records::at`] has told, being the one of that number.
+    /// Moves a fresh iterator to record `number`, at a position from [`Records::at`].
     pub fn resume(&mut self, number: u32, at: usize) {
         if let Some(rest) = self.rest.get(at..) {
             (self.rest, self.left) = (rest, self.left.saturating_sub(number as i32));
         }
     }
 
-    /// Passes over so many records, of which nothing but the length is looked at.
+    /// Skips `count` records, reading only their lengths.
     pub fn pass(&mut self, count: u32) {
         for _ in 0..count.min(self.left.max(0) as u32) {
             let length = varint::read_i32(&mut self.rest).and_then(|length| usize::try_from(length).ok());
             match length.and_then(|length| self.rest.split_at_checked(length)) {
                 Some((_, rest)) => (self.rest, self.left) = (rest, self.left - 1),
-                // Reading says so.
+                // Leave the error to the next read.
                 None => return,
             }
         }
@@ -332,8 +334,7 @@ impl<'a> Records<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// A record by itself: what stands in a batch behind its offset, which is its key, value and headers ([`Record::fields`]).
-    /// `None`: it is not well formed.
+    /// Parses a record from its encoded key, value and headers ([`Record::fields`]). `None` if they are malformed.
     pub fn of(fields: &'a [u8], timestamp_ms: i64) -> Option<Record<'a>> {
         let mut body = fields;
         let key = nullable(&mut body)?;
@@ -351,7 +352,7 @@ impl<'a> Record<'a> {
         is_whole.then_some(Record { offset_delta: 0, timestamp_ms, key, value, headers, header_count, fields })
     }
 
-    /// Its fields without the first header.
+    /// The encoded fields without the first header.
     pub fn without_first_header(&self) -> Vec<u8> {
         let mut rest = self.headers;
         if self.header_count > 0 {
@@ -365,14 +366,14 @@ impl<'a> Record<'a> {
         out
     }
 
-    /// The headers, which were looked at when the record was read.
+    /// Iterates over the headers, which parsing has already validated.
     pub fn headers(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone + use<'a> {
         let mut rest = self.headers;
         (0..self.header_count).map_while(move |_| Some((nullable(&mut rest)??, nullable(&mut rest)?)))
     }
 }
 
-/// Outer `None`: not well formed. Inner `None`: null.
+/// The outer `None` means malformed; the inner `None` means null.
 fn nullable<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let length = varint::read_i32(bytes)?;
     if length == -1 {
@@ -403,7 +404,7 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// The first record's key, of a batch that is not compressed.
+/// The key of the first record in an uncompressed batch.
 pub fn first_key(batch: &Batch) -> Option<&[u8]> {
     let mut rest = &batch.bytes[HEADER_BYTES..];
     varint::read_i32(&mut rest)?;
@@ -413,10 +414,10 @@ pub fn first_key(batch: &Batch) -> Option<&[u8]> {
     nullable(&mut rest)?
 }
 
-/// The records' bytes of one whole batch, inflated where they are compressed.
+/// A batch's record bytes, decompressed if necessary.
 ///
 /// # Errors
-/// [`InflateError`]: the inner bytes are not what the header says. A reader skips and counts such a batch.
+/// The bytes do not match the header's codec or exceed the size limit. Readers skip and count such a batch.
 pub fn inflate(batch: &Bytes, header: &Header) -> Result<Bytes, InflateError> {
     let records = batch.slice(HEADER_BYTES.min(batch.len())..);
     match header.compression() {
@@ -435,7 +436,7 @@ pub struct NewRecord {
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// The sender's numbering of a batch made by [`build`].
+/// The producer id, epoch and sequence of a batch made by [`build`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Numbering {
     pub producer_id: ProducerId,
@@ -444,15 +445,15 @@ pub struct Numbering {
 }
 
 impl Numbering {
-    /// No numbering: a repeat cannot be told.
+    /// No producer id, and so no duplicate detection.
     pub const NONE: Numbering =
         Numbering { producer_id: ProducerId(-1), producer_epoch: ProducerEpoch(-1), base_sequence: -1 };
 }
 
-/// Makes an uncompressed batch at base offset 0 of at least one record.
+/// Builds an uncompressed batch with base offset 0.
 ///
 /// # Panics
-/// When `records` is empty or the result would not fit the format's 32-bit lengths.
+/// If `records` is empty or the result exceeds the format's 32-bit lengths.
 pub fn build(records: &[NewRecord], numbering: Numbering) -> Batch {
     let mut builder = Builder::default();
     let mut headers = Vec::new();
@@ -465,10 +466,10 @@ pub fn build(records: &[NewRecord], numbering: Numbering) -> Batch {
     builder.finish(numbering)
 }
 
-/// Makes an uncompressed batch at base offset 0, record by record; each byte is copied once.
+/// Builds an uncompressed batch with base offset 0, record by record, copying each byte once.
 #[derive(Debug, Default)]
 pub struct Builder {
-    /// The batch, with room for its header, once it has a record.
+    /// The batch so far. The first record also reserves space for the header.
     out: Vec<u8>,
     count: i32,
     base_ms: i64,
@@ -476,12 +477,12 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// It will probably have so many bytes.
+    /// A builder with capacity for `bytes`.
     pub fn with_room(bytes: usize) -> Builder {
         Builder { out: Vec::with_capacity(bytes), ..Builder::default() }
     }
 
-    /// Of the batch so far.
+    /// Size of the batch so far.
     pub fn bytes(&self) -> usize {
         self.out.len()
     }
@@ -490,7 +491,7 @@ impl Builder {
         self.count
     }
 
-    /// Appends a record. `headers` are as many as the count says, as [`write_header`] makes them.
+    /// Appends a record. `headers` holds the header count and the bytes from [`write_header`].
     pub fn push(&mut self, timestamp_ms: i64, key: Option<&[u8]>, value: Option<&[u8]>, headers: (i32, &[u8])) {
         if self.count == 0 {
             (self.base_ms, self.max_ms) = (timestamp_ms, timestamp_ms);
@@ -501,7 +502,7 @@ impl Builder {
         let nullable_bytes = |piece: Option<&[u8]>| {
             piece.map_or(varint::i64_bytes(-1), |piece| varint::i64_bytes(piece.len() as i64) + piece.len())
         };
-        // The first is the attributes.
+        // The first byte holds the attributes.
         let body_bytes = 1
             + varint::i64_bytes(deltas.0)
             + varint::i64_bytes(deltas.1)
@@ -526,8 +527,10 @@ impl Builder {
         self.count += 1;
     }
 
+    /// Completes the header and checksum.
+    ///
     /// # Panics
-    /// When it has no record, or does not fit the format's 32-bit lengths.
+    /// If the batch is empty or exceeds the format's 32-bit lengths.
     pub fn finish(self, numbering: Numbering) -> Batch {
         let Builder { mut out, count, base_ms, max_ms } = self;
         assert!(count > 0, "a batch has a record");
@@ -545,7 +548,7 @@ impl Builder {
         let crc = crc::crc32c(&out[CRC_START..]);
         out[17..21].copy_from_slice(&crc.to_be_bytes());
         let header = Header::read(&out).expect("a whole header was just written");
-        // Whoever keeps it counts its bytes, not the room that it did not need.
+        // Memory budgets count a batch's length, so release large unused capacity.
         if out.capacity() / 2 > out.len() {
             out.shrink_to_fit();
         }
@@ -553,23 +556,23 @@ impl Builder {
     }
 }
 
-/// Appends a header as [`Record::headers`] has them.
+/// Appends one encoded record header.
 pub fn write_header(out: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
     write_nullable(out, Some(key));
     write_nullable(out, value);
 }
 
-/// The same for a value that is in pieces.
+/// Like `write_header`, for a value in several pieces.
 pub fn write_header_of(out: &mut Vec<u8>, key: &[u8], value: &[&[u8]]) {
     write_nullable(out, Some(key));
     varint::write_i64(out, value.iter().map(|piece| piece.len() as i64).sum());
     value.iter().for_each(|piece| out.extend_from_slice(piece));
 }
 
-/// The same batch with its records compressed; as it was, where that makes it no smaller.
+/// Compresses a batch's records. Returns the batch unchanged if compression saves nothing.
 ///
 /// # Errors
-/// The compressing library's.
+/// The codec failed.
 pub fn compressed(batch: &Batch, compression: Compression) -> std::io::Result<Batch> {
     let records = compression::compress(compression, &batch.bytes[HEADER_BYTES..])?;
     if HEADER_BYTES + records.len() >= batch.bytes.len() {
@@ -588,23 +591,24 @@ pub fn compressed(batch: &Batch, compression: Compression) -> std::io::Result<Ba
     Ok(Batch { bytes: out.into(), header })
 }
 
-/// What [`thinned`] makes of a batch.
+/// The result of [`thinned`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Thinned {
-    /// All of it stays, byte for byte.
+    /// The batch is unchanged.
     Whole,
-    /// These bytes take its place.
+    /// These bytes replace the batch.
     Thinner(Bytes),
-    /// Nothing of it is left.
+    /// No record remains.
     Gone,
 }
 
-/// Leaves records out of a stored batch. What is told of the batch as a whole stays: its offsets, its producer and numbering,
-/// leader epoch, compression; so offsets inside get gaps, and the count no longer follows from the last offset.
-/// Where a record without value stays, `horizon_ms` is stamped on the batch ([`Header::delete_horizon_ms`]), if it has no such stamp yet.
+/// Filters the records of a stored batch. The offset range, producer fields, leader epoch and codec stay, so record
+/// offsets get gaps.
+///
+/// If a tombstone remains and the batch has no [`Header::delete_horizon_ms`] yet, stamps it with `horizon_ms`.
 ///
 /// # Errors
-/// `InflateError`: the records cannot be read, or not be compressed again; nothing is known of them.
+/// The records cannot be decoded or recompressed.
 pub fn thinned(
     batch: &Bytes,
     header: &Header,

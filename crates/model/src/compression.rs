@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Inflating the records of a compressed batch, within a bound; and compressing them, for our own clients.
+//! Compression and bounded decompression of batch records.
 //!
-//! Owns: the five compressions of the record batch and their framings.
+//! Owns: the batch format's five codecs and their framings.
 //! Must not know: what the bytes mean.
-//! Bounds: the output never grows past `limits::INFLATED_BYTES_MAX` nor `INFLATE_RATIO_MAX` times the input; it grows with what
-//! was really inflated, never with an announced size.
+//!
+//! Bounds: output never exceeds `limits::INFLATED_BYTES_MAX` or `INFLATE_RATIO_MAX` times the input. Buffers grow with
+//! actual output, never with an announced size.
 
 use crate::limits::{INFLATE_RATIO_MAX, INFLATED_BYTES_MAX};
 use std::io::{self, Read, Write};
 
-/// How the records of a batch are compressed, numbered as in its attributes.
+/// A batch's compression codec, numbered as in its attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
     None,
@@ -20,7 +21,7 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// The compression of that number.
+    /// The codec with this attribute number.
     pub fn from_number(number: u8) -> Option<Compression> {
         match number {
             0 => Some(Compression::None),
@@ -32,13 +33,13 @@ impl Compression {
         }
     }
 
-    /// Its number.
+    /// The codec's attribute number.
     pub fn number(self) -> u8 {
         self as u8
     }
 }
 
-/// Compresses `bytes` in the framing that every client reads, at each library's usual level.
+/// Compresses `bytes` at the codec's default level, in the framing that every client reads.
 pub fn compress(compression: Compression, bytes: &[u8]) -> io::Result<Vec<u8>> {
     match compression {
         Compression::None => Ok(bytes.to_vec()),
@@ -57,7 +58,7 @@ pub fn compress(compression: Compression, bytes: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The chunked framing of Java clients, see [`inflate_snappy`].
+/// Uses the chunked framing of Java clients; see [`SnappyChunks`].
 fn compress_snappy(bytes: &[u8]) -> io::Result<Vec<u8>> {
     const CHUNK_BYTES: usize = 32 * 1024;
     let mut out = XERIAL_MAGIC.to_vec();
@@ -73,16 +74,16 @@ fn compress_snappy(bytes: &[u8]) -> io::Result<Vec<u8>> {
 
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 
-/// Why the bytes could not be inflated.
+/// The reason why decompression failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InflateError {
-    /// They are not of that compression.
+    /// The bytes are invalid for this codec.
     Malformed,
-    /// They inflate beyond the bound.
+    /// The output exceeds the limit.
     TooLarge,
 }
 
-/// Inflates `bytes`.
+/// Decompresses `bytes` within the size limit.
 pub fn inflate(compression: Compression, bytes: &[u8]) -> Result<Vec<u8>, InflateError> {
     let bytes_max = inflated_bytes_max(compression, bytes);
     let mut out = Vec::new();
@@ -91,7 +92,7 @@ pub fn inflate(compression: Compression, bytes: &[u8]) -> Result<Vec<u8>, Inflat
     if out.len() > bytes_max { Err(InflateError::TooLarge) } else { Ok(out) }
 }
 
-/// What these bytes may inflate to.
+/// The output limit for this input.
 pub(crate) fn inflated_bytes_max(compression: Compression, bytes: &[u8]) -> usize {
     match compression {
         Compression::None => bytes.len(),
@@ -99,8 +100,8 @@ pub(crate) fn inflated_bytes_max(compression: Compression, bytes: &[u8]) -> usiz
     }
 }
 
-/// Inflates bit by bit. Whoever reads counts what comes; `piece_bytes_max` bounds what must be inflated in one go where a framing has
-/// no smaller pieces (snappy).
+/// A streaming decompressor; the caller limits the total output. `piece_bytes_max` limits a snappy chunk, which must be
+/// decompressed at once.
 pub(crate) fn reader<'a>(
     compression: Compression,
     bytes: &'a [u8],
@@ -117,7 +118,7 @@ pub(crate) fn reader<'a>(
     })
 }
 
-/// What an error of such a reader means.
+/// Classifies an error from `reader`.
 pub(crate) fn reason(error: &io::Error) -> InflateError {
     match error.kind() {
         io::ErrorKind::FileTooLarge => InflateError::TooLarge,
@@ -125,8 +126,8 @@ pub(crate) fn reason(error: &io::Error) -> InflateError {
     }
 }
 
-/// Java clients frame snappy in chunks ("xerial"): 8 magic bytes, two 4-byte versions, then (length, chunk) pairs. librdkafka
-/// and others send one raw chunk.
+/// Java clients frame snappy in chunks ("xerial"): 8 magic bytes, two 4-byte versions, then (length, chunk) pairs.
+/// librdkafka and others send one raw chunk.
 struct SnappyChunks<'a> {
     rest: &'a [u8],
     /// All of `rest` is one chunk.
@@ -163,7 +164,7 @@ impl Read for SnappyChunks<'_> {
             }
             let chunk = self.next_chunk()?;
             let announced = snap::raw::decompress_len(chunk).map_err(io::Error::other)?;
-            // Snappy's best is 64 bytes from 3, so a chunk that announces more than 24 times its size lies.
+            // Snappy expands 3 bytes to at most 64, so a claimed ratio above 24 is invalid.
             if announced > chunk.len().saturating_mul(24) {
                 return Err(io::ErrorKind::InvalidData.into());
             }

@@ -1,35 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Error kinds, grouped by who must act. Each operation has a small enum of its own; `kind()` folds it for metrics and logs.
+//! Error kinds, grouped by who must act. Each operation has its own small enum, and `kind()` classifies it for metrics
+//! and logs.
 
 use std::fmt;
 
-/// Who must act.
+/// A coarse error class that says who must act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
-    /// The client sent something wrong: it must change the request.
+    /// The request is invalid, and the client must change it.
     Invalid,
-    /// The thing named does not exist (any more).
+    /// The named object does not exist.
     NotFound,
-    /// The principal may not.
+    /// The principal lacks permission.
     Denied,
-    /// Another life of the sender or of the owner has taken over.
+    /// A newer epoch of the sender or the owner has taken over.
     Fenced,
-    /// Try again later: a bound is reached or a part is not ready.
+    /// A bound is reached or a component is not ready. Retry later.
     Unavailable,
-    /// The medium refused: no space, or an I/O error. The operator must act.
+    /// The medium is full or had an IO error. The operator must act.
     Storage,
-    /// Bytes at rest are wrong. The operator must act.
+    /// Stored bytes are damaged. The operator must act.
     Corrupt,
 }
 
-/// Bytes at rest that are not what was written.
+/// The location and description of damaged stored bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Corrupt {
     /// File or object, relative to the data directory or bucket.
     pub name: String,
-    /// Byte position in it at which the damage was found.
+    /// Byte position at which the damage was found.
     pub at: u64,
-    /// What was expected and what stood there.
+    /// A description of the expected and the actual contents.
     pub why: String,
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Identifiers. Objects are known by number, never by name, and a number is never used again.
+//! Identifiers. Objects are identified by number rather than by name, and numbers are never reused.
 
 use std::fmt;
 
@@ -22,7 +22,7 @@ number!(
     ShardId(u32)
 );
 number!(
-    /// One life of a shard: grows by at least one at every open, so a later life fences an earlier one.
+    /// Grows at every open of a shard, so that a later run fences an earlier one.
     ShardEpoch(u32)
 );
 number!(
@@ -42,11 +42,12 @@ number!(
     PartitionId(u64)
 );
 number!(
-    /// A namespace: vhost (AMQP), mountpoint (MQTT), tenant (Kafka, RocketMQ). Its cell is the shard that owns its catalog.
+    /// A namespace: vhost (AMQP), mountpoint (MQTT), tenant (Kafka, RocketMQ). Its cell is the shard that owns its
+    /// catalog.
     NamespaceId(u64)
 );
 number!(
-    /// Who asked: a connection or a durable identity. Replies and wakes are addressed to it.
+    /// The sender of commands: a connection or a durable identity. Replies and wakes are addressed to the holder.
     HolderId(u64)
 );
 number!(
@@ -58,12 +59,12 @@ number!(
     ProducerId(i64)
 );
 number!(
-    /// One life of an idempotent producer.
+    /// The epoch of an idempotent producer. A newer epoch fences older ones.
     ProducerEpoch(i16)
 );
 
 impl NamespaceId {
-    /// The namespace of clients that name none.
+    /// The namespace of clients that specify no namespace.
     pub const DEFAULT: NamespaceId = NamespaceId(0);
 }
 
@@ -109,8 +110,8 @@ impl TopicId {
     /// The id that names no topic.
     pub const NONE: TopicId = TopicId([0; 16]);
 
-    /// Makes an id from 16 random bytes: sets the version and variant bits, and the first bit to 0 so that its text never
-    /// starts with a dash (which command lines would read as a flag).
+    /// Makes an id from 16 random bytes: sets the version and variant bits, and the first bit to 0 so that its text
+    /// never starts with a dash (which command lines would read as a flag).
     pub fn from_random(mut bytes: [u8; 16]) -> TopicId {
         bytes[0] &= 0x7f;
         bytes[6] = (bytes[6] & 0x0f) | 0x40;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The words that every other crate shares.
+//! The types that all other crates share.
 //!
-//! Owns: identifiers, offsets, time as an argument, the record batch, the storage-media roles, limits, error kinds.
-//! Must not know: any protocol's requests, any file or socket, any clock, any thread.
+//! Owns: identifiers, offsets, time as an argument, the record batch, the media traits, limits and error kinds.
+//! Must not know: protocol requests, files, sockets, clocks or threads.
 
 #[cfg(not(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64"))))]
 compile_error!(

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The two roles of a storage medium, as completions: an operation is submitted, its outcome polled later.
+//! The two completion-based interfaces of a storage medium: submit an operation, and poll its result later.
 //!
-//! Owns: the operations, what is durable when each is done, and how they fail.
-//! Must not know: records, topics, offsets, protocols. A frame's body and a blob are bytes.
+//! Owns: the operations, their durability guarantees, and their errors.
+//! Must not know: records, topics, offsets or protocols. Frame bodies and blobs are opaque bytes.
 //!
-//! A driver may delay completions, so nothing may be inferred from a submit. `media/src/contract.rs` is the suite that every
-//! medium passes; it quotes the MUSTs below.
+//! A driver may delay completions, so a submit guarantees nothing. Every medium must pass the suite in
+//! `media/src/contract/`, which checks the MUSTs below.
 
 use crate::{Corrupt, ErrorKind, Lsn, ShardEpoch, ShardId};
 use bytes::Bytes;
@@ -15,79 +15,78 @@ use std::fmt;
 ///
 /// Order: appends MUST be given with dense, ascending numbers. Bodies become durable in that order, without holes.
 pub trait Wal {
-    /// Takes an operation; never blocks on the outcome being known.
+    /// Submits an operation without waiting for its result.
     fn submit(&mut self, op: WalOp);
     /// The next outcome, if one is known.
     fn poll_done(&mut self) -> Option<WalDone>;
 }
 
-/// What a [`Wal`] is asked to do.
+/// An operation on a [`Wal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WalOp {
-    /// Appends the frame `lsn`. Frames submitted while a flush is under way are gathered into the next one (group commit).
+    /// Appends frame `lsn`. Frames submitted during a flush share the next flush (group commit).
     Append { lsn: Lsn, body: Bytes },
-    /// Frames below `below` are needed no more: their room may be used again. MUST NOT be submitted before what replaces them
-    /// is durable.
+    /// Allows reuse of the frames below `below`. MUST NOT be submitted before their replacement is durable.
     Trim { below: Lsn },
-    /// Nothing more will come for a while: the log MAY write an empty proof frame, so that the last frame, should it rot, is
-    /// known to have been durable. It takes no number and is never seen by a reader.
+    /// Signals an idle period. The WAL MAY write a proof frame, so that damage to the last frame is later recognized as
+    /// corruption. A proof has no number, and readers never see it.
     Settle,
-    /// Lends files of the log to whoever goes on serving their bytes: those that are written for good and all of whose frames are
-    /// below `below`. A log MAY lend nothing. MUST NOT be submitted before the frames below `below` are durable.
+    /// Asks to borrow the finished slots whose frames are all below `below`. The WAL MAY lend none. MUST NOT be
+    /// submitted before those frames are durable.
     Lend { below: Lsn },
-    /// Takes a lent file back. MUST NOT be submitted while anybody reads it or anything durable names it.
+    /// Returns a lent slot. MUST NOT be submitted while the slot has a reader or a durable reference.
     GiveBack { slot: u32 },
 }
 
-/// What became of it.
+/// A completion or report from a [`Wal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WalDone {
-    /// Every frame up to and including `through` survives a loss of power. MUST never go back.
+    /// Every frame up to and including `through` survives a power loss. The mark MUST never decrease.
     Durable { through: Lsn },
-    /// A write or sync failed. Nothing after the last `Durable` is known; the log MUST take nothing more and answers every later
-    /// append with this again.
+    /// A write or sync failed, so all frames after the last `Durable` are in doubt. The WAL MUST answer every later
+    /// append with this error.
     Failed(MediaError),
-    /// The log has nothing to go on in behind the file that it writes to, and its medium no space for more: what is left is for what
-    /// makes room, and beyond it appends wait, taken and not lost. Or it has again. Each is told once, in turns.
+    /// Reports each change of available space. Without space, the WAL has no next slot and cannot create one. The
+    /// caller should then log only records that free space. Excess appends wait and are not lost.
     Room { is_there: bool },
-    /// The answer to [`WalOp::Lend`], exactly one to each, in their order. Each body stands in its file as it was appended, and does
-    /// so until the file is given back: the log MUST NOT write to it, whatever is trimmed.
+    /// Answers each [`WalOp::Lend`] exactly once, in order. The WAL MUST NOT write to a lent slot until it is returned,
+    /// regardless of trims.
     Lent { slots: Vec<LentSlot> },
 }
 
-/// A file of the log that is lent: its frames, ascending, and where in the file the body of each begins. Its bytes are read as those
-/// of a [`BlobKind::Slot`].
+/// A lent WAL file, with the number and body position of each frame in ascending order. Read it as a
+/// [`BlobKind::Slot`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LentSlot {
     pub slot: u32,
     pub frames: Vec<(Lsn, u64)>,
 }
 
-/// What a log found when it was opened.
+/// The result of opening a WAL.
 #[derive(Clone, Debug)]
 pub struct WalOpened {
-    /// This life's epoch, higher than that of any earlier life on the same bytes.
+    /// The new epoch, higher than every earlier epoch of this WAL.
     pub epoch: ShardEpoch,
-    /// The frames from the one asked for to the end, all durable by now, in order, without holes.
+    /// All frames from the requested number on: durable, in order and without holes.
     pub frames: Vec<(Lsn, Bytes)>,
     /// The number that the next append must carry.
     pub next: Lsn,
-    /// Frames found that were never proven durable, and were made so before this was returned.
+    /// Number of unproven frames that the open made durable.
     pub copied_forward: u64,
-    /// A half-written end was cut here: file and position (no acknowledged frame stood there).
+    /// File and position at which a torn, unacknowledged end was truncated.
     pub torn_at: Option<(String, u64)>,
 }
 
-/// Immutable named byte strings. A [`BlobKind::Slot`] is there to be read: what would make, list or remove one MUST be refused.
+/// Immutable named byte strings. A [`BlobKind::Slot`] is read-only: putting, listing or deleting one MUST fail.
 pub trait Blobs {
-    /// Takes an operation; `tag` comes back with its outcome.
+    /// Submits an operation. Its result carries `tag`.
     fn submit(&mut self, tag: BlobTag, op: BlobOp);
     /// The next outcome, if one is known.
     fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)>;
-    /// Waits for the next outcome. Called at open and by offline tools, where there is nothing else to do.
+    /// Blocks until the next result. For startup and offline tools.
     ///
     /// # Panics
-    /// When nothing was submitted.
+    /// If no operation is pending.
     fn wait_done(&mut self) -> (BlobTag, BlobDone);
 }
 
@@ -95,7 +94,7 @@ pub trait Blobs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobTag(pub u64);
 
-/// A blob's name. Numbers only, so that nothing from the wire becomes a path.
+/// A blob's name. It consists only of numbers, so that no client input becomes a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobName {
     pub shard: ShardId,
@@ -103,21 +102,21 @@ pub struct BlobName {
     pub number: u64,
 }
 
-/// What kind of blob.
+/// The role of a blob, which selects its directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BlobKind {
     /// `seg/<shard>/<number>`: records, sorted by partition and offset.
     Segment,
     /// `ckpt/<shard>/<number>`: state at one position of the log.
     Checkpoint,
-    /// `scratch/<shard>/<number>`: what memory has no room for. Nothing of it is durable, and all is gone at the next start.
+    /// `scratch/<shard>/<number>`: overflow from memory. Never durable, and deleted at the next start.
     Scratch,
-    /// `wal/<shard>/<number>`: a file that the log has lent. Only [`BlobOp::Get`] is for it: it is made by the log and goes back to it.
+    /// `wal/<shard>/<number>`: a lent WAL slot. Supports only [`BlobOp::Get`], because the WAL owns the file.
     Slot,
 }
 
 impl BlobOp {
-    /// The answer to an operation that is not for blobs of this kind; `None`: it is for them.
+    /// The error result if this blob kind does not support the operation.
     pub fn refusal(&self) -> Option<BlobDone> {
         let refused = |name: &dyn fmt::Display| {
             let why = "a file of the log can only be read as a blob".into();
@@ -156,62 +155,60 @@ impl fmt::Display for BlobName {
     }
 }
 
-/// What [`Blobs`] are asked to do.
+/// An operation on [`Blobs`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlobOp {
-    /// Makes the blob if its name is free. When done it is whole and durable, or not there at all.
+    /// Creates the blob if its name is unused. On completion the blob is either whole and durable or absent.
     Put { name: BlobName, parts: Vec<Bytes> },
-    /// Makes a blob out of pieces that come one after another, for one that is too large to be held at once. The first is at 0 and
-    /// begins it, if its name is free; the next is asked for when the one before is done; the last makes it whole and durable.
-    /// Until then, and when one fails, the blob is not there at all. Given up with [`BlobOp::Delete`].
+    /// Writes one piece of a blob that is too large to buffer. The first piece is at 0 and needs an unused name. Each
+    /// piece must wait for the previous one. The blob appears, whole and durable, only with the last piece.
+    /// [`BlobOp::Delete`] aborts the write.
     PutPiece { name: BlobName, at: u64, parts: Vec<Bytes>, is_last: bool },
-    /// Reads `len` bytes at `at`. A blob that ends first is an error, never a shorter answer.
+    /// Reads exactly `len` bytes at `at`. A short read is an error.
     Get { name: BlobName, at: u64, len: u32 },
-    /// All blobs of one kind of one shard with their lengths, ascending by number.
+    /// Lists a shard's blobs of one kind with their lengths, sorted by number.
     List { shard: ShardId, kind: BlobKind },
-    /// Removes the blob, also one that was begun in pieces. Removing what is not there succeeds.
+    /// Deletes a blob, finished or not. Deleting a missing blob succeeds.
     Delete { name: BlobName },
-    /// Sets so much room aside for the shard, over any number of openings: nobody else gets it, and from when this is done nor do puts.
-    /// What is there already stays. Where there is not room enough, what there is stays set aside, and this fails with `NoSpace`; a
-    /// medium that cannot set room aside fails with something else.
+    /// Reserves `bytes` of space for the shard, across restarts. After success, puts can no longer use the reserve.
+    /// `NoSpace` keeps a partial reserve; a medium that cannot reserve fails with another error.
     Reserve { shard: ShardId, bytes: u64 },
-    /// From now on puts of the shard that find no space take from what is set aside, as much as they need, until a
-    /// [`BlobOp::Reserve`] is done.
+    /// Lets the shard's puts draw on the reserve as needed, until a [`BlobOp::Reserve`] succeeds.
     UseReserve { shard: ShardId },
 }
 
-/// What became of it, in the order of [`BlobOp`].
+/// The result of a [`BlobOp`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlobDone {
     Put(Result<(), MediaError>),
-    /// As `Put`: the piece is taken, the last is durable.
+    /// The piece was accepted. After the last piece, the blob is durable.
     PutPiece(Result<(), MediaError>),
     Got(Result<Bytes, MediaError>),
     Listed(Result<Vec<(BlobName, u64)>, MediaError>),
     Deleted(Result<(), MediaError>),
-    /// Of `Reserve` and `UseReserve`.
+    /// The result of `Reserve` and `UseReserve`.
     Reserved(Result<(), MediaError>),
 }
 
-/// Why a medium failed, by what the caller can do.
+/// A media failure, classified by what the caller can do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MediaError {
-    /// No space is left: reads go on, and a later try may succeed.
+    /// The medium is full. Reads still work, and a retry may succeed.
     NoSpace { name: String },
     /// The name is taken ([`BlobOp::Put`]).
     Exists { name: String },
-    /// Nothing has that name ([`BlobOp::Get`]).
+    /// No blob has that name ([`BlobOp::Get`]).
     Missing { name: String },
-    /// The bytes are not what was written.
+    /// The stored bytes are damaged.
     Corrupt(Corrupt),
-    /// The device or the system refused; what was being written may or may not be there.
+    /// An IO error. A write may or may not have taken effect.
     Io { name: String, why: String },
     /// The medium was closed or has failed before.
     Closed,
 }
 
 impl MediaError {
-    /// Who must act.
+    /// Classifies the error by who must act.
     pub fn kind(&self) -> ErrorKind {
         match self {
             MediaError::NoSpace { .. } | MediaError::Io { .. } | MediaError::Closed => ErrorKind::Storage,

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Which partition a key belongs to, as Apache Kafka's own clients have it: murmur2 of its bytes, without the sign, modulo the
-//! number of partitions. Records with one key meet in one partition whichever client wrote them.
+//! Maps keys to partitions as Apache Kafka's clients do: murmur2 with the sign bit cleared, modulo the partition count.
+//! Records with equal keys thus share a partition, whichever client wrote them.
 //!
-//! Source: Austin Appleby's MurmurHash2, 32 bits, with the seed that Kafka's default partitioner uses.
+//! Source: Austin Appleby's 32-bit MurmurHash2, with the seed of Kafka's default partitioner.
 
 const SEED: u32 = 0x9747_b28c;
 const MULTIPLIER: u32 = 0x5bd1_e995;
 const SHIFT: u32 = 24;
 
-/// The hash.
+/// MurmurHash2 with Kafka's seed.
 pub fn murmur2(bytes: &[u8]) -> u32 {
     let mut hash = SEED ^ bytes.len() as u32;
     let mut words = bytes.chunks_exact(4);
@@ -29,7 +29,7 @@ pub fn murmur2(bytes: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// The place of a key among `count` partitions.
+/// The partition index of a key among `count` partitions.
 pub fn place_of(key: &[u8], count: usize) -> usize {
     (murmur2(key) & 0x7fff_ffff) as usize % count.max(1)
 }
@@ -38,7 +38,7 @@ pub fn place_of(key: &[u8], count: usize) -> usize {
 mod tests {
     use super::*;
 
-    /// The values that the tests of Apache Kafka's clients and of others that agree with them hold.
+    /// Test vectors shared by Apache Kafka's clients and compatible clients.
     #[test]
     fn the_hash_is_the_one_that_other_clients_have() {
         for (key, hash) in [

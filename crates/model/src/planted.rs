@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Planted bugs: mistakes that a log server can make, built in on purpose to prove that the checks would see them.
+//! Planted bugs: typical broker mistakes, built in on purpose to prove that the checks detect them.
 //!
-//! Only with the feature `planted`, which no release and no default build has; without it `planted` is a constant `false`
-//! and the mistake is not in the program. At most one bug is on, chosen once per process before anything else runs, or
-//! switched between simulator runs.
+//! They exist only with the `planted` feature, which no release or default build enables. Without the feature,
+//! `planted` is a constant `false` and the bugs compile away. At most one bug is active, chosen at process start or
+//! between simulator runs.
 
 /// The bugs, each named after what goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,13 +11,13 @@
 pub enum Bug {
     /// A flush reports done though its bytes were never synced.
     LostSync = 1,
-    /// A flush reports done when its bytes are written, and never syncs them: a killed process loses nothing, a power cut does.
+    /// A flush skips the fsync, which loses data on a power cut but not on a kill.
     SyncLeftOut,
-    /// Recovery accepts a frame whose bytes are not all there.
+    /// Recovery accepts a torn frame.
     TornFrameAccepted,
     /// Recovery accepts a frame left over from a slot's earlier life.
     StaleFrameAccepted,
-    /// A publish is answered when it is ordered, not when it is durable.
+    /// A publish is acknowledged before it is durable.
     AckBeforeDurable,
     /// Readers see records that are ordered but not durable.
     ReadBeforeDurable,
@@ -33,23 +33,23 @@ pub enum Bug {
     DedupeWindowLost,
     /// Recovered frames that were never proven durable are served without being synced first.
     RecoveredUnsynced,
-    /// A block of a segment is served without its checksum being looked at.
+    /// A segment block is served without verifying its checksum.
     RottenBlockServed,
     /// A checkpoint leaves committed offsets out.
     OffsetsLeftOutOfCheckpoint,
-    /// A commit's member and generation are not looked at.
+    /// An offset commit skips the member and generation checks.
     FencedCommitAccepted,
-    /// Every member of a generation is given what one of them was assigned.
+    /// Every member of a generation gets the same assignment.
     AssignmentGivenTwice,
-    /// A rebalance ends in the generation that it began in.
+    /// A rebalance does not increment the generation.
     GenerationReused,
-    /// A merge of segments leaves partitions out, and replaces its sources all the same.
+    /// A merge omits partitions but still replaces its sources.
     MergeLosesRun,
-    /// The process whose place another took, as the same static member, is heard on.
+    /// A replaced static member is not fenced.
     ReplacedMemberHeard,
-    /// A refused commit is answered as if nobody knew what became of it.
+    /// A rejected commit is reported as having an unknown outcome.
     KnownOutcomeUnknown,
-    /// A read at the end of a partition is called out of range.
+    /// A read at the end of a partition fails as out of range.
     ValidOffsetOutOfRange,
     /// Compaction removes the last record of a key.
     CompactionLosesLast,
@@ -57,62 +57,62 @@ pub enum Bug {
     TombstoneDroppedEarly,
     /// Compaction leaves records that a later one has superseded.
     SupersededKept,
-    /// Compaction never comes back for tombstones whose time is over.
+    /// Compaction never removes expired tombstones.
     TombstonesKept,
-    /// Retention by age removes what is half as old as it may become.
+    /// Retention removes records at half the configured age.
     RetentionTakesLive,
     /// Retention never removes anything.
     RetentionNeverDue,
-    /// A spill that packs small batches together puts the last one first.
+    /// Packing reverses the order of batches.
     PackedOutOfOrder,
-    /// A numbered batch is appended though one before it is missing.
+    /// A sequenced batch is appended despite a sequence gap.
     SequenceGapAccepted,
-    /// A read that begins within a block of a segment begins with the next one.
+    /// A read that starts inside a segment block skips to the next block.
     ColdReadSkips,
     /// After a restart a partition starts where its oldest segment does, not where it was trimmed to.
     StartForgotten,
-    /// The lock of the data directory is not looked at.
+    /// The data directory's lock is ignored.
     LockLeftOut,
-    /// Of several that wait for a partition one is told.
+    /// Only one of a partition's watchers is woken.
     WakeLost,
-    /// Publishes that wait for room are not looked at when there is some.
+    /// Parked publishes are not resumed when space becomes free.
     ParkedForgotten,
-    /// A start reads all that is stored.
+    /// Recovery reads all stored data.
     RecoveryReadsAll,
-    /// A request's memory is taken when its length is announced.
+    /// A request's memory is allocated as soon as its length is announced.
     AnnouncedLengthReserved,
-    /// A length within a request is believed.
+    /// A length field inside a request is trusted.
     LengthUnchecked,
-    /// A slot of the log that is lent to a segment is written over.
+    /// A lent WAL slot is overwritten.
     LentSlotRecycled,
     /// Slots of a segment are given back while the newest checkpoint still names it.
     SlotsGivenBackEarly,
-    /// What a cancelled consumer still holds is given to others.
+    /// A cancelled consumer's leased records are delivered to others.
     LeaseGivenTwice,
     /// Acknowledgements are not logged.
     AckForgotten,
-    /// What a holder had when it left is settled.
+    /// A disconnected holder's leased records are settled instead of requeued.
     HeldRecordsDropped,
-    /// A queue that nobody uses goes after half its time.
+    /// An unused queue expires after half its idle time.
     UnusedQueueGoneEarly,
-    /// Of single active consumers each is given records.
+    /// Single-active mode delivers to every consumer.
     SingleActiveIgnored,
-    /// A queue is declared when that is decided, not when it is durable.
+    /// A queue declare is answered before it is durable.
     DeclaredBeforeDurable,
-    /// How far records were given out is not logged.
+    /// The delivery watermark is not logged.
     GrantForgotten,
-    /// What a queue gives up is settled a frame after its dead letter is logged.
+    /// A record is settled one frame after its dead letter is logged.
     DeadLetterTwice,
     /// A checkpoint leaves bindings out.
     BindingsLeftOutOfCheckpoint,
-    /// What is written to a log stands in the queues that are bound to it a frame later.
+    /// A log append reaches the bound queues one frame late.
     FedLater,
-    /// Records that several queues have are read with the offsets of the first.
+    /// Shared records are read without translating their offsets.
     SharedUnshifted,
 }
 
 impl Bug {
-    /// Every bug there is.
+    /// All planted bugs.
     pub const ALL: [Bug; 50] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
@@ -166,8 +166,8 @@ impl Bug {
         Bug::SharedUnshifted,
     ];
 
-    /// Which of the anomalies that peers have shown it is (their numbers are explained in `docs/reliability.md`); `None`: a promise
-    /// of ours that their list does not know.
+    /// The matching anomaly number from `docs/reliability.md`. `None` if the bug breaks a guarantee that is not on that
+    /// list.
     pub const fn anomaly(self) -> Option<&'static str> {
         match self {
             Bug::CheckpointAheadOfData
@@ -225,7 +225,7 @@ impl Bug {
         name
     }
 
-    /// The bug of that name.
+    /// Parses a command-line name.
     pub fn named(name: &str) -> Option<Bug> {
         Bug::ALL.into_iter().find(|bug| bug.name() == name)
     }
@@ -252,7 +252,7 @@ mod switch {
 #[cfg(feature = "planted")]
 pub use switch::{plant, planted};
 
-/// True while `bug` is switched on: never, in a build without the feature.
+/// Always false without the `planted` feature.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
 pub const fn planted(_bug: Bug) -> bool {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Time is an argument. `node` reads the clocks, `sim` invents them; nothing below them asks.
+//! Time is an argument. `node` reads the clocks and `sim` simulates them; no crate below them has a clock.
 
 /// One reading of both clocks, taken once per event by the driver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

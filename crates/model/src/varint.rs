@@ -38,7 +38,7 @@ pub fn write_i64(out: &mut Vec<u8>, value: i64) {
     write_u64(out, ((value << 1) ^ (value >> 63)) as u64);
 }
 
-/// How many bytes [`write_i64`] takes for it.
+/// The encoded size of `value` under [`write_i64`].
 pub fn i64_bytes(value: i64) -> usize {
     let bits = 64 - (((value << 1) ^ (value >> 63)) as u64 | 1).leading_zeros();
     bits.div_ceil(7) as usize

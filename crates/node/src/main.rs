@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The binary `polylog`: settings, sockets, threads, wiring.
+//! The `polylog` binary: settings, sockets, threads and wiring.
 //!
-//! Owns: everything that the kernel and the heads must not know: clocks, random bits, threads, sockets, files' paths.
-//! Must not know: what a request means (the head) or what a command does (the kernel).
+//! Owns: everything that the kernel and the heads must not know: clocks, randomness, threads, sockets, file paths.
+//! Must not know: the meaning of requests (heads) or commands (kernel).
 //!
-//! Read `serve.rs` for the life of a node, `shard_cell.rs` for how a shard is shared by threads, `connection.rs` for one client,
-//! `docs/internals/threads.md` for the picture.
+//! Start with `serve.rs` for the node's lifecycle and `net/connection.rs` for one client. `shards/shard_cell.rs` shows
+//! how threads share a shard, and `docs/internals/threads.md` gives the overview.
 
 mod access;
 mod admin;

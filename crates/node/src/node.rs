@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the threads of a running node share.
+//! State shared by the threads of a running node.
 //!
-//! Owns: nothing but the wiring: who is reached where. `docs/internals/threads.md` draws it.
+//! Owns: only the wiring, which `docs/internals/threads.md` illustrates.
 
 use crate::access::connection_limits::ConnectionLimits;
 use crate::access::logins::Logins;
@@ -18,31 +18,31 @@ use model::ShardId;
 use ops::{Health, Metrics};
 use std::sync::Arc;
 
-/// See the module.
+/// Handles to all parts of a running node.
 pub struct Node {
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub health: Arc<Health>,
     pub failure: Failure,
     pub holders: Holders,
-    /// What heads resolve names against: the home shard's, as last published.
+    /// The latest published catalog, against which heads resolve names.
     pub catalog: ArcSwap<Catalog>,
     pub shards: Vec<ShardCell>,
     pub wal: WalQueue,
-    /// Writes and deletes of blobs, computations, preparation of log slots: one thread.
+    /// One thread for blob writes, deletions, computations and WAL slot preparation.
     pub background: Jobs,
-    /// Reads of blobs: a small pool.
+    /// A small pool for blob reads.
     pub cold_reads: Jobs,
-    /// Looks into batches: one thread, so that bombs among them hold up each other and nobody else.
+    /// One thread for scans inside batches, so decompression bombs delay only other scans.
     pub looks: Jobs,
-    /// For everything but connections.
+    /// Runs all tasks except connections.
     pub runtime: tokio::runtime::Handle,
     pub loops: Loops,
     pub logins: Logins,
     pub connection_limits: Arc<ConnectionLimits>,
 }
 
-/// The parts that are made before the node is.
+/// The parts that exist before recovery.
 pub struct Parts {
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
@@ -53,7 +53,7 @@ pub struct Parts {
 }
 
 impl Node {
-    /// Puts opened shards behind their tokens.
+    /// Wraps each opened shard in a cell.
     pub fn new(parts: Parts, shards: Vec<Shard>) -> Arc<Node> {
         Arc::new(Node {
             clock: parts.clock,
@@ -74,7 +74,7 @@ impl Node {
         })
     }
 
-    /// The cell of a shard, if there is one of that number.
+    /// Returns a shard's cell, if the shard exists.
     pub fn shard(&self, shard: ShardId) -> Option<&ShardCell> {
         self.shards.get(shard.0 as usize)
     }

@@ -1,27 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Is the process alive, and should clients be sent to it?
+//! Liveness and readiness.
 //!
-//! Alive is trivial: it answers. Ready is a state with a reason, so that whoever looks at a red light reads the cause, not a number.
+//! A node is alive if it responds. Readiness is a phase with a reason, so a failing probe explains itself.
 //!
 //! ```text
 //! Starting --> Ready --> Stopping
 //!     \          |
-//!      +-----> Failed      (ends the process; nothing leads back)
+//!      +-----> Failed      (final; the process exits)
 //! ```
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-/// Where the node is in its life.
+/// The node's lifecycle phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Recovery is under way: what it is at.
+    /// Recovering; `at` names the current step.
     Starting { at: String },
     /// Serving.
     Ready,
-    /// Asked to stop: finishing what is in flight.
+    /// Shutting down and finishing requests in flight.
     Stopping,
-    /// The log failed. What is in flight is failed, and the process ends.
+    /// The WAL failed. Requests in flight fail, and the process exits.
     Failed { why: String },
 }
 
@@ -38,7 +38,7 @@ impl fmt::Display for Phase {
 
 type Listener = Box<dyn Fn(&Phase) + Send + Sync>;
 
-/// The node's phase, shared by everything that may change or show it.
+/// The node's phase, shared between threads.
 pub struct Health {
     phase: Mutex<Phase>,
     listener: OnceLock<Listener>,
@@ -52,37 +52,37 @@ impl Default for Health {
 }
 
 impl Health {
-    /// Where the node is.
+    /// The current phase.
     pub fn phase(&self) -> Phase {
         self.lock().clone()
     }
 
-    /// Lets somebody hear of each change. Only the first who asks does.
+    /// Registers a callback for phase changes. Only the first registration takes effect.
     pub fn tell(&self, listener: impl Fn(&Phase) + Send + Sync + 'static) {
         let _ = self.listener.set(Box::new(listener));
     }
 
-    /// True when clients should be sent here.
+    /// Whether the node can serve clients.
     pub fn is_ready(&self) -> bool {
         *self.lock() == Phase::Ready
     }
 
-    /// Recovery has come to this step.
+    /// Reports the current recovery step.
     pub fn starting(&self, at: impl Into<String>) {
         self.advance(Phase::Starting { at: at.into() });
     }
 
-    /// Serving now.
+    /// Marks the node as serving.
     pub fn ready(&self) {
         self.advance(Phase::Ready);
     }
 
-    /// Asked to stop.
+    /// Marks the node as shutting down.
     pub fn stopping(&self) {
         self.advance(Phase::Stopping);
     }
 
-    /// The log failed.
+    /// Marks the node as failed, permanently.
     pub fn failed(&self, why: impl Into<String>) {
         self.advance(Phase::Failed { why: why.into() });
     }
@@ -97,7 +97,7 @@ impl Health {
         };
         if allowed {
             *phase = next;
-            // Told while nobody else can change it, so that the order is right.
+            // Call under the lock, so the listener sees changes in order.
             if let Some(listener) = self.listener.get() {
                 listener(&phase);
             }

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A histogram of durations that any thread may add to without a lock.
+//! A lock-free histogram of durations.
 //!
-//! Buckets are powers of two of a microsecond, 16 us to about 67 s: coarse enough to be 23 counters, fine enough that a quantile
-//! read from it is off by less than a factor of two. Precise latencies are the business of the load tool, not of the server.
+//! The 23 buckets double from 16 us to about 67 s, so a quantile is accurate within a factor of two. The load
+//! generator, not the server, measures precise latencies.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Upper bound of the first bucket, in microseconds.
 const FIRST_BOUND_US: u64 = 16;
-/// Bounded buckets; one more counts what is above the last bound.
+/// Number of finite buckets. One more bucket counts the overflow.
 const BOUNDS: usize = 23;
 
-/// See the module.
+/// Atomic bucket counts and their sum.
 #[derive(Debug, Default)]
 pub struct Histogram {
     counts: [AtomicU64; BOUNDS + 1],
@@ -30,7 +30,7 @@ impl Histogram {
         self.sum_us.fetch_add(us.saturating_mul(count), Ordering::Relaxed);
     }
 
-    /// Sum in seconds, count, and (upper bound in seconds, count in that bucket alone).
+    /// The sum in seconds, the count, and each bucket's upper bound in seconds with its non-cumulative count.
     pub(crate) fn read(&self) -> (f64, u64, Vec<(f64, u64)>) {
         let mut count = 0;
         let mut buckets = Vec::with_capacity(BOUNDS + 1);

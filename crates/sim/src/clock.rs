@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Virtual time, and the trace of a run.
+//! Virtual time and the trace of a run.
 //!
-//! Owns: the one clock that everything in a run shares, and a running hash (on demand with lines) of everything that happened, so
-//! that two runs of a seed can be compared. Must not know: what happens.
+//! Owns: the shared clock, and a running hash of all events (optionally with text) for comparing two runs of a seed.
+//! Must not know: the meaning of events.
 
 use crate::rng::scatter;
 use model::Now;
@@ -10,10 +10,10 @@ use std::cell::{Cell, RefCell};
 use std::fmt::Arguments;
 use std::rc::Rc;
 
-/// Where a run's wall clock starts: an arbitrary moment in 2026.
+/// The wall clock starts at an arbitrary time in 2026.
 const WALL_START_MS: u64 = 1_780_000_000_000;
 
-/// See the module. A clone is the same clock.
+/// The virtual clock. Clones share the same time and trace.
 #[derive(Clone, Debug, Default)]
 pub struct Clock {
     inner: Rc<Inner>,
@@ -34,28 +34,28 @@ impl Clock {
         self.inner.mono_us.get()
     }
 
-    /// Both clocks.
+    /// Reads the monotonic and wall clocks.
     pub fn now(&self) -> Now {
         let wall_ms = WALL_START_MS.saturating_add_signed(self.inner.wall_jump_ms.get()) + self.us() / 1000;
         Now { mono_us: self.us(), wall_ms }
     }
 
-    /// Moves on to a later moment; an earlier one changes nothing.
+    /// Advances the clock. Ignores times in the past.
     pub fn advance_to(&self, mono_us: u64) {
         self.inner.mono_us.set(self.us().max(mono_us));
     }
 
-    /// The wall clock is set by someone.
+    /// Steps the wall clock forward or back.
     pub fn jump_wall_ms(&self, by: i64) {
         self.inner.wall_jump_ms.set(self.inner.wall_jump_ms.get() + by);
     }
 
-    /// Keeps a line of text for everything from now on.
+    /// Enables the text trace.
     pub fn trace_lines(&self) {
         self.inner.tracing.set(true);
     }
 
-    /// Something happened: `what` and three numbers go into the hash, the text is made only when lines are kept.
+    /// Records an event: hashes `what` and `numbers`, and formats `text` only if the text trace is on.
     pub fn note(&self, what: u8, numbers: [u64; 3], text: Arguments<'_>) {
         let mut hash = self.inner.hash.get() ^ u64::from(what) ^ self.us().rotate_left(8);
         for number in numbers {
@@ -72,7 +72,7 @@ impl Clock {
         self.inner.hash.get()
     }
 
-    /// The lines kept.
+    /// Takes the text trace.
     pub fn take_lines(&self) -> Vec<String> {
         self.inner.lines.take()
     }

@@ -1,22 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A disk that keeps every promise of `media::disk` and none beyond them.
+//! A simulated disk that gives exactly the guarantees of `media::disk` and no more.
 //!
-//! Owns: files as two images (what a reader of this moment gets, and what a loss of power leaves), the writes and names in between,
-//! operations under way, and the faults, each a knob. Must not know: frames, blobs' contents, who uses it.
+//! Owns: two images of each file (current and durable), unsynced writes and names, operations in flight, fault
+//! injection.
+//! Must not know: frames, blob contents, the disk's users.
 //!
-//! - An operation takes effect when it is answered, at a virtual time drawn at its submit; those under way at once may overtake each
-//!   other. A sync covers what was *answered* before it was submitted, no more.
-//! - Killing the process leaves what was written, synced or not (the page cache); operations under way have happened, or not, or in part.
-//! - Losing power leaves of the unsynced writes any subset, each torn at 512 B, 4 KiB or any byte; of the unsynced names any subset.
-//! - A failed sync has written some of what it covered; the rest reads fine until the power goes, and a later sync does not cover it.
-//!   Names whose sync failed stay to be synced.
-//! - No space: whatever would make a file longer, or make one, fails, after having done a part of it.
-//! - Writes and reads that fail have done a part. Short transfers are this: the trait has no shorter answers to give.
-//! - The directory's lock is held by one process until that process is gone, whatever it does meanwhile (`flock`).
-//! - Damage at rest (`flip`, `overwrite`, `cut`: bit rot, lost and misdirected writes, lost ends) is done by scenarios that then expect it to be found.
+//! - An operation takes effect at a random completion time, so concurrent operations may be reordered. A sync covers
+//!   only the writes that *completed* before its submission.
+//! - A process kill keeps all written data, as the page cache does. Operations in flight apply fully, partly or not at
+//!   all.
+//! - A power loss keeps any subset of the unsynced writes and names. Writes tear at 512 B, 4 KiB or any byte.
+//! - A failed sync persists some of its data. The rest stays readable until a power loss, and later syncs skip it.
+//!   Names stay dirty after a failed directory sync.
+//! - On a full disk, creating or growing a file fails, possibly after a partial write.
+//! - A failed write may have written a prefix. This also models short transfers, which the trait cannot express.
+//! - One process holds the directory lock until it dies, as with `flock`.
+//! - Scenarios inject damage at rest with `flip`, `overwrite` and `cut`: bit rot, lost or misdirected writes,
+//!   truncation.
 //!
-//! `fuse` burns at every submit and every completion; when it is out the process is dead: every operation fails, nothing has any
-//! effect, until the world calls `kill` or `cut_power`.
+//! `fuse` counts down on every submit and completion. At zero the process is dead: all operations fail without effect
+//! until the world calls `kill` or `cut_power`.
 
 use crate::clock::Clock;
 use crate::rng::Rng;
@@ -27,7 +30,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Where a write that was under way when the power went may be cut.
+/// The granularity at which a power loss tears a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tear {
     Sector,
@@ -35,22 +38,22 @@ pub enum Tear {
     AnyByte,
 }
 
-/// The faults. `one_in` = 0 is never.
+/// Fault settings. A `one_in` value of 0 disables the fault.
 #[derive(Clone, Debug)]
 pub struct Knobs {
-    /// Shortest time of an operation, and how much longer (in bits) it may take.
+    /// Minimum latency. Jitter adds less than 2^`latency_bits` microseconds.
     pub latency_us: u64,
     pub latency_bits: u64,
     pub sync_latency_us: u64,
-    /// A stall of a second.
+    /// Frequency of one-second stalls.
     pub stall_one_in: u64,
     pub tear: Tear,
     pub sync_error_one_in: u64,
     pub write_error_one_in: u64,
     pub read_error_one_in: u64,
-    /// Percent of the operations under way that have happened when the process dies.
+    /// Percentage of in-flight operations that take effect when the process dies.
     pub under_way_percent: u64,
-    /// A read of a page returns what stood there at the last restart, once.
+    /// Frequency of reads that return one page as it was at the last restart.
     pub stale_read_one_in: u64,
 }
 
@@ -72,7 +75,7 @@ impl Knobs {
     }
 }
 
-/// What happened to the disk so far.
+/// Counters of operations and injected faults.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskFigures {
     pub operations: u64,
@@ -81,13 +84,13 @@ pub struct DiskFigures {
     pub failed_reads: u64,
     pub failed_writes: u64,
     pub no_space: u64,
-    /// Segments that were removed while there was no space.
+    /// Segments removed while the disk was full.
     pub removed_when_full: u64,
     pub torn_writes: u64,
     pub lost_writes: u64,
     pub lost_names: u64,
     pub stale_reads: u64,
-    /// Bytes read of segments, and of everything else.
+    /// Bytes read from segments.
     pub segment_read_bytes: u64,
     pub other_read_bytes: u64,
 }
@@ -105,7 +108,7 @@ struct File {
     current: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Pending>,
-    /// The images may differ (a write since, or a failed sync).
+    /// The two images may differ, because of a write or a failed sync.
     differs: bool,
 }
 
@@ -146,7 +149,7 @@ struct State {
     full_until_us: u64,
     /// Some process holds the directory's lock.
     locked: bool,
-    /// What has been removed since the disk is full, and not been written instead; nothing where others take it.
+    /// Space freed since the disk filled up and not yet reused. Stays 0 if other programs take the space.
     full_room: usize,
     full_for_others: bool,
     /// For stale reads: the bytes of each file at the last restart.
@@ -154,20 +157,20 @@ struct State {
     figures: DiskFigures,
 }
 
-/// The disk itself, for the world. A clone is the same disk.
+/// The world's handle for injecting faults. Clones share the same disk.
 #[derive(Clone)]
 pub struct SimDisk {
     state: Rc<RefCell<State>>,
 }
 
-/// One user's handle: its own completions over the shared disk.
+/// One user's handle, with its own completion queue.
 pub struct DiskHandle {
     state: Rc<RefCell<State>>,
     user: u32,
 }
 
 const SECTOR: usize = 512;
-/// The page of damage and of stale reads.
+/// Page size for damage and stale reads.
 pub const PAGE: usize = 4096;
 
 impl SimDisk {
@@ -203,12 +206,12 @@ impl SimDisk {
         DiskHandle { state: self.state.clone(), user: state.users }
     }
 
-    /// Takes the directory's lock for a process; false while another has it.
+    /// Takes the directory lock. Returns `false` if another process holds it.
     pub fn take_lock(&self) -> bool {
         !std::mem::replace(&mut self.state.borrow_mut().locked, true)
     }
 
-    /// When the next operation under way is answered.
+    /// Time of the next completion.
     pub fn next_due_us(&self) -> Option<u64> {
         self.state.borrow().under_way.iter().map(|under_way| under_way.due_us).min()
     }
@@ -218,12 +221,12 @@ impl SimDisk {
         self.state.borrow_mut().fuse = Some(operations);
     }
 
-    /// True when the fuse is out.
+    /// Whether the fuse has reached zero.
     pub fn dead(&self) -> bool {
         self.state.borrow().dead
     }
 
-    /// Files cannot grow until then, but for what is removed meanwhile; and not even that where others fill the disk as well.
+    /// Makes the disk full until `mono_us`. Deletions free space, except when simulated other programs take it.
     pub fn fill_until(&self, mono_us: u64) {
         let mut state = self.state.borrow_mut();
         if !state.full() {
@@ -233,12 +236,12 @@ impl SimDisk {
         state.full_until_us = state.full_until_us.max(mono_us);
     }
 
-    /// Other faults from here on.
+    /// Replaces the fault settings.
     pub fn set_knobs(&self, knobs: Knobs) {
         self.state.borrow_mut().knobs = knobs;
     }
 
-    /// There is space again, and no fuse.
+    /// Ends all faults, frees space and removes the fuse.
     pub fn heal(&self) {
         let mut state = self.state.borrow_mut();
         state.full_until_us = 0;
@@ -246,24 +249,24 @@ impl SimDisk {
         state.knobs = Knobs { stall_one_in: 0, ..Knobs::calm() };
     }
 
-    /// The next sync of anything fails.
+    /// Makes syncs fail until the fault settings are reset.
     pub fn fail_next_sync(&self) {
         self.state.borrow_mut().knobs.sync_error_one_in = 1;
     }
 
-    /// Figures.
+    /// Returns the counters.
     pub fn figures(&self) -> DiskFigures {
         self.state.borrow().figures
     }
 
-    /// The process is gone; the machine is not.
+    /// Kills the process. The page cache survives.
     pub fn kill(&self) {
         let mut state = self.state.borrow_mut();
         state.end_of_process();
         state.remember_earlier();
     }
 
-    /// The machine loses its power.
+    /// Simulates a power loss.
     pub fn cut_power(&self) {
         let mut state = self.state.borrow_mut();
         state.end_of_process();
@@ -271,35 +274,35 @@ impl SimDisk {
         state.remember_earlier();
     }
 
-    /// All files there are now, with their lengths.
+    /// Lists all files with their lengths.
     pub fn list(&self) -> Vec<(FileName, usize)> {
         let state = self.state.borrow();
         state.names.iter().map(|(name, file)| (*name, state.files[*file].current.len())).collect()
     }
 
-    /// All files' bytes as they are read now.
+    /// Copies the current contents of all files.
     pub fn image(&self) -> BTreeMap<FileName, Vec<u8>> {
         let state = self.state.borrow();
         state.names.iter().map(|(name, file)| (*name, state.files[*file].current.clone())).collect()
     }
 
-    /// A copy of a file's bytes as they are read now.
+    /// Copies the current contents of one file.
     pub fn bytes(&self, file: FileName) -> Option<Vec<u8>> {
         let state = self.state.borrow();
         Some(state.files[*state.names.get(&file)?].current.clone())
     }
 
-    /// Damage at rest: turns one bit over. False when the file does not reach that far.
+    /// Flips one bit at rest. Returns `false` if the file is too short.
     pub fn flip(&self, file: FileName, at: usize, bit: u32) -> bool {
         self.damage(file, at, 1, |bytes| bytes[0] ^= 1 << (bit & 7))
     }
 
-    /// Damage at rest: the bytes from `at` on become these.
+    /// Overwrites bytes at rest, starting at `at`.
     pub fn overwrite(&self, file: FileName, at: usize, with: &[u8]) -> bool {
         self.damage(file, at, with.len(), |bytes| bytes.copy_from_slice(with))
     }
 
-    /// Damage at rest: the file ends here.
+    /// Truncates a file at rest.
     pub fn cut(&self, file: FileName, at: usize) -> bool {
         let mut state = self.state.borrow_mut();
         let Some(index) = state.names.get(&file).copied() else { return false };
@@ -390,7 +393,7 @@ impl State {
         }
         self.burn();
         if self.dead {
-            // It has happened, and nobody learnt of it.
+            // The operation took effect, but the process died before the completion.
             return (under_way.tag, Err(DiskError::Io("the power is off".into())));
         }
         (under_way.tag, outcome)
@@ -429,7 +432,7 @@ impl State {
                 let mut outcome = Ok(DiskDone::Done);
                 if self.full() && grown > self.full_room {
                     self.figures.no_space += 1;
-                    // What fits into the file as it is may have been written.
+                    // The part within the current file length may have been written.
                     let keep = if self.rng.percent(50) { room } else { 0 };
                     shorten(&mut parts, keep);
                     outcome = Err(DiskError::NoSpace);
@@ -543,7 +546,7 @@ impl State {
         if bytes == 0 {
             return;
         }
-        // Stamped when it happens, so that a sync submitted earlier does not cover it.
+        // Stamp the write at completion, so a sync submitted earlier does not cover it.
         self.sequence += 1;
         let file = &mut self.files[index];
         put(&mut file.current, at, &parts);
@@ -566,7 +569,7 @@ impl State {
             if !self.rng.percent(self.knobs.under_way_percent) {
                 continue;
             }
-            // A write may have come half way; anything else happened or did not.
+            // Only writes can apply partially.
             let op = match op {
                 DiskOp::WriteAt { file, at, mut parts } if self.rng.percent(30) => {
                     let bytes: usize = parts.iter().map(Bytes::len).sum();
@@ -637,7 +640,7 @@ impl Disk for DiskHandle {
 }
 
 impl Drop for DiskHandle {
-    /// What a user that is gone had under way is answered to nobody, but happens: a dropped handle is not a dead process.
+    /// Completes the handle's in-flight operations silently, because dropping a handle does not kill the process.
     fn drop(&mut self) {
         let Ok(mut state) = self.state.try_borrow_mut() else { return };
         if state.dead {
@@ -662,7 +665,7 @@ fn put(image: &mut Vec<u8>, at: usize, parts: &[Bytes]) {
     }
 }
 
-/// Cuts the parts to `keep` bytes in all.
+/// Truncates the parts to `keep` bytes in total.
 fn shorten(parts: &mut Vec<Bytes>, keep: usize) {
     let mut left = keep;
     for part in parts.iter_mut() {
@@ -673,7 +676,7 @@ fn shorten(parts: &mut Vec<Bytes>, keep: usize) {
     parts.retain(|part| !part.is_empty());
 }
 
-/// The pieces of the parts between two positions.
+/// Slices the byte range `from..to` out of the parts.
 fn slice(parts: &[Bytes], from: usize, to: usize) -> Vec<Bytes> {
     let mut at = 0;
     let mut out = Vec::new();
@@ -687,7 +690,7 @@ fn slice(parts: &[Bytes], from: usize, to: usize) -> Vec<Bytes> {
     out
 }
 
-/// Some of an unsynced write reaches the disk: nothing, all, a beginning, an end, or single units.
+/// Persists a random part of an unsynced write: nothing, everything, a prefix, a suffix or scattered units.
 fn survive(durable: &mut Vec<u8>, pending: &Pending, tear: Tear, rng: &mut Rng, figures: &mut DiskFigures) {
     let unit = match tear {
         Tear::Sector => SECTOR,
@@ -741,7 +744,7 @@ fn apply_name(names: &mut BTreeMap<FileName, usize>, change: NameChange) {
     }
 }
 
-/// Takes out what matches, in order.
+/// Removes and returns the matching items, in order.
 fn extract<T>(from: &mut Vec<T>, matches: impl Fn(&T) -> bool) -> Vec<T> {
     if from.iter().all(&matches) {
         return std::mem::take(from);

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A panic in a run is a failure of that run like any other.
+//! Turns a panic in a run into an ordinary failure.
 //!
-//! Owns: catching it, with what it said and where. Must not know: what runs.
+//! Owns: catching the panic, with its message and location.
+//! Must not know: the code that runs.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,7 +15,7 @@ thread_local! {
 
 static HOOK: Once = Once::new();
 
-/// Runs `work`; what a panic in it said becomes the error.
+/// Runs `work` and converts a panic into an error.
 pub fn guard<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     HOOK.call_once(|| {
         let before = std::panic::take_hook();

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The simulator: the very code of the kernel, of the local medium with its recovery, and of the heads, run in one thread over a
-//! virtual clock, a faulty disk and a byte-stream network, from one seed.
+//! The deterministic simulator. It runs the real kernel, local medium and heads on one thread. One seed drives a
+//! virtual clock, a faulty disk and a byte-stream network.
 //!
-//! Owns: the world around the product (`clock`, `disk`, `network`, `process`, `world`), who uses it (`actors`), what happened
-//! (`history`), whether that was right (`checker`), and what is tried (`scenarios`). Must not know: `node`, threads (the binary
-//! spreads seeds over them), real files, sockets or clocks.
+//! Owns: the environment (`clock`, `disk`, `network`, `process`, `world`), clients (`actors`), observations
+//! (`history`), verification (`checker`) and workloads (`scenarios`).
+//! Must not know: `node`, threads (only the binary uses them), real files, sockets or clocks.
 //!
-//! `history`, `checker` and `value` stand alone: the kill loop writes the same history from real clients and is judged by the same
-//! checker. More: `docs/internals/simulation.md`.
+//! `history`, `checker` and `value` are self-contained, so the kill loop uses them with real clients. See
+//! `docs/internals/simulation.md`.
 
 pub mod actors;
 pub mod clock;

@@ -1,54 +1,55 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Connections as byte streams: in order, in pieces, late, slow, standing still for a while, cut, or silently dead on one side.
+//! Simulated TCP streams that can be fragmented, delayed, throttled, stalled, cut or half open.
 //!
-//! Owns: what is on the way in each direction and when it arrives. Must not know: what the bytes mean.
+//! Owns: the bytes in flight in each direction, and their arrival times.
+//! Must not know: the meaning of the bytes.
 //!
-//! A stream keeps order and loses nothing while both ends live; a cut loses whatever has not arrived; a half-open connection takes
-//! everything and delivers nothing more.
+//! A live stream is ordered and lossless. A cut loses the bytes in flight. A half-open connection accepts all bytes and
+//! delivers none.
 
 use crate::rng::Rng;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// How a connection treats bytes.
+/// The latency, fragmentation and bandwidth of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Manner {
     pub latency_us: u64,
     pub jitter_bits: u64,
-    /// Longest piece; 1 is byte by byte.
+    /// Largest fragment. 1 delivers byte by byte.
     pub piece_bytes_max: u64,
-    /// No more fits in a millisecond; 0: anything does.
+    /// Bandwidth limit, or 0 for unlimited.
     pub bytes_per_ms: u64,
-    /// Nothing moves for up to a second, before one piece in so many; 0: never.
+    /// Frequency, per fragment, of stalls of up to one second. 0 means never.
     pub stall_one_in: u64,
 }
 
-/// What arrives.
+/// An event at the receiving end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Arrival {
     Bytes(Bytes),
-    /// The other side has closed; nothing follows.
+    /// The peer closed the stream.
     End,
 }
 
-/// One direction.
+/// One direction of a connection.
 #[derive(Clone, Debug, Default)]
 pub struct Pipe {
     under_way: VecDeque<(u64, Arrival)>,
     last_due_us: u64,
-    /// What was sent so far is on its way from then on.
+    /// The link is busy with earlier bytes until this time.
     full_until_us: u64,
-    /// Nothing arrives any more.
+    /// The pipe silently drops everything.
     dead: bool,
 }
 
-/// Pieces of one message beyond this many are sent whole, so that byte by byte stays affordable.
+/// After this many fragments the rest of a message is sent whole, which keeps byte-by-byte runs fast.
 const PIECES_MAX: u64 = 96;
-/// Longest time for which a connection stands still.
+/// Longest stall.
 const STALL_US_MAX: u64 = 1_000_000;
 
 impl Pipe {
-    /// Sends bytes, in pieces.
+    /// Sends bytes in random fragments.
     pub fn send(&mut self, now_us: u64, manner: Manner, rng: &mut Rng, mut bytes: Bytes) {
         let mut pieces = 0;
         while !bytes.is_empty() {
@@ -80,7 +81,7 @@ impl Pipe {
         self.under_way.push_back((self.last_due_us, arrival));
     }
 
-    /// What has arrived, one piece at a time.
+    /// Takes the next fragment that has arrived.
     pub fn arrived(&mut self, now_us: u64) -> Option<Arrival> {
         self.under_way.pop_front_if(|(due_us, _)| *due_us <= now_us).map(|(_, arrival)| arrival)
     }
@@ -90,13 +91,13 @@ impl Pipe {
         self.under_way.front().map(|(due_us, _)| *due_us)
     }
 
-    /// Loses what is on the way and what it waited for; the end may still be told.
+    /// Drops the bytes in flight. The caller may still send `End`.
     pub fn lose(&mut self) {
         self.under_way.clear();
         self.full_until_us = 0;
     }
 
-    /// Takes everything and delivers nothing from here on.
+    /// Makes the pipe drop all current and future bytes.
     pub fn die(&mut self) {
         self.under_way.clear();
         self.dead = true;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One life of the product: every shard with its log and blobs over the simulated disk.
+//! One simulated broker process: every shard with its WAL and blobs on the simulated disk.
 //!
-//! Owns: what the driver of a node does, in its order: completions and messages in, `finish`, effects out.
-//! Must not know: who sends commands, what they mean, when the process dies.
+//! Owns: the same driver steps as the node: completions and messages in, `finish`, effects out.
+//! Must not know: clients, the meaning of commands, the crash schedule.
 
 use crate::clock::Clock;
 use crate::disk::{DiskHandle, SimDisk};
@@ -24,7 +24,7 @@ use model::{HolderId, Lsn, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// What is fixed for all lives of a run.
+/// Settings that stay fixed across the restarts of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub shard_count: u32,
@@ -36,18 +36,18 @@ pub struct Settings {
     pub slot_count_max: u32,
     pub retention_check_ms: u64,
     pub producers_max: u32,
-    /// What records of volatile queues may take of memory; what is too much for it may take 64 times as much of the disk.
+    /// Memory limit for volatile queues. The overflow may use 64 times as much disk.
     pub volatile_bytes_max: u64,
     pub groups: GroupSettings,
     /// Makes the coordinators of the scenario's own head. They run beside the group coordinator.
     pub coordinators: fn() -> Vec<Box<dyn Coordinator>>,
-    /// How long computation off the shard takes, at most.
+    /// Longest duration of background work.
     pub work_us: u64,
-    /// How long a message between shards takes, at most.
+    /// Longest delay of a message between shards.
     pub message_us: u64,
 }
 
-/// What leaves the process towards whoever asked.
+/// An effect addressed to a client.
 #[derive(Debug)]
 pub enum Output {
     Reply { holder: HolderId, ticket: Ticket, reply: Reply },
@@ -59,7 +59,7 @@ pub enum Output {
 /// Why a start failed.
 #[derive(Debug)]
 pub enum StartError {
-    /// Another process has the directory.
+    /// Another process holds the directory lock.
     Held,
     Identity(IdentityError),
     Wal(WalOpenError),
@@ -73,14 +73,14 @@ struct Unit {
     /// Blocks being read, by the tag of the operation.
     reads: BTreeMap<u64, BlockRead>,
     touched: bool,
-    /// `Durable` was reported up to here in this life.
+    /// The last frame that the WAL reported durable in this process.
     durable: Lsn,
     puts_under_way: u32,
-    /// Slots are prepared from then on: after a failure there is a pause.
+    /// Slot preparation backs off until this time after a failure.
     prepare_us: u64,
 }
 
-/// What a start found.
+/// The result of one shard's recovery.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
     pub copied_forward: u64,
@@ -92,7 +92,7 @@ pub struct Found {
     pub from: Lsn,
 }
 
-/// See the module.
+/// A running broker process.
 pub struct Process {
     units: Vec<Unit>,
     work: Vec<(u64, usize, Work)>,
@@ -105,14 +105,14 @@ pub struct Process {
     settings: Settings,
 }
 
-/// A state hash at a frame: noted live, compared after a restart.
+/// A state hash at a frame, recorded live and compared after a restart.
 pub type HashAt = (ShardId, Lsn, u64);
 
 impl Process {
-    /// Starts: the directory's lock, recovery of every shard, then greetings.
+    /// Locks the directory, recovers every shard and calls `hello`.
     ///
     /// # Errors
-    /// [`StartError`], also when the disk's fuse went out on the way.
+    /// [`StartError`], also if the disk's fuse expires during the start.
     pub fn start(
         settings: &Settings,
         disk: &SimDisk,
@@ -189,7 +189,7 @@ impl Process {
         Ok((process, found))
     }
 
-    /// Hands a command to a shard. It is decided at the next `pump`.
+    /// Submits a command to a shard. Its effects appear at the next `pump`.
     pub fn submit(&mut self, shard: ShardId, ctx: &Ctx, ticket: Ticket, command: Command) {
         let Some(unit) = self.units.get_mut(shard.0 as usize) else { return };
         unit.shard.submit(self.clock.now(), ctx, ticket, command);
@@ -204,8 +204,8 @@ impl Process {
         }
     }
 
-    /// Does everything that is due now. Stops in the middle when the disk is dead: then nothing of this call counts. Who hands in
-    /// no list for hashes does not want to know what only an insider can see: invariants are not looked at either.
+    /// Runs all work that is due. If the disk dies meanwhile, returns early and the caller discards the outputs.
+    /// Without `hashes`, also skips the internal invariants.
     pub fn pump(&mut self, disk: &SimDisk, mut hashes: Option<&mut Vec<HashAt>>) {
         for turn in 0.. {
             assert!(turn < TURNS_MAX, "a shard asks to be called again at once, without end");
@@ -295,7 +295,7 @@ impl Process {
         busy
     }
 
-    /// The first message to that shard, if it is due.
+    /// Finds the oldest message to a shard, if that message is due.
     fn due_message(&self, to: usize, mono_us: u64) -> Option<usize> {
         let at = self.messages.iter().position(|(_, _, shard, _)| shard.0 as usize == to)?;
         (self.messages[at].0 <= mono_us).then_some(at)
@@ -315,7 +315,7 @@ impl Process {
             if let Err(why) = kernel::invariants::shard(&unit.shard) {
                 panic!("shard {index}: {why}");
             }
-            // An open frame is still being filled: it is noted when it is closed, or lost with the process.
+            // Record a hash only for closed frames, because an open frame can still change.
             if !unit.shard.has_open_frame() && (figures.applied != before || had_open_frame) {
                 hashes.push((ShardId(index as u32), figures.applied, unit.shard.state_hash()));
             }
@@ -367,7 +367,7 @@ impl Process {
                     self.work.push((due, index, work));
                 }
                 Effect::Send { shard, message } => {
-                    // Never before an earlier one to the same shard: order between two shards is kept.
+                    // Messages to one shard must arrive in order.
                     let before = self.messages.iter().rev().find(|(_, _, to, _)| *to == shard);
                     let due = now.mono_us + self.rng.below(self.settings.message_us + 1);
                     let due = due.max(before.map_or(0, |(due, ..)| *due));
@@ -382,12 +382,12 @@ impl Process {
         true
     }
 
-    /// What left the process since the last call.
+    /// Takes the outputs since the last call.
     pub fn take_outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 
-    /// When something is due, the disk not counted.
+    /// Time of the next event, excluding disk completions.
     pub fn next_due_us(&self) -> Option<u64> {
         let timers = self.units.iter().filter_map(|unit| unit.shard.poll_timeout());
         let work = self.work.iter().map(|(due, _, _)| *due);
@@ -397,14 +397,14 @@ impl Process {
         timers.chain(prepare).chain(work).chain(messages).min()
     }
 
-    /// Nothing is under way but timers.
+    /// Whether only timers are pending.
     pub fn idle(&self) -> bool {
         self.work.is_empty()
             && self.messages.is_empty()
             && self.units.iter().all(|unit| unit.shard.idle() && unit.wal.idle())
     }
 
-    /// The log has failed: the process must end.
+    /// The WAL error, if any, that forces the process to exit.
     pub fn fatal(&self) -> Option<&MediaError> {
         self.fatal.as_ref()
     }
@@ -414,35 +414,35 @@ impl Process {
         &self.catalog
     }
 
-    /// A shard.
+    /// Returns a shard by id.
     pub fn shard(&self, shard: ShardId) -> &Shard {
         &self.units[shard.0 as usize].shard
     }
 
-    /// Reported durable so far, a shard.
+    /// Each shard's last frame reported durable.
     pub fn durable(&self) -> Vec<Lsn> {
         self.units.iter().map(|unit| unit.durable).collect()
     }
 
-    /// Figures of all shards.
+    /// Statistics of all shards.
     pub fn figures(&self) -> impl Iterator<Item = ShardFigures> {
         self.units.iter().map(|unit| unit.shard.figures())
     }
 
-    /// A segment or checkpoint is being written.
+    /// Whether a segment or checkpoint is being written.
     pub fn spilling(&self) -> bool {
         self.units.iter().any(|unit| unit.puts_under_way > 0)
     }
 
-    /// Frames were applied that are not durable yet.
+    /// Whether any applied frame is not durable yet.
     pub fn frames_under_way(&self) -> bool {
         self.units.iter().any(|unit| unit.shard.figures().applied > unit.durable)
     }
 }
 
-/// Pause after a slot could not be prepared.
+/// Backoff after a failed slot preparation.
 const PREPARE_AGAIN_US: u64 = 50_000;
-/// More turns than this in one moment are an endless loop.
+/// More turns at one virtual instant indicate a livelock.
 const TURNS_MAX: u32 = 100_000;
 
 /// Any 16 bytes.

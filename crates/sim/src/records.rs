@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a client makes of the bytes it sends and gets: batches of payloads that say who they are (`value`).
+//! Builds and decodes batches of self-identifying payloads (`value`).
 
 use crate::checker::NOT_A_VALUE;
 use crate::history::{Event, History, Op};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use model::batch::{self, Batch, CRC_START, HEADER_BYTES, Header, NewRecord, Numbering, Records};
 use model::crc;
 
-/// A batch of `count` records with neighbouring numbers; record `n` has the time `timestamp_ms + n * step_ms`.
+/// Builds a batch of `count` consecutive values. Record `n` has the timestamp `timestamp_ms + n * step_ms`.
 pub fn batch(first: u64, count: u32, bytes: usize, timestamp_ms: i64, step_ms: i64, numbering: Numbering) -> Batch {
     let records: Vec<NewRecord> = (0..u64::from(count))
         .map(|step| NewRecord {
@@ -21,8 +21,7 @@ pub fn batch(first: u64, count: u32, bytes: usize, timestamp_ms: i64, step_ms: i
     batch::build(&records, numbering)
 }
 
-/// Walks whole batches: offset, number and time of each record. A record or batch that is not as it was sent has the number
-/// [`NOT_A_VALUE`].
+/// Visits the offset, value and timestamp of each record. A damaged record or batch yields [`NOT_A_VALUE`].
 pub fn walk(bytes: &Bytes, mut each: impl FnMut(u64, u64, i64)) {
     let mut rest = bytes.clone();
     while !rest.is_empty() {
@@ -51,8 +50,7 @@ pub fn walk(bytes: &Bytes, mut each: impl FnMut(u64, u64, i64)) {
     }
 }
 
-/// Writes what a read returned into the history: runs of neighbours, what lies before `from` dropped. Returns the offset after the
-/// last record.
+/// Records a read's result as `saw` events, skipping records before `from`. Returns the offset after the last record.
 pub fn note_saw(history: &mut History, at_us: u64, op: Op, from: u64, pieces: &[Bytes]) -> u64 {
     let mut next = from;
     let mut run: Option<(u64, u64, u32)> = None;

@@ -19,21 +19,21 @@ struct Link<S> {
     up: Pipe,
     down: Pipe,
     server: Option<Server<S>>,
-    /// What the client sends does not arrive any more, and nobody tells it.
+    /// The client's bytes are dropped silently.
     half_open: bool,
 }
 
 struct Server<S> {
     session: S,
     input: BytesMut,
-    /// The most that has waited in it.
+    /// Peak length of `input`.
     input_bytes_max: usize,
     fresh: bool,
     blocked: bool,
 }
 
 impl<S: Stream> Link<S> {
-    /// Something is to be done at the server's end.
+    /// Whether the server side has work due.
     fn has_work(&self, now_us: u64) -> bool {
         self.up.next_due_us().is_some_and(|due| due <= now_us)
             || self.server.as_ref().is_some_and(|server| {
@@ -44,19 +44,19 @@ impl<S: Stream> Link<S> {
     }
 }
 
-/// See the module.
+/// All connections of one protocol.
 pub struct Service<H: Head> {
     links: BTreeMap<u64, Link<H::Stream>>,
     next_link: u64,
     net: Rng,
     head: H,
     manners: Vec<Manner>,
-    /// What was under way when a client cut its connection may arrive all the same.
+    /// Whether bytes in flight may still arrive after a cut.
     late: bool,
     shard_count: u32,
 }
 
-/// A connection's input may hold so much, or four times of what came.
+/// An input buffer's capacity may reach this size or four times its peak length.
 const INPUT_ROOM_BYTES_MAX: usize = 64 * 1024;
 
 /// Answers the questions of a session of either layer and submits its commands. Returns true if there were any.
@@ -92,9 +92,9 @@ impl<H: Head> Service<H> {
         Service { links: BTreeMap::new(), next_link: 1, net: Rng::of(seed, 102), head, manners, late, shard_count }
     }
 
-    // The clients' end.
+    // The client side.
 
-    /// A client connects.
+    /// Opens a connection for a client.
     pub fn open(&mut self, world: &World, client: usize) -> u64 {
         let id = self.next_link;
         self.next_link += 1;
@@ -107,7 +107,7 @@ impl<H: Head> Service<H> {
         id
     }
 
-    /// A client sends.
+    /// Sends bytes from the client.
     pub fn send(&mut self, world: &World, id: u64, bytes: Bytes) {
         world.clock.note(43, [id, bytes.len() as u64, 0], format_args!("connection {id} -> {} bytes", bytes.len()));
         if let Some(link) = self.links.get_mut(&id) {
@@ -115,13 +115,13 @@ impl<H: Head> Service<H> {
         }
     }
 
-    /// What has arrived at the client, one piece at a time.
+    /// Takes the next fragment that has arrived at the client.
     pub fn arrived(&mut self, now_us: u64, id: u64) -> Option<Arrival> {
         self.links.get_mut(&id).and_then(|link| link.down.arrived(now_us))
     }
 
-    /// The client's end breaks; the server learns of it, or not. `late`: what is under way may arrive all the same, behind what the
-    /// client sends next.
+    /// Breaks the client's end. With `half_open` the server does not notice. With `late`, bytes in flight may arrive
+    /// after the client has reconnected.
     pub fn cut(&mut self, world: &mut World, id: u64, half_open: bool, late: bool) {
         let Some(link) = self.links.get_mut(&id) else { return };
         world.sightings.saw(if half_open { "connection half open" } else { "connection cut" });
@@ -138,7 +138,7 @@ impl<H: Head> Service<H> {
         }
     }
 
-    /// From now on the connection takes everything and delivers nothing, in both directions, and nobody is told.
+    /// Silently drops all further traffic in both directions.
     pub fn go_silent(&mut self, world: &mut World, id: u64) {
         let Some(link) = self.links.get_mut(&id) else { return };
         world.sightings.saw("connection half open");
@@ -147,13 +147,13 @@ impl<H: Head> Service<H> {
         link.down.die();
     }
 
-    /// No connection stands still any more.
+    /// Ends all network stalls.
     pub fn heal(&mut self) {
         self.manners.iter_mut().for_each(|manner| manner.stall_one_in = 0);
         self.links.values_mut().for_each(|link| link.manner.stall_one_in = 0);
     }
 
-    /// The client has no use for the connection any more.
+    /// Releases the client's end of a connection.
     pub fn forget(&mut self, world: &World, id: u64, client: usize) {
         world.clock.note(42, [id, client as u64, 0], format_args!("client {client} lost connection {id}"));
         if let Some(link) = self.links.get_mut(&id) {
@@ -164,12 +164,12 @@ impl<H: Head> Service<H> {
         }
     }
 
-    /// Both ends of the connection are there and every byte arrives: whatever was asked on it must be answered.
+    /// Whether the connection is healthy, so every request on it must get a response.
     pub fn whole(&self, id: u64) -> bool {
         self.links.get(&id).is_some_and(|link| link.server.is_some() && !link.half_open)
     }
 
-    /// When something arrives or comes due.
+    /// The times of pending arrivals and session timeouts.
     pub fn dues(&self) -> impl Iterator<Item = u64> {
         self.links.values().flat_map(|link| {
             let timer = link.server.as_ref().and_then(|server| server.session.poll_timeout());
@@ -177,14 +177,14 @@ impl<H: Head> Service<H> {
         })
     }
 
-    // The server's end.
+    // The server side.
 
-    /// The process died.
+    /// Ends all sessions after a crash.
     pub fn died(&mut self, now_us: u64, death: Death) {
         for link in self.links.values_mut().filter(|link| link.server.is_some()) {
             link.server = None;
             link.up.die();
-            // A killed process's system closes its connections; after a loss of power nobody says anything.
+            // After a kill, the operating system closes the sockets. After a power loss, clients may hear nothing.
             if death == Death::Kill || self.net.percent(50) {
                 link.down.lose();
                 link.down.end(now_us, link.manner, &mut self.net);
@@ -194,7 +194,7 @@ impl<H: Head> Service<H> {
         }
     }
 
-    /// Hands to the sessions what left the shards.
+    /// Passes shard outputs to their sessions.
     pub fn deliver(&mut self, world: &mut World, outputs: Vec<Output>) {
         if outputs.is_empty() {
             return;
@@ -211,10 +211,10 @@ impl<H: Head> Service<H> {
         }
     }
 
-    /// Does what is due on every connection; true if anything was. A paused process does nothing.
+    /// Serves every connection with due work, unless the process is paused. Returns whether anything progressed.
     ///
     /// # Errors
-    /// In words: a session that does what none may.
+    /// A session violated its contract.
     pub fn serve(&mut self, world: &mut World) -> Result<bool, String> {
         let now_us = world.clock.us();
         if world.paused() {
@@ -296,14 +296,14 @@ impl<H: Head> Service<H> {
         Ok(busy)
     }
 
-    /// Sends what was answered before the end: it may still leave.
+    /// Flushes finished responses before the process exits.
     pub fn flush_all(&mut self, world: &mut World) {
         for id in self.links.keys().copied().collect::<Vec<_>>() {
             self.flush(world, id);
         }
     }
 
-    /// Commands to the shards, bytes to the client.
+    /// Forwards a session's commands to the shards and its bytes to the client.
     fn flush(&mut self, world: &mut World, id: u64) -> bool {
         let now_us = world.clock.us();
         let Some(link) = self.links.get_mut(&id) else { return false };

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Makes a failing run smaller: leaves out operations as long as it still fails in the same way.
+//! Shrinks a failing run by dropping operations while the failure stays the same.
 //!
-//! Owns: the search (ever smaller pieces of the plan are tried without). Must not know: what operations are.
+//! Owns: the search, which removes ever smaller chunks of the plan.
+//! Must not know: the meaning of operations.
 
 use crate::scenarios::{Failure, Outcome, Setup};
 
-/// More runs than this are not spent on one failure.
+/// Most runs spent on one failure.
 pub const RUNS_MAX: u32 = 400;
 
-/// The smallest set of operations found with which `run` still fails like `failure`, and how it fails with them.
+/// Returns the smallest setup found that still fails like `failure`, with its outcome.
 pub fn shrink(setup: &Setup, plan: Vec<usize>, failure: &Failure, run: impl Fn(&Setup) -> Outcome) -> (Setup, Outcome) {
     let attempt = |keep: &[usize]| {
         let setup = Setup { keep: Some(keep.to_vec()), trace: false, ..setup.clone() };

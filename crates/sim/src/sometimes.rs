@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Rare paths that a run should reach now and then. One that stays at zero over many seeds means that the tests no longer go there.
+//! Coverage counters for rare paths. A counter that stays at zero over many seeds means that the scenarios no longer
+//! reach the path.
 
 use std::collections::BTreeMap;
 
-/// What was seen, and in how many places of how many runs.
+/// Hit counts of rare paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sightings {
     counts: BTreeMap<&'static str, u64>,
 }
 
-/// Everything that is looked for, and the scenarios whose seeds should reach it; printed even at zero.
+/// Every tracked path and the scenarios that should reach it. Reports also print zero counts.
 const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("kill", EVERYWHERE),
     ("power cut", EVERYWHERE),
@@ -107,12 +108,12 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     (BETTER_NEVER, &[]),
 ];
 
-/// Nobody needs to reach it.
+/// A counter that should ideally stay at zero.
 pub const BETTER_NEVER: &str = "search for an order given up";
 
 const EVERYWHERE: &[&str] = &["kernel", "compaction", "kafka", "groups", "queues", "amqp", "rot"];
 const FAULTY_DISK: &[&str] = &["kernel", "compaction", "kafka", "groups", "queues", "amqp"];
-/// Straight into shards.
+/// Scenarios that send commands directly to the shards.
 const COMMANDS: &[&str] = &["kernel", "rot"];
 const KERNEL: &[&str] = &["kernel"];
 const LENDING: &[&str] = &["kernel", "queues"];
@@ -124,36 +125,36 @@ const AMQP: &[&str] = &["amqp"];
 const QUEUES: &[&str] = &["queues"];
 const ROT: &[&str] = &["rot"];
 
-/// What many seeds of a scenario should reach.
+/// The paths that a scenario should reach over many seeds.
 pub fn looked_for(scenario: &str, shards: u32) -> impl Iterator<Item = &'static str> {
-    // `meta` runs that twice.
+    // `meta` reports the counters of its `kernel` run.
     let scenario = if scenario == "meta" { "kernel" } else { scenario };
     let of_it = LOOKED_FOR.iter().filter(move |(_, scenarios)| scenarios.contains(&scenario)).map(|(what, _)| *what);
     of_it.filter(move |what| shards > 1 || *what != "two shards with records")
 }
 
 impl Sightings {
-    /// It happened.
+    /// Counts a hit.
     pub fn saw(&mut self, what: &'static str) {
         debug_assert!(LOOKED_FOR.iter().any(|(other, _)| *other == what), "{what} is not looked for");
         *self.counts.entry(what).or_default() += 1;
     }
 
-    /// It happened if so.
+    /// Counts a hit if `condition` holds.
     pub fn saw_if(&mut self, condition: bool, what: &'static str) {
         if condition {
             self.saw(what);
         }
     }
 
-    /// Adds those of another run.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Sightings) {
         for (what, count) in &other.counts {
             *self.counts.entry(what).or_default() += count;
         }
     }
 
-    /// How often it happened.
+    /// The number of hits.
     pub fn count(&self, what: &str) -> u64 {
         self.counts.get(what).copied().unwrap_or(0)
     }

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The world around the product: its one disk, its clock, and its lives one after another.
+//! The broker's environment: one disk, one clock and a sequence of processes.
 //!
-//! Owns: starting, dying (kill, loss of power, failed log), dying again while starting, and what must hold across lives whatever
-//! clients do: a frame reported durable is there after every restart, and the state at a frame is the one that was live at it.
+//! Owns: starts and crashes (kill, power loss, WAL failure), including crashes during recovery.
 //! Must not know: clients, scenarios.
+//! Invariants: a frame reported durable survives every restart. The recovered state at a frame equals the live state at
+//! that frame.
 
 use crate::clock::Clock;
 use crate::disk::{DiskFigures, Knobs, SimDisk};
@@ -25,10 +26,10 @@ pub enum Death {
     Power,
 }
 
-/// What a run found wrong, in words. The first ends the run.
+/// Describes a violation. The first violation ends the run.
 pub type Wrong = String;
 
-/// See the module.
+/// The disk, the clock and the current process.
 pub struct World {
     pub clock: Clock,
     pub disk: SimDisk,
@@ -38,30 +39,30 @@ pub struct World {
     knobs: Knobs,
     rng: Rng,
     lives: u64,
-    /// A shard: the hash of its state at each frame, as noted live; and how far it was durable.
+    /// Each shard's live state hash at every frame.
     hashes: Vec<BTreeMap<Lsn, u64>>,
     durable: Vec<Lsn>,
-    /// A start is killed again once in so many times.
+    /// Frequency of crashes during recovery.
     pub storm_one_in: u64,
-    /// How the process dies when the fuse is out.
+    /// The kind of crash when the fuse expires.
     pub fuse_death: Death,
-    /// A sync was made to fail, until the next start.
+    /// Syncs are forced to fail until the next start.
     failing_sync: bool,
     paused_until_us: u64,
-    /// The latest that the wall clock has shown, before it was set back.
+    /// The highest wall-clock reading before the last jump.
     wall_ms_max: u64,
-    /// How far it has been set from the true time.
+    /// The wall clock's offset from true time.
     wall_off_ms: i64,
-    /// A refused start (damage found) is what the scenario hopes for.
+    /// Damage was injected, so a refused start is acceptable.
     pub damage_done: bool,
-    /// Whenever the process dies by itself, somebody starts another before it is gone; what came of that.
+    /// Start a rival process during each crash. `rival` holds the result.
     pub rival_at_death: bool,
     rival: Result<(), Wrong>,
-    /// Nobody looks inside: what the process is, not what it does, goes unjudged.
+    /// Skip the checks of internal state.
     pub clients_alone: bool,
 }
 
-/// A start was refused because of damage, with the place.
+/// The reason that a start failed: located damage or a violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
     Damage(Corrupt),
@@ -69,12 +70,12 @@ pub enum Refused {
 }
 
 const STARTS_MAX: u32 = 60;
-/// What a start may read of a segment beside an eighth of it: its head and its end, where the index stands.
+/// A start may read a segment's header, its end (the index) and an eighth of its size.
 const SEGMENT_HEAD_BYTES: u64 = 4096;
 const SEGMENT_END_BYTES: u64 = 64 * 1024;
-/// How often it may read everything else: once to look, once to take, once to be sure.
+/// A start may read other files three times: to scan, to load and to verify.
 const OTHERS_READ_TIMES_MAX: u64 = 3;
-/// From one side to the other it is an hour: Kafka refuses records whose time is further from its clock than that.
+/// The full range is one hour, because Kafka rejects timestamps further from its clock.
 const WALL_OFF_MS_MAX: i64 = 1_800_000;
 
 impl World {
@@ -110,20 +111,20 @@ impl World {
     /// The running process.
     ///
     /// # Panics
-    /// When none runs.
+    /// No process is running.
     pub fn process(&mut self) -> &mut Process {
         self.process.as_mut().expect("a process runs")
     }
 
-    /// How many lives there were.
+    /// Number of process starts so far.
     pub fn lives(&self) -> u64 {
         self.lives
     }
 
-    /// Starts the process, however often it dies on the way.
+    /// Starts the process, retrying after crashes during recovery.
     ///
     /// # Errors
-    /// [`Refused`]: it does not start, or not to the state that it had.
+    /// [`Refused`] if the process cannot start or recovers the wrong state.
     pub fn start(&mut self) -> Result<(), Refused> {
         std::mem::replace(&mut self.rival, Ok(())).map_err(Refused::Wrong)?;
         if std::mem::take(&mut self.failing_sync) {
@@ -136,7 +137,7 @@ impl World {
                 self.disk.light_fuse(fuse);
                 self.fuse_death = if self.rng.percent(50) { Death::Kill } else { Death::Power };
             }
-            // Whoever starts while the disk has trouble tries again later; the trouble ends.
+            // Disk faults end eventually, so a later attempt must succeed.
             if attempt > 12 {
                 self.disk.heal();
             }
@@ -190,7 +191,7 @@ impl World {
                 | Err(StartError::Identity(IdentityError::Corrupt(corrupt)))
                 | Err(StartError::Wal(WalOpenError::Corrupt(corrupt))) => return Err(self.refused(corrupt)),
                 Err(error) => {
-                    // A disk that fails: the process ends, somebody starts it again.
+                    // A disk error ends the process, and a supervisor restarts it.
                     self.clock.note(21, [u64::from(attempt), 0, 0], format_args!("start failed: {error:?}"));
                     self.sightings.saw("read error ended a start");
                     self.disk.kill();
@@ -204,7 +205,8 @@ impl World {
         Err(Refused::Wrong("the start fails for ever".into()))
     }
 
-    /// A start reads the log, the checkpoint and of each segment its end: how long it takes does not grow with what is stored.
+    /// Checks that a start read only the WAL, checkpoints and segment indexes. Startup time must not grow with the
+    /// stored data.
     fn check_reads(&self, before: DiskFigures) -> Result<(), Refused> {
         if self.clients_alone {
             return Ok(());
@@ -230,10 +232,10 @@ impl World {
         Ok(())
     }
 
-    /// A second process is started on the same directory, while the first lives, is paused, or is about to be gone.
+    /// Starts a second process on the same directory while the first process still holds it.
     ///
     /// # Errors
-    /// In words: it serves.
+    /// The second process started.
     pub fn start_rival(&mut self) -> Result<(), Wrong> {
         let rng = Rng::new(self.rng.bits());
         match Process::start(&self.settings, &self.disk, &self.clock, rng) {
@@ -263,20 +265,20 @@ impl World {
         }
     }
 
-    /// The next sync of anything fails; from the next start on the disk is as it was.
+    /// Makes syncs fail until the next start.
     pub fn fail_next_sync(&mut self) {
         self.failing_sync = true;
         self.disk.fail_next_sync();
     }
 
-    /// No more trouble: there is space, the disk is well, starts succeed.
+    /// Ends all disk faults and crashes during recovery.
     pub fn heal(&mut self) {
         self.disk.heal();
         self.failing_sync = false;
         self.storm_one_in = 0;
     }
 
-    /// Somebody sets the wall clock, never further from the true time than [`WALL_OFF_MS_MAX`].
+    /// Steps the wall clock, staying within [`WALL_OFF_MS_MAX`] of true time.
     pub fn jump_wall_ms(&mut self, by: i64) {
         self.wall_ms_max = self.latest_wall_ms();
         let off_ms = (self.wall_off_ms + by).clamp(-WALL_OFF_MS_MAX, WALL_OFF_MS_MAX);
@@ -284,28 +286,28 @@ impl World {
         self.wall_off_ms = off_ms;
     }
 
-    /// The latest that the wall clock has ever shown.
+    /// The highest wall-clock reading so far.
     pub fn latest_wall_ms(&self) -> u64 {
         self.wall_ms_max.max(self.clock.now().wall_ms)
     }
 
-    /// The process gets no time until then; disk, network and clients go on.
+    /// Freezes the process until `mono_us`. Disk, network and clients keep running.
     pub fn pause_until(&mut self, mono_us: u64) {
         self.sightings.saw("process paused");
         self.paused_until_us = self.paused_until_us.max(mono_us);
     }
 
-    /// It gets no time now.
+    /// Whether the process is frozen.
     pub fn paused(&self) -> bool {
         self.clock.us() < self.paused_until_us
     }
 
-    /// When it got time again last, or will.
+    /// End of the current or last pause.
     pub fn paused_until_us(&self) -> u64 {
         self.paused_until_us
     }
 
-    /// The process dies now.
+    /// Crashes the process now.
     pub fn die(&mut self, death: Death) {
         self.paused_until_us = self.paused_until_us.min(self.clock.us());
         if let Some(process) = self.process.take() {
@@ -333,7 +335,7 @@ impl World {
         });
     }
 
-    /// Writes down what the run saw that only figures tell.
+    /// Counts the rare paths that only statistics reveal, and ends the process.
     pub fn note_figures(&mut self) {
         let disk = self.disk.figures();
         self.sightings.saw_if(disk.failed_writes > 0, "write error");
@@ -343,7 +345,7 @@ impl World {
         }
     }
 
-    /// When something happens next, clients not counted.
+    /// Time of the next process or disk event.
     pub fn next_due_us(&self) -> Option<u64> {
         if self.paused() {
             return Some(self.paused_until_us);
@@ -352,9 +354,9 @@ impl World {
         [process, self.disk.next_due_us()].into_iter().flatten().min()
     }
 
-    /// Does what is due now. `None`: the process died, what it would have answered is lost.
+    /// Runs the work that is due. Returns `None` if the process died, which loses its outputs.
     ///
-    /// The outputs of a process whose log failed are delivered; then it must be restarted.
+    /// After a WAL failure the outputs are still returned, and the caller must restart the process.
     pub fn pump(&mut self) -> Option<Vec<Output>> {
         let process = self.process.as_mut()?;
         let mut hashes: Vec<HashAt> = Vec::new();
@@ -375,13 +377,13 @@ impl World {
         Some(process.take_outputs())
     }
 
-    /// The process has given up (its log failed).
+    /// Whether the process has stopped after a WAL failure.
     pub fn failed(&self) -> bool {
         self.process.as_ref().is_some_and(|process| process.fatal().is_some())
     }
 }
 
-/// Drops what is left of a start only after the disk was told, so that nothing under way is answered.
+/// Drops a half-started process only after the disk has seen the crash, so in-flight operations do not complete.
 fn drop_after<T>(left: T, told: impl FnOnce()) {
     told();
     drop(left);

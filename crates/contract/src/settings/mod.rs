@@ -26,9 +26,9 @@ pub const DAY: u64 = 24 * 3_600 * SECOND;
 pub struct Declaration {
     pub name: &'static str,
     pub kind: Kind,
-    /// In the words of the file.
+    /// Written as in the settings file.
     pub default: &'static str,
-    /// The flag and what stands for its value in the help, for the settings that have one.
+    /// The optional flag and its value placeholder.
     pub flag: Option<(&'static str, &'static str)>,
     pub meaning: &'static str,
 }
@@ -40,9 +40,9 @@ impl Declaration {
     }
 }
 
-/// A type that a setting's value becomes.
+/// A Rust type for a setting's value.
 pub trait FromValue {
-    /// `value` was read by the declaration's kind, which goes with the type.
+    /// Converts a parsed value. Panics if the declared kind does not match the type.
     fn from_value(value: Value) -> Self;
 }
 

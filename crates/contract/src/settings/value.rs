@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a setting may hold, and how its text is read and written.
+//! Parses and formats setting values.
 //!
-//! Owns: the kinds of settings with their ranges, units, and the messages for text that does not fit.
-//! Must not know: which settings there are, or where their text came from.
+//! Owns: the kinds of values, their ranges and units, and the errors for invalid text.
+//! Must not know: individual settings or their sources.
 //!
-//! Sizes and times carry a unit ("64MiB", "5s"): a bare number is refused, because nobody remembers whether it was seconds. Zero
-//! needs none.
+//! Sizes and times need a unit ("64MiB", "5s"), because a bare number is ambiguous. Only zero may omit the unit.
 
 use core::net::SocketAddr;
 use std::fmt;
 
-/// What a setting may hold.
+/// The type and range of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A size in bytes.
@@ -29,15 +28,15 @@ pub enum Kind {
     Choice(&'static [&'static str]),
     /// A host and a port to listen on.
     Address,
-    /// The same, or `off`.
+    /// An address, or `off`.
     AddressOrOff,
-    /// A host, or a host and a port, under which clients reach this node; empty means "as bound".
+    /// An advertised `host` or `host:port`. Empty means the bound address.
     Host,
     /// A file or directory.
     Path,
 }
 
-/// What a setting holds.
+/// A parsed value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     Number(u64),
@@ -49,7 +48,7 @@ pub enum Value {
 }
 
 impl Kind {
-    /// The unit, as a word for a table.
+    /// The unit's display name.
     pub fn unit(self) -> &'static str {
         match self {
             Kind::Size { .. } | Kind::SizeOrAuto { .. } => "size",
@@ -63,7 +62,7 @@ impl Kind {
         }
     }
 
-    /// What is allowed, for a person.
+    /// Describes the allowed values.
     pub fn range(self) -> String {
         match self {
             Kind::Size { min, max } => format!("{} to {}", Size(min), Size(max)),
@@ -80,10 +79,10 @@ impl Kind {
         }
     }
 
-    /// Reads a value.
+    /// Parses a value.
     ///
     /// # Errors
-    /// Why the text does not fit, as the rest of a sentence that begins with the setting's name.
+    /// The text is invalid. The message completes a sentence that starts with the setting's name.
     pub fn read(self, text: &str) -> Result<Value, String> {
         self.read_resolving(text, |_| Err("the host must be an IP address".to_owned()))
     }
@@ -133,7 +132,7 @@ impl Kind {
         }
     }
 
-    /// Writes a value the way it would be read.
+    /// Formats a value so that `read` accepts it.
     pub fn write(self, value: &Value) -> String {
         match (self, value) {
             (_, Value::Auto) => "auto".to_owned(),
@@ -196,10 +195,10 @@ fn read_address(text: &str, resolve: Resolve) -> Result<SocketAddr, String> {
     resolve(text).map_err(|why| format!("cannot be resolved: {text:?}: {why}"))
 }
 
-/// Splits `host` or `host:port`; an IPv6 address with a port stands in brackets.
+/// Splits `host` or `host:port`. An IPv6 address with a port needs brackets.
 ///
 /// # Errors
-/// The rest of a sentence.
+/// The text is invalid. The message completes a sentence that starts with the setting's name.
 pub fn read_host(text: &str) -> Result<(String, Option<u16>), String> {
     let wrong = || format!("must be a host or host:port under which clients reach this node, not {text:?}");
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {

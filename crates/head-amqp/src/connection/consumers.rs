@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A connection's consumers, as the kernel numbers them, and how much may be on its way to each.
+//! A connection's consumers by kernel id, and the byte credit of each.
 //!
-//! The kernel sends a consumer so many bytes, and more when they are given back. They are given back in halves of what it was allowed, once the
-//! client takes what it is sent: so a client that does not read holds a bounded part of memory, and one that does costs a command in
-//! hundreds of kilobytes. Each consumer may have as much as it came with; later ones of many less.
+//! The kernel delivers to a consumer until its credit is spent. The connection returns credit once half is used and the
+//! client is reading. A stalled client therefore pins bounded memory, and a fast client costs one command per several
+//! hundred kilobytes. Credit is fixed when a consumer starts; later consumers on a connection get less.
 
 use crate::session::ChannelKey;
 use kernel::subscription::ConsumerId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a consumer may be sent at least, before more is given back.
+/// The smallest credit that a consumer gets.
 const ROOM_BYTES_MIN: u64 = 16 * 1024;
 
 #[derive(Debug)]
@@ -17,18 +17,18 @@ struct Consumer {
     channel: ChannelKey,
     number: u64,
     room_bytes: u64,
-    /// Of it, what was sent and not given back.
+    /// Credit spent and not yet returned.
     used_bytes: u64,
 }
 
-/// See the module.
+/// Maps kernel consumer ids to channels and tracks byte credit.
 #[derive(Debug)]
 pub struct Consumers {
     by_id: BTreeMap<ConsumerId, Consumer>,
     ids: BTreeMap<(ChannelKey, u64), ConsumerId>,
     last: u64,
     output_bytes_max: u64,
-    /// Those who have used up half of their room.
+    /// Consumers that have spent at least half their credit.
     owed: BTreeSet<ConsumerId>,
 }
 
@@ -37,7 +37,7 @@ impl Consumers {
         Consumers { by_id: BTreeMap::new(), ids: BTreeMap::new(), last: 0, output_bytes_max, owed: BTreeSet::new() }
     }
 
-    /// What one that comes now may be sent.
+    /// The credit for the next new consumer.
     pub fn room_bytes(&self) -> u64 {
         (self.output_bytes_max / (4 + self.by_id.len() as u64)).max(ROOM_BYTES_MIN)
     }
@@ -58,7 +58,7 @@ impl Consumers {
         self.ids.get(&(channel, number)).copied()
     }
 
-    /// Whose it was.
+    /// Removes a consumer and returns its channel and number.
     pub fn remove(&mut self, id: ConsumerId) -> Option<(ChannelKey, u64)> {
         let Consumer { channel, number, .. } = self.by_id.remove(&id)?;
         self.ids.remove(&(channel, number));
@@ -66,7 +66,7 @@ impl Consumers {
         Some((channel, number))
     }
 
-    /// Those of a channel.
+    /// Removes and returns all consumers of a channel.
     pub fn remove_all(&mut self, channel: ChannelKey) -> Vec<ConsumerId> {
         let ids: Vec<ConsumerId> = self.ids.range((channel, 0)..=(channel, u64::MAX)).map(|(_, id)| *id).collect();
         for id in &ids {
@@ -75,7 +75,7 @@ impl Consumers {
         ids
     }
 
-    /// So much came for a consumer. `None`: it is gone.
+    /// Charges a delivery to a consumer's credit. `None` if the consumer is gone.
     pub fn take_room(&mut self, id: ConsumerId, bytes: u32) -> Option<(ChannelKey, u64)> {
         let consumer = self.by_id.get_mut(&id)?;
         consumer.used_bytes += u64::from(bytes);
@@ -85,7 +85,7 @@ impl Consumers {
         Some((consumer.channel, consumer.number))
     }
 
-    /// Gives back what was used, to those whose channel has room.
+    /// Returns spent credit for each consumer whose channel can take more output.
     pub fn give_back(&mut self, has_room: impl Fn(ChannelKey) -> bool, mut give: impl FnMut(ConsumerId, u64)) {
         let by_id = &mut self.by_id;
         self.owed.retain(|id| {

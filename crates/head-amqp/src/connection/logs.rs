@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Topics with partitions, to AMQP's clients: queues that keep what they are sent, as RabbitMQ's streams are. Kafka's clients make, write and read the same.
+//! Presents partitioned topics to AMQP clients as RabbitMQ streams. Kafka clients create, write and read the same
+//! topics.
 //!
-//! Owns: consumers of such, each with its own place in every partition. Must not know: queues.
+//! Owns: stream consumers, each with its own position in every partition.
+//! Must not know: queues.
 //!
 //! ```text
-//! basic.consume, no such queue but a topic -> find each partition's place -> consume-ok -> read -> deliver, up to the prefetch -> read ...
-//!                                                                             at the end: a watch wakes it
+//! basic.consume of a topic -> locate start offsets -> consume-ok -> read -> deliver up to the prefetch -> read ...
+//!                                                                   at the end of a partition: wait for a watch
 //! ```
-//! An acknowledgement, or its opposite, makes room for one more, and is nothing to the records. What was read and not delivered waits here: at most
-//! [`READS_MAX`] reads for each consumer, however many partitions there are; these take turns.
+//! An ack or nack frees one prefetch slot and leaves the record untouched. Undelivered records are buffered here. Each
+//! consumer has at most [`READS_MAX`] reads outstanding, and its partitions take turns.
 
 use super::{Asked, Connection};
 use crate::errors::{BadArgument, Refusal};
@@ -29,18 +31,18 @@ use model::batch::{self, Header, Records};
 use model::{Now, Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What one read brings at most (a larger batch comes whole).
+/// Size limit of one read. A larger batch still arrives whole.
 const READ_BYTES_MAX: u32 = 256 * 1024;
-/// How many partitions are read at a time.
+/// Concurrent partition reads per consumer.
 const READS_MAX: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Where it begins is being asked.
+    /// The lookup of the start offset is in flight.
     Unknown,
     Ready,
     Reading,
-    /// A watch is set.
+    /// Caught up; waiting for a watch to fire.
     AtEnd,
 }
 
@@ -65,38 +67,38 @@ struct Came {
 struct Reader {
     channel: ChannelKey,
     number: u64,
-    /// To be answered when all places are known.
+    /// The `basic.consume` to answer once all start offsets are known.
     asked: Option<Box<BasicConsume>>,
     prefetch: usize,
-    /// Deliveries that are out.
+    /// Number of unacknowledged deliveries.
     out: usize,
     places: Vec<Place>,
-    /// Whose turn it is to be read.
+    /// Index of the next partition to read, round-robin.
     turn: usize,
     waiting: VecDeque<Came>,
     waiting_bytes: usize,
 }
 
-/// See the module.
+/// The stream consumers of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Logs {
     readers: BTreeMap<ConsumerId, Reader>,
-    /// All that were ever read: leases of these are nothing to the kernel.
+    /// Every partition read so far. Leases on these partitions are synthetic and must not reach the kernel.
     partitions: BTreeSet<PartitionId>,
 }
 
 impl Logs {
-    /// What was read and waits for room.
+    /// Bytes read but not yet delivered.
     pub(super) fn waiting_bytes(&self) -> usize {
         self.readers.values().map(|reader| reader.waiting_bytes).sum()
     }
 }
 
 impl Connection {
-    /// Begins to consume from a topic.
+    /// Starts consuming from a topic.
     ///
     /// # Errors
-    /// As RabbitMQ refuses it for a stream.
+    /// RabbitMQ's errors for streams: `no_ack` is set, the prefetch is missing, or `x-stream-offset` is invalid.
     pub(super) fn read_log(
         &mut self,
         now: Now,
@@ -140,7 +142,7 @@ impl Connection {
         Ok(())
     }
 
-    /// True: it was one of these.
+    /// Removes a stream consumer. Returns false if `consumer` is not a stream consumer.
     pub(super) fn forget_log(&mut self, consumer: ConsumerId) -> bool {
         self.logs.readers.remove(&consumer).is_some()
     }
@@ -181,7 +183,7 @@ impl Connection {
                 place.state = if read.pieces.is_empty() { State::AtEnd } else { State::Ready };
                 reader.waiting_bytes += take(place, read, &mut reader.waiting);
             }
-            // Retention went over it; or it is told to begin where nothing is yet.
+            // Retention has deleted the offset, or the requested start lies beyond the end.
             Reply::Read(Err(ReadError::OutOfRange { start, high })) => {
                 place.next = place.next.clamp(start, high.max(start));
                 place.state = State::Ready;
@@ -191,7 +193,7 @@ impl Connection {
         self.read_on(consumer);
     }
 
-    /// A watch fired: there is more in a partition.
+    /// Resumes the consumers that were waiting at the end of `partition`.
     pub(super) fn log_grew(&mut self, partition: PartitionId) {
         let readers = self.logs.readers.iter_mut();
         let woken = readers.filter_map(|(consumer, reader)| {
@@ -205,7 +207,7 @@ impl Connection {
         woken.into_iter().for_each(|consumer| self.read_on(consumer));
     }
 
-    /// The topic is gone, or damaged, or may not be read: the client is told that its consumer is cancelled, or that it has none.
+    /// Cancels the consumer, or fails its pending `basic.consume`, because the topic is deleted, corrupt or forbidden.
     fn give_up(&mut self, now: Now, consumer: ConsumerId, reply: &Reply) {
         let Some(reader) = self.logs.readers.remove(&consumer) else { return };
         self.consumers.remove(consumer);
@@ -222,7 +224,7 @@ impl Connection {
         }
     }
 
-    /// Takes out what is a log's: each makes room for one more.
+    /// Removes stream leases from `leases`. Each frees one prefetch slot.
     pub(super) fn take_back(&mut self, leases: &mut Vec<Lease>) {
         if self.logs.partitions.is_empty() {
             return;
@@ -241,7 +243,7 @@ impl Connection {
         settled.into_iter().for_each(|consumer| self.read_on(consumer));
     }
 
-    /// There may be room for what waits.
+    /// Retries delivery for every consumer with buffered records.
     pub(super) fn read_all_on(&mut self) {
         if self.logs.readers.is_empty() {
             return;
@@ -251,7 +253,7 @@ impl Connection {
         waiting.into_iter().for_each(|consumer| self.read_on(consumer));
     }
 
-    /// Delivers what there is room for, and reads more when all is delivered.
+    /// Delivers buffered records within the limits, and reads more once the buffer is empty.
     fn read_on(&mut self, consumer: ConsumerId) {
         while let Some(reader) = self.logs.readers.get_mut(&consumer) {
             let has_room = reader.out < reader.prefetch && self.session.has_room(reader.channel);
@@ -310,7 +312,7 @@ impl Connection {
     }
 }
 
-/// Where a consumer begins: at what is found, or so many records before it, or exactly there if that is not before what is found.
+/// A start position: `before` records ahead of the located offset, or the later of `exactly` and the located offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct From {
     by: LocateBy,
@@ -321,7 +323,7 @@ pub(super) struct From {
     since_ms: Option<i64>,
 }
 
-/// `x-stream-offset`: `first`, `last`, `next`, a number, a time, or an age such as `2h`.
+/// Parses `x-stream-offset`: `first`, `last`, `next`, an offset, a timestamp, or an age such as `2h`.
 fn place(now: Now, argument: Option<Value>) -> Result<From, BadArgument> {
     let at = |by| From { by, before: 0, exactly: None, since_ms: None };
     let since = |ms| From { since_ms: Some(ms), ..at(LocateBy::End) };
@@ -345,7 +347,7 @@ fn place(now: Now, argument: Option<Value>) -> Result<From, BadArgument> {
     })
 }
 
-/// Takes the records out of what was read, from the place on. How many bytes that are.
+/// Buffers the records of `read` from the partition's next offset on. Returns the bytes buffered.
 fn take(place: &mut Place, read: ReadReply, waiting: &mut VecDeque<Came>) -> usize {
     let mut bytes = 0;
     for mut piece in read.pieces {

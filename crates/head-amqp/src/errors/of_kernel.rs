@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the kernel refuses, in RabbitMQ's words: one match, with an arm for everything that it can refuse.
+//! Maps kernel errors exhaustively to RabbitMQ's errors.
 
 use super::{Kind, Object, Refusal};
 use crate::wire::ShortString;
@@ -9,15 +9,15 @@ use kernel::queue::{Denied, QueueError};
 use kernel::routing::BindError;
 use std::sync::Arc;
 
-/// What was asked about, for the words of its refusal.
+/// The names from a request that its error text may mention.
 #[derive(Clone, Debug, Default)]
 pub struct About {
     pub vhost: ShortString,
     pub user: ShortString,
-    /// Of a binding, its source.
+    /// For a binding, the source exchange.
     pub exchange: ShortString,
     pub queue: ShortString,
-    /// Of a binding between exchanges: where it leads.
+    /// The destination of an exchange-to-exchange binding.
     pub destination: ShortString,
     pub routing_key: ShortString,
 }
@@ -35,13 +35,13 @@ impl About {
         self.object(Kind::Exchange, &self.exchange)
     }
 
-    /// The queue, if it was about one.
+    /// The queue if the request named one, otherwise the exchange.
     fn subject(&self) -> Box<Object> {
         if self.queue.is_empty() { self.exchange() } else { self.queue() }
     }
 }
 
-/// See the module.
+/// Maps a queue error to the error that the client sees.
 pub fn of_kernel(error: QueueError, about: &About) -> Refusal {
     match error {
         QueueError::NoTopic => Refusal::None { object: about.exchange() },
@@ -75,7 +75,7 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
         PublishError::Overloaded { retry_after_ms } => QueueError::Overloaded { retry_after_ms: Some(retry_after_ms) },
         PublishError::StorageFull => QueueError::StorageFull,
         PublishError::LogFailed => QueueError::LogFailed,
-        // Of numbered and of transactional batches, and of epochs: none is sent.
+        // This head sends no sequence numbers, transactional batches or epochs.
         PublishError::Epoch(_)
         | PublishError::OutOfSequence { .. }
         | PublishError::DuplicateForgotten
@@ -88,7 +88,7 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
     })
 }
 
-/// Why a topic with partitions is not made, as a stream.
+/// Maps a failure to create a stream's topic.
 pub fn of_declare(error: DeclareError, about: &About) -> Refusal {
     let denied = |name: Arc<str>| QueueError::Denied { what: Denied::Queue { name, action: Action::Create } };
     of_kernel(
@@ -101,7 +101,7 @@ pub fn of_declare(error: DeclareError, about: &About) -> Refusal {
             }
             DeclareError::StorageFull => QueueError::StorageFull,
             DeclareError::LogFailed => QueueError::LogFailed,
-            // Who finds it there compares it, and one partition is no bound.
+            // The caller handles `Exists` by comparing settings, and one partition is always a valid count.
             DeclareError::Exists | DeclareError::PartitionCount { .. } => {
                 return Refusal::Internal { what: "the stream cannot be created" };
             }
@@ -111,7 +111,7 @@ pub fn of_declare(error: DeclareError, about: &About) -> Refusal {
     )
 }
 
-/// Why one is not removed.
+/// Maps a failure to delete a stream's topic.
 pub fn of_delete(error: DeleteError, name: &ShortString) -> QueueError {
     match error {
         DeleteError::NotFound => QueueError::NoTopic,
@@ -142,7 +142,7 @@ fn unbound(error: BindError, about: &About) -> Refusal {
 
 fn denied(what: &Denied, about: &About) -> Refusal {
     let user = about.user.clone();
-    // The exchange without a name has one where permissions are told.
+    // Permission errors call the default exchange `amq.default`.
     let exchange = |name: &str| match name {
         "" => about.object(Kind::Exchange, &"amq.default".into()),
         name => about.object(Kind::Exchange, &name.into()),

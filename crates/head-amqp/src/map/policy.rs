@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Policies: what operators say of a vhost's queues and exchanges by their names, besides what these are declared with.
+//! Policies: settings that operators apply to a vhost's queues and exchanges by name pattern.
 //!
-//! Owns: which settings there are, which policy counts for whom, what a declaration and a policy make together. Must not know: where policies are
-//! kept, when they change.
+//! Owns: the valid policy keys, the choice of policy for an object, and merging policies with declared arguments.
+//! Must not know: where policies are stored or when they change.
 //!
-//! Of several policies that match, the one with the highest priority counts, alone; and beside it one of those that operators set to keep limits. Of a limit
-//! that several state the least counts, of everything else what the queue was declared with, then the policy. A setting is an argument of queues without its
-//! `x-`: here it has it.
+//! The matching policy with the highest priority applies, together with the best matching operator policy. For a limit,
+//! the lowest value wins. For any other key, the declared argument wins over the policy. A policy key is a queue
+//! argument without `x-`; this module stores keys with the prefix.
 //!
 //! Source: RabbitMQ's guide on policies, and its public source.
 
@@ -19,7 +19,7 @@ use kernel::command::TopicSettings;
 use kernel::queue::{QueueSettings, RoutedTopicSettings};
 use std::sync::Arc;
 
-/// Of these the least counts. They are what a policy of the operators' kind may set.
+/// Arguments where the lowest value wins. An operator policy may set only these arguments.
 const LIMITS: [&str; 7] = [
     "x-message-ttl",
     "x-expires",
@@ -30,10 +30,11 @@ const LIMITS: [&str; 7] = [
     "x-delivery-limit",
 ];
 
-/// RabbitMQ before 4 mirrored queues by these. They come with its definitions, and have no effect, as there.
+/// Prefix of RabbitMQ 3's mirroring keys. Exported definitions contain these keys; they have no effect, as in RabbitMQ
+/// 4.
 const MIRRORS: &str = "ha-";
 
-/// Which objects a policy is about.
+/// The kinds of object that a policy covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AppliesTo {
     All,
@@ -52,11 +53,11 @@ pub struct WrittenPolicy<'a> {
     pub applies_to: &'a str,
     pub priority: i64,
     pub definition: Table,
-    /// It keeps limits, beside another policy.
+    /// True for an operator policy, which caps limits on top of a regular policy.
     pub is_operators: bool,
 }
 
-/// See the module.
+/// A validated policy with a compiled pattern.
 #[derive(Clone, Debug)]
 pub struct Policy {
     pub name: Arc<str>,
@@ -64,13 +65,13 @@ pub struct Policy {
     applies_to: AppliesTo,
     priority: i64,
     is_operators: bool,
-    /// By the names of arguments.
+    /// The definition, keyed by argument names (with `x-`).
     settings: Table,
 }
 
 impl Policy {
     /// # Errors
-    /// What is wrong with it, for people.
+    /// A human-readable reason why the policy is invalid.
     pub fn read(written: &WrittenPolicy<'_>) -> Result<Policy, String> {
         let WrittenPolicy { name, pattern, applies_to, priority, definition, is_operators } = written;
         let applies_to = match *applies_to {
@@ -83,7 +84,7 @@ impl Policy {
             other => return Err(format!("a policy applies to queues, exchanges or all, and not to {other:?}")),
         };
         let pattern = match *pattern {
-            // Where rights are granted, this is how to grant none.
+            // An empty pattern matches nothing in a permission, but everything in a policy.
             "" => Pattern::Any,
             pattern => Pattern::expression(pattern).map_err(|error| format!("the pattern cannot be used: {error}"))?,
         };
@@ -115,16 +116,16 @@ const ALTERNATE: &str = "alternate-exchange";
 fn check(argument: &str, value: &Value) -> Result<(), BadArgument> {
     match argument {
         _ if argument.starts_with(MIRRORS) => Ok(()),
-        // Where they go may be said elsewhere.
+        // The dead-letter exchange may come from the queue's own arguments.
         ALTERNATE | "x-dead-letter-routing-key" => queue::text(value, &Table::EMPTY),
         "x-consumer-timeout" | "x-target-group-size" => queue::positive(value, &Table::EMPTY),
-        // They are the declaration's alone.
+        // Only a declaration can set these arguments.
         "x-queue-type" | "x-max-priority" | "x-single-active-consumer" => Err(BadArgument::Word("not_by_policy")),
         _ => queue::check(argument, value),
     }
 }
 
-/// What applies to one object.
+/// The policy and the operator policy that apply to one object.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Applied<'a> {
     pub policy: Option<&'a Policy>,
@@ -137,12 +138,12 @@ impl Applied<'_> {
         merged(&settings(self.policy), &settings(self.operators))
     }
 
-    /// The arguments that something was declared with, and what follows from policies.
+    /// The effective arguments: `declared` merged with both policies.
     pub fn arguments(&self, declared: &Table) -> Table {
         merged(declared, &self.settings())
     }
 
-    /// The policies' settings together, by the names that operators know.
+    /// The merged definition of both policies, with keys as operators write them.
     pub fn definition(&self) -> Table {
         let settings = self.settings();
         let named = |writer: TableWriter, (name, value): (ShortString, Value)| {
@@ -153,17 +154,17 @@ impl Applied<'_> {
     }
 }
 
-/// What the first says, and the second where the first says nothing, or has a higher limit.
+/// Merges two tables. `first` wins, unless `second` has a lower value for a limit.
 fn merged(first: &Table, second: &Table) -> Table {
     if first.is_empty() || second.is_empty() {
         return if second.is_empty() { first.clone() } else { second.clone() };
     }
     let limit = |of: &Table, name: &str| {
         let limit = of.get(name).filter(|_| LIMITS.contains(&name)).and_then(|value| value.as_integer());
-        // Below 0: none.
+        // A negative limit means unlimited.
         limit.map(|limit| u64::try_from(limit).unwrap_or(u64::MAX))
     };
-    // What operators write is text: another name is none of theirs.
+    // Policy keys are UTF-8, so any other name cannot collide.
     let name_of = |name| std::str::from_utf8(name).unwrap_or_default();
     let is_lower =
         |name: &str| limit(second, name).zip(limit(first, name)).is_some_and(|(second, first)| second < first);
@@ -176,12 +177,12 @@ fn merged(first: &Table, second: &Table) -> Table {
     added.fold(writer, |writer, field| writer.raw(&field)).table()
 }
 
-/// What operators have said of a vhost.
+/// A vhost's policies and default queue type.
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
-    /// Of queues that are to stay and for which their client names none. Empty: classic.
+    /// The type of durable queues declared without `x-queue-type`. Empty means classic.
     pub queue_type: ShortString,
-    /// Those that weigh more first.
+    /// Highest priority first.
     policies: Vec<Policy>,
 }
 
@@ -205,9 +206,9 @@ impl Policies {
         Applied { policy: first(false), operators: first(true) }
     }
 
-    /// What applies to a queue, a stream among them.
+    /// The policies for a queue or stream.
     pub fn of_queue(&self, name: &[u8], queue_type: QueueType) -> Applied<'_> {
-        // A channel's own place for answers is no queue to operators.
+        // Policies never apply to direct reply-to queues.
         if name.starts_with(REPLY_TO.as_bytes()) {
             return Applied::default();
         }
@@ -222,10 +223,10 @@ impl Policies {
         self.applied(name, |applies_to| matches!(applies_to, AppliesTo::All | AppliesTo::Exchanges))
     }
 
-    /// A queue's settings as they are to be by now. `None`: as they are.
+    /// A queue's settings under the current policies. `None` if unchanged.
     pub fn renewed_queue(&self, name: &str, settings: &QueueSettings) -> Option<QueueSettings> {
         let (queue_type, declared) = queue::declared(settings);
-        // Another head made it.
+        // Another head created the queue.
         if declared.is_empty() {
             return None;
         }
@@ -234,7 +235,7 @@ impl Policies {
         (renewed != *settings).then_some(renewed)
     }
 
-    /// The same of a stream. What Kafka's tools have changed of how much is kept stands where no policy applies.
+    /// A stream's settings under the current policies. Retention set with Kafka's tools stays where no policy applies.
     pub fn renewed_stream(&self, name: &str, settings: &TopicSettings) -> Option<TopicSettings> {
         if !settings.is_queue {
             return None;
@@ -243,7 +244,7 @@ impl Policies {
         (renewed != *settings).then_some(renewed)
     }
 
-    /// The same of an exchange.
+    /// An exchange's settings under the current policies. `None` if unchanged.
     pub fn renewed_exchange(&self, name: &str, settings: &RoutedTopicSettings) -> Option<RoutedTopicSettings> {
         let (_, declared) = super::exchange_stored(settings);
         let alternate = super::alternate(&self.of_exchange(name.as_bytes()).arguments(&declared)).ok()?;

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a queue is declared with: its arguments checked as its type has them, made into the kernel's settings, and compared with
-//! those of one that is there.
+//! Queue declarations: validates arguments, converts them to kernel settings, and compares them with an existing queue.
 //!
-//! Owns: which arguments mean something for which type, and in which order they are complained about: type, then values, then those
-//! that belong to another type, then properties. Arguments that nobody knows are kept, and are never a difference.
+//! Owns: the arguments of each queue type, and the order of validation: type, values, arguments of other types,
+//! properties. Unknown arguments are stored but never compared.
 //!
-//! Source: RabbitMQ 4's behaviour, seen (`testdata/rabbitmq-4.0.5.txt`) or read in its public source.
+//! Source: RabbitMQ 4's recorded behaviour (`testdata/rabbitmq-4.0.5.txt`) and its public source.
 
 use super::policy::{Applied, Policies};
 use crate::errors::{BadArgument, Compared, Object, QueueType, Refusal};
@@ -19,9 +18,9 @@ use model::limits::BATCH_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How often a quorum queue hands out a record that fails, if nothing else is said.
+/// Default delivery limit of a quorum queue.
 const DELIVERY_LIMIT: u32 = 20;
-/// How long a delivery may be out, if nothing else is said: RabbitMQ's 30 minutes.
+/// Default acknowledgement timeout: RabbitMQ's 30 minutes.
 const CONSUMER_TIMEOUT_MS: u64 = 30 * 60 * 1000;
 
 const CLASSIC: u8 = 1;
@@ -30,7 +29,7 @@ const STREAM: u8 = 4;
 
 type Check = fn(&Value, &Table) -> Result<(), BadArgument>;
 
-/// Name, for which types, and what it may be.
+/// Each known argument: name, queue types, validator.
 static KNOWN: [(&str, u8, Check); 23] = [
     ("x-expires", CLASSIC | QUORUM, expires),
     ("x-message-ttl", CLASSIC | QUORUM, not_negative),
@@ -63,10 +62,10 @@ static KNOWN: [(&str, u8, Check); 23] = [
     ("x-queue-master-locator", CLASSIC, text),
 ];
 
-/// May the argument be so, whatever the others are?
+/// Validates one argument in isolation.
 ///
 /// # Errors
-/// Why not; or there is none of that name.
+/// The value is invalid, or the argument is unknown.
 pub(super) fn check(argument: &str, value: &Value) -> Result<(), BadArgument> {
     match KNOWN.iter().find(|(name, ..)| *name == argument) {
         Some((_, _, check)) => check(value, &Table::EMPTY),
@@ -138,7 +137,7 @@ fn max_age(value: &Value, arguments: &Table) -> Result<(), BadArgument> {
     }
 }
 
-/// `7D`: a number, not 0, and a year, month, day, hour, minute or second.
+/// Parses an age such as `7D`: a positive number, then `Y`, `M`, `D`, `h`, `m` or `s`.
 pub fn age_ms(age: &[u8]) -> Option<u64> {
     let (unit, digits) = age.split_last()?;
     let unit_s = match unit {
@@ -163,10 +162,10 @@ fn bit(queue_type: QueueType) -> u8 {
     }
 }
 
-/// The type that is asked for.
+/// The requested queue type.
 ///
 /// # Errors
-/// There is none of that name.
+/// The type is unknown.
 pub fn queue_type(arguments: &Table) -> Result<QueueType, BadArgument> {
     match arguments.get("x-queue-type") {
         None => Ok(QueueType::Classic),
@@ -188,7 +187,7 @@ pub fn type_name(queue_type: QueueType) -> &'static str {
     }
 }
 
-/// What a declaration makes.
+/// The settings that a declaration produces.
 #[derive(Debug)]
 pub enum Made {
     Queue(QueueSettings),
@@ -196,10 +195,10 @@ pub enum Made {
     Log(TopicSettings),
 }
 
-/// A queue as it is to be made.
+/// The settings for a new queue or stream.
 ///
 /// # Errors
-/// What of its declaration cannot be.
+/// The first invalid argument or property.
 pub fn settings(
     declare: &QueueDeclare,
     queue: &Object,
@@ -253,10 +252,10 @@ pub fn settings(
     made(&with_type(arguments, queue_type), queue_type, &applied, (life, declare.auto_delete)).map(Made::Queue)
 }
 
-/// A queue that was declared with these arguments, which were found good, and what policies say of it.
+/// Builds queue settings from validated arguments and the policies that apply.
 ///
 /// # Errors
-/// The name of its dead letters' exchange is none.
+/// The dead-letter exchange's name is not UTF-8.
 pub(super) fn made(
     declared: &Table,
     queue_type: QueueType,
@@ -279,7 +278,7 @@ pub(super) fn made(
     let is_quorum = queue_type == QueueType::Quorum;
     let single_active = arguments.get("x-single-active-consumer") == Some(Value::Bool(true));
     let failures_max = match arguments.get("x-delivery-limit").and_then(|value| value.as_integer()) {
-        // Below 0: as often as need be.
+        // A negative limit means unlimited.
         Some(limit) => u32::try_from(limit).ok(),
         None => Some(DELIVERY_LIMIT),
     };
@@ -315,7 +314,7 @@ pub(super) fn made(
     })
 }
 
-/// How much of a stream is kept: all of it, if nothing else is said.
+/// A stream's retention. `None` means unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Kept {
     age_ms: Option<u64>,
@@ -332,8 +331,8 @@ impl Kept {
         Kept { age_ms, bytes: bytes.and_then(|bytes| u64::try_from(bytes).ok()) }
     }
 
-    /// What a stream was declared with. Where a policy says less, it stands among the settings by names that Kafka's tools do not know; where none does, what
-    /// is kept is what was declared, or what these tools have made of it since.
+    /// The declared retention. While a policy lowers it, the declared values are stored under names that Kafka's tools
+    /// ignore. Otherwise the current retention counts, including changes made with those tools.
     fn declared(settings: &TopicSettings) -> Kept {
         let [age_ms, bytes] = DECLARED.map(|name| settings.stored.iter().find(|(known, _)| **known == *name));
         match age_ms.zip(bytes) {
@@ -342,13 +341,13 @@ impl Kept {
         }
     }
 
-    /// The least of both.
+    /// The lower of each limit.
     fn within(self, other: Kept) -> Kept {
         let least = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
         Kept { age_ms: least(self.age_ms, other.age_ms), bytes: least(self.bytes, other.bytes) }
     }
 
-    /// As Kafka's tools list and change it.
+    /// The values in the format of Kafka's topic configs.
     fn told(self) -> [Arc<str>; 2] {
         [self.age_ms, self.bytes].map(|kept| kept.map_or("-1".into(), |kept| kept.to_string().into()))
     }
@@ -369,7 +368,7 @@ fn log_settings(declared: Kept, applied: &Applied<'_>) -> TopicSettings {
     kept(&settings, declared, applied)
 }
 
-/// The settings of a stream that keeps what it was declared with and policies allow.
+/// A stream's settings with the declared retention, capped by policies.
 fn kept(settings: &TopicSettings, declared: Kept, applied: &Applied<'_>) -> TopicSettings {
     let kept = declared.within(Kept::of(&applied.settings()));
     let mut stored: BTreeMap<Arc<str>, Arc<str>> = settings.stored.iter().cloned().collect();
@@ -382,12 +381,12 @@ fn kept(settings: &TopicSettings, declared: Kept, applied: &Applied<'_>) -> Topi
     TopicSettings { retention_ms, retention_bytes, stored: stored.into_iter().collect(), ..settings.clone() }
 }
 
-/// A stream's settings as policies have them by now.
+/// A stream's settings under the current policies.
 pub(super) fn renewed_log(settings: &TopicSettings, applied: &Applied<'_>) -> TopicSettings {
     kept(settings, Kept::declared(settings), applied)
 }
 
-/// What a topic was declared with as a stream, if it was: with its age in seconds.
+/// A stream's declared arguments, with the age in seconds. `None` if the topic is not a stream.
 pub fn log_arguments(settings: &TopicSettings) -> Option<Table> {
     if !settings.is_queue {
         return None;
@@ -403,10 +402,10 @@ pub fn log_arguments(settings: &TopicSettings) -> Option<Table> {
     Some(arguments.table())
 }
 
-/// Is a topic the stream that is declared?
+/// Checks that an existing topic is equivalent to a stream declaration.
 ///
 /// # Errors
-/// How it differs.
+/// The first difference.
 pub fn compare_log(settings: &TopicSettings, declare: &QueueDeclare, queue: &Object) -> Result<(), Refusal> {
     let (received, current) = (Kept::of(&declare.arguments), Kept::declared(settings));
     let told = |kept: Option<u64>, unit: &str| match kept {
@@ -428,7 +427,7 @@ pub fn compare_log(settings: &TopicSettings, declare: &QueueDeclare, queue: &Obj
     }
 }
 
-/// The arguments, their type among them: what a queue is compared by.
+/// The arguments with an explicit `x-queue-type`, ready for comparison.
 fn with_type(arguments: &Table, queue_type: QueueType) -> Table {
     if matches!(arguments.get("x-queue-type"), Some(Value::String(name)) if &name[..] != b"undefined") {
         return arguments.clone();
@@ -440,7 +439,7 @@ fn with_type(arguments: &Table, queue_type: QueueType) -> Table {
     writer.table()
 }
 
-/// The arguments and one more.
+/// A copy of `arguments` with one string field prepended.
 pub fn with_argument(arguments: &Table, name: &str, value: &ShortString) -> Table {
     TableWriter::new().field(name, &Value::String(value.bytes())).fields(arguments.as_bytes()).table()
 }
@@ -451,7 +450,7 @@ pub fn declared(settings: &QueueSettings) -> (QueueType, Table) {
     (queue_type(&arguments).unwrap_or(QueueType::Classic), arguments)
 }
 
-/// Is a queue what is declared? Looked at in RabbitMQ's order, exclusivity first.
+/// Checks that an existing queue is equivalent to a declaration, in RabbitMQ's order: exclusivity first.
 ///
 /// # Errors
 /// The first difference.
@@ -485,7 +484,7 @@ pub fn compare(
     if received == current {
         return Ok(());
     }
-    // The type first: what belongs to another is no difference worth telling.
+    // Compare the type first, and ignore the arguments of other types.
     let own = KNOWN.iter().filter(|(_, types, _)| types & bit(current_type) != 0);
     let names = std::iter::once("x-queue-type").chain(own.map(|(name, ..)| *name));
     for argument in names {
@@ -496,12 +495,12 @@ pub fn compare(
     Ok(())
 }
 
-/// A yes or no, as texts tell it.
+/// A boolean as error texts show it.
 pub fn flag(value: bool) -> Compared {
     Compared::Property(value.to_string())
 }
 
-/// How two arguments differ, if they do: numbers by their value, whatever their width.
+/// Both sides of a mismatch, or `None` if the arguments are equal. Integers compare by value, whatever their width.
 pub fn differs(received: Option<Value>, current: Option<Value>) -> Option<(Compared, Compared)> {
     match (received, current) {
         (None, None) => None,

@@ -1,23 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Messages and records. A message of AMQP is one record, readable by Kafka's clients, and comes back byte for byte; a record of another
-//! protocol's producer is a message as sensible as it can be.
+//! Converts messages to records and back. An AMQP message becomes one record that Kafka clients can read, and
+//! round-trips byte for byte. A record from another protocol becomes the closest equivalent message.
 //!
 //! ```text
-//! AMQP                       record
-//! routing key                key; where the header `x-key` says another: that, and the routing key is the header `subject`
-//! body                       value
-//! properties but two         headers named as the specification names them, with dashes: `content-type`, `correlation-id` ...
-//! timestamp                  the header `timestamp`, and the record's time (otherwise that is when it came)
-//! headers                    headers of the same names, in their order, between `content-encoding` and `correlation-id`
-//! the rest                   the header `amqp`, which is the first
+//! AMQP               record
+//! routing key        key; a different `x-key` header becomes the key, and the routing key moves to header `subject`
+//! body               value
+//! most properties    headers with the specification's names: `content-type`, `correlation-id` ...
+//! timestamp          header `timestamp`, and the record's time (default: the arrival time)
+//! headers            headers of the same names, in order, between `content-encoding` and `correlation-id`
+//! the rest           header `amqp`, always first
 //! ```
-//! A header's value is its bytes as AMQP writes them, without type and length: texts are texts, numbers big-endian. What is needed to
-//! put the types back stands in `amqp`: `flags u16 | delivery mode u8 if flagged | priority u8 if flagged | exchange short string | a tag u8 for
-//! each field of the headers`. The flags are those of the properties, which leave the lowest two free; the lowest says that `subject`
-//! follows as the second header.
+//! A header's value is its AMQP encoding without type and length: plain text, big-endian numbers. The `amqp` header
+//! restores the types:
 //!
-//! That header is believed of records that came through this head only. What others wrote under these names is read where it does no harm:
-//! a `user-id` that nobody has checked stays a plain header.
+//! ```text
+//! flags u16 | delivery mode u8 if flagged | priority u8 if flagged | exchange short string | one tag u8 per header
+//! ```
+//! The flags are the property flags, whose two lowest bits are unused. Bit 0 means that `subject` is the second header.
+//!
+//! The `amqp` header is trusted only in records that this head wrote. Other records' headers become properties only
+//! where harmless: an unverified `user-id` stays a plain header.
 
 use super::put_short;
 use crate::errors::Refusal;
@@ -31,14 +34,14 @@ use model::batch::{self, Builder, Record};
 use model::{Now, Offset};
 use std::sync::Arc;
 
-/// The header that puts a message together again.
+/// The header that holds the data to rebuild the message.
 const AMQP: &[u8] = b"amqp";
 const SUBJECT: &[u8] = b"subject";
 
-/// In the flags of [`AMQP`]: `subject` follows.
+/// Flag in [`AMQP`]: the `subject` header follows.
 const HAS_SUBJECT: u16 = 1;
 
-/// The bits of the properties' flags that are not like the others.
+/// Flag bits of the properties that need special handling.
 const HEADERS: u16 = 13;
 const DELIVERY_MODE: u16 = 12;
 const PRIORITY: u16 = 11;
@@ -46,11 +49,11 @@ const EXPIRATION: u16 = 8;
 const TIMESTAMP: u16 = 6;
 const USER_ID: u16 = 4;
 
-/// The highest and the lowest property.
+/// The highest and lowest property bits.
 const FIRST: u16 = 15;
 const LAST: u16 = 2;
 
-/// What a record's header is called that holds a property.
+/// The name of the record header that holds a property.
 fn name(flag: u16) -> &'static [u8] {
     match flag {
         15 => b"content-type",
@@ -71,19 +74,19 @@ fn has(flags: u16, flag: u16) -> bool {
     flags & (1 << flag) != 0
 }
 
-/// Most bytes and records of a batch that several publishes share.
+/// Limits of a batch that combines several publishes.
 const SHARED_BYTES_MAX: usize = 64 * 1024;
 const SHARED_RECORDS_MAX: i32 = 256;
 
-/// Makes routes of publishes: those that follow each other to the same place are one. Keeps its buffers.
+/// Batches consecutive publishes with the same routing into one route. Reuses its buffers.
 #[derive(Debug, Default)]
 pub struct Writer {
     headers: Vec<u8>,
     tags: Vec<u8>,
-    /// The exchange that was published to last: most publishes go where the one before went.
+    /// Cache of the last exchange name, which most publishes repeat.
     exchange: Option<(ShortString, Arc<str>)>,
     open: Option<Open>,
-    /// Of the last batch: a guess at the next one's.
+    /// Size of the last batch, used to preallocate the next.
     batch_bytes: usize,
 }
 
@@ -94,7 +97,7 @@ struct Open {
     records: Builder,
 }
 
-/// Where a message goes, and how it is treated.
+/// The routing and delivery options that all records of a batch share.
 #[derive(Debug, PartialEq)]
 struct Way {
     topic: Arc<str>,
@@ -105,7 +108,7 @@ struct Way {
     delay_ms: Option<u64>,
 }
 
-/// What routing needs of the headers, found in one pass.
+/// The headers that affect routing, collected in one pass.
 #[derive(Default)]
 struct Found {
     more_keys: Vec<Bytes>,
@@ -114,11 +117,11 @@ struct Found {
 }
 
 impl Writer {
-    /// Adds a publish to the open route. False: it does not go with what is there, which is to be taken first ([`Writer::finish`]).
-    /// `reply_to` stands in for that property.
+    /// Adds a publish to the open route. Returns false if the publish does not fit; call [`Writer::finish`] and retry.
+    /// `reply_to` overrides the property of that name.
     ///
     /// # Errors
-    /// The exchange's name is no text: there is none such.
+    /// The exchange's name is not UTF-8.
     pub fn put(&mut self, now: Now, publish: &Publish, reply_to: Option<&ShortString>) -> Result<bool, Refusal> {
         let Publish { method, properties, .. } = publish;
         let topic = self.exchange(&method.exchange)?;
@@ -155,7 +158,7 @@ impl Writer {
         Ok(true)
     }
 
-    /// What was put together.
+    /// Closes and returns the open route.
     pub fn finish(&mut self) -> Option<Route> {
         let Open { way, records } = self.open.take()?;
         let Way { topic, keys, attributes, priority, ttl_ms, delay_ms } = way;
@@ -171,7 +174,7 @@ impl Writer {
             return Ok(name.clone());
         }
         let name = super::name(exchange)?;
-        // A copy: what came in with it should not be kept for it.
+        // Copy the name: a slice would pin the whole input buffer.
         self.exchange = Some((ShortString::clipped(&name), name.clone()));
         Ok(name)
     }
@@ -188,7 +191,7 @@ impl Writer {
             b"CC" => add_keys(field.value),
             b"BCC" => {
                 add_keys(field.value);
-                // Blind: nobody is told.
+                // Consumers must not see `BCC`.
                 return;
             }
             b"x-key" if matches!(field.tag, b'S' | b'x') => found.record_key = Some(headers.slice_ref(field.value)),
@@ -273,7 +276,7 @@ impl Writer {
     }
 }
 
-/// What may be asked for besides the keys.
+/// The properties that an exchange may route by, besides the keys.
 fn attributes(properties: &Properties) -> Option<Box<Attributes>> {
     let Properties { headers, message_id, correlation_id, timestamp, .. } = properties;
     let has_headers = headers.as_ref().is_some_and(|headers| !headers.is_empty());
@@ -300,8 +303,7 @@ pub struct Message {
     pub content: Content,
 }
 
-/// Makes a message of what a queue delivers. `out` is a buffer that is written into, and may be kept for the next. `None`: the record cannot
-/// be read.
+/// Converts a queue's delivery to a message. `out` is a reusable scratch buffer. `None` if the record is malformed.
 pub fn message(delivery: &Delivery, out: &mut BytesMut) -> Option<Message> {
     message_with(Additions { delivery, offset: None, expiration: None }, out)
 }
@@ -331,7 +333,7 @@ fn message_with(additions: Additions<'_>, out: &mut BytesMut) -> Option<Message>
     Some(Message { exchange, routing_key, content: Content { properties, body } })
 }
 
-/// Puts the properties together as they came, but for what the queues have to add. `None`: it is no such record.
+/// Rebuilds the original properties, plus the broker's headers. `None` if the record lacks this head's layout.
 fn own(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) -> Option<(ShortString, ShortString)> {
     let delivery = additions.delivery;
     let mut headers = record.headers();
@@ -352,7 +354,7 @@ fn own(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) -> Opt
         if flag == HEADERS && (has(flags, HEADERS) || additions(None).is_any()) {
             let is_written = has(flags, HEADERS);
             flags |= 1 << HEADERS;
-            // The time to live stands behind the headers, and is wanted in them.
+            // `x-death` needs the expiration, which is stored after the headers.
             if delivery.deaths.is_some() && has(flags, EXPIRATION) {
                 let between = tags.len() + usize::from(has(flags, 10)) + usize::from(has(flags, 9));
                 expiration = headers.clone().nth(between).and_then(|(_, value)| value);
@@ -379,7 +381,7 @@ fn own(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) -> Opt
             PRIORITY => out.put_u8(priority),
             TIMESTAMP => out.put_slice(headers.next()?.1?.first_chunk::<8>()?),
             EXPIRATION if delivery.deaths.is_some() => {
-                // It died of it, or should not die again.
+                // A dead letter loses its expiration, so that it does not expire again.
                 headers.next()?;
                 flags &= !(1 << EXPIRATION);
             }
@@ -387,7 +389,7 @@ fn own(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) -> Opt
         }
     }
     out[at..at + 2].copy_from_slice(&flags.to_be_bytes());
-    // Slices of the record, which is there as long as its body is.
+    // Slicing pins nothing extra: the body already keeps the record alive.
     let text =
         |text: &[u8]| ShortString::new(if text.is_empty() { Bytes::new() } else { delivery.record.slice_ref(text) });
     Some((text(exchange)?, text(key.unwrap_or_default())?))
@@ -402,7 +404,7 @@ fn put_table(out: &mut BytesMut, put: impl FnOnce(&mut BytesMut) -> Option<()>) 
     Some(())
 }
 
-/// A record that came by another protocol: its headers, and what of them AMQP has a place for.
+/// Converts a record from another protocol. Well-known headers become properties.
 fn foreign(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) -> (ShortString, ShortString) {
     let short = |value: &[u8]| {
         let is_short = value.len() <= 255 && std::str::from_utf8(value).is_ok();
@@ -451,13 +453,13 @@ fn foreign(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) ->
     (ShortString::EMPTY, routing_key)
 }
 
-/// What a message's headers tell of the queues that it has been in.
+/// The headers that the broker adds: delivery count, stream offset and death history.
 #[derive(Clone, Copy)]
 struct Additions<'a> {
     delivery: &'a Delivery,
-    /// It was read in a log, there.
+    /// The record's offset, if read from a stream.
     offset: Option<Offset>,
-    /// What its publisher gave it to live.
+    /// The original `expiration` property.
     expiration: Option<&'a [u8]>,
 }
 
@@ -466,7 +468,7 @@ impl Additions<'_> {
         self.delivery.failures > 0 || self.delivery.deaths.is_some() || self.offset.is_some()
     }
 
-    /// A field of that name is not its publisher's to say.
+    /// Whether the broker overrides the publisher's header of this name.
     fn replace(&self, name: &[u8]) -> bool {
         let is_death =
             || name == b"x-death" || name.starts_with(b"x-first-death-") || name.starts_with(b"x-last-death-");
@@ -498,14 +500,14 @@ impl Additions<'_> {
         }
         let mut rows = TableWriter::new();
         for row in &deaths.rows {
-            // Its own time to live was taken from it where it died first.
+            // The message lost its expiration at its first death.
             let expiration = self.expiration.filter(|_| std::ptr::eq(row, first));
             rows = rows.value(&Value::Table(self.row(row, expiration)));
         }
         RawField { name: b"x-death", tag: b'A', value: rows.array().as_bytes() }.put(out);
     }
 
-    /// The exchange and the keys with which it had come to the queue where it died.
+    /// The exchange and keys that routed the message to the queue where it died.
     fn came_by(&self, row: &Death) -> (Bytes, Vec<Bytes>) {
         match &row.sent {
             Some(sent) => (Bytes::copy_from_slice(sent.topic.as_bytes()), sent.keys.clone()),
@@ -532,7 +534,7 @@ impl Additions<'_> {
     }
 }
 
-/// As `x-death` calls what happened.
+/// The `reason` field of `x-death`.
 fn reason(why: Why) -> &'static str {
     match why {
         Why::Expired => "expired",

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One channel: what its methods mean as far as that is the channel's own affair, and what is asked of the kernel for the rest.
+//! One channel: handles channel-local methods and turns the rest into requests for the kernel.
 //!
-//! Order. Methods act in the order in which they came. One that has an answer holds back what follows it on its channel until it is
-//! answered (its client waits for that anyhow); publishes, acknowledgements and methods with `nowait` hold nothing back. So a channel
-//! has at most one answer outstanding, and answers cannot overtake each other.
+//! Methods take effect in arrival order. A synchronous method queues everything behind it on the channel until its
+//! answer is sent. Publishes, acknowledgements and `nowait` methods block nothing. A channel therefore has at most one
+//! answer outstanding, and answers stay in order.
 //!
 //! ```text
 //! open --channel.close--> releasing --released--> (close-ok sent, gone)
 //!   \--a soft error-----> releasing --released--> closing --close-ok--> (gone)
 //! ```
-//! While releasing, the kernel takes back what the channel held, so that whoever sees the answer sees that done. From then on nothing
-//! that comes on the channel counts but its close.
+//! The close or close-ok is sent only after the channel's resources are released. A closing channel ignores everything
+//! but close and close-ok.
 //!
 //! Must not know: other channels, frames.
 
@@ -35,27 +35,27 @@ use model::random::Random;
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
 
-/// About what an empty message takes in memory while it is under way.
+/// Approximate memory overhead of a publish in flight.
 const PUBLISH_BYTES: usize = 128;
 
-/// What a channel works with that is its connection's.
+/// The connection state that a channel borrows.
 pub struct Cx<'a> {
     pub settings: &'a Settings,
     pub user: &'a ShortString,
     pub frame_max: u32,
-    /// The client wants to hear of consumers that are cancelled.
+    /// The client supports consumer cancel notifications.
     pub cancel_notify: bool,
     pub output: &'a mut Output,
     pub requests: &'a mut VecDeque<Request>,
     pub random: &'a mut Random,
-    /// Of publishes that the kernel has not answered.
+    /// Bytes of publishes awaiting the kernel's reply.
     pub inflight_bytes: &'a mut usize,
-    /// Of transactions that are not committed.
+    /// Bytes of uncommitted transactions.
     pub transaction_bytes: &'a mut u64,
 }
 
 impl Cx<'_> {
-    /// Those that follow each other go together.
+    /// Queues a settle request, merged with the previous request if both have the same verdict.
     fn settle(&mut self, settlement: Settlement, leases: impl IntoIterator<Item = Lease>) {
         if let Some(Request::Settle { settlement: last, leases: known }) = self.requests.back_mut()
             && *last == settlement
@@ -68,20 +68,20 @@ impl Cx<'_> {
         }
     }
 
-    /// What a transaction held is in memory no more.
+    /// Subtracts a finished transaction from the connection's total.
     fn forget_transaction(&mut self, bytes: u64) {
         *self.transaction_bytes = self.transaction_bytes.saturating_sub(bytes);
     }
 }
 
-/// A refusal, and the method that it is about.
+/// An error and the method that caused it.
 #[derive(Debug)]
 pub struct Failure {
     pub refusal: Refusal,
     pub method: MethodId,
 }
 
-/// Something that came and waits for its turn.
+/// A complete method or publish, ready to execute.
 #[derive(Debug)]
 pub enum Work {
     Method(Method),
@@ -101,9 +101,9 @@ impl Work {
 #[derive(Debug, PartialEq)]
 pub enum State {
     Open,
-    /// With the close that is to be sent; `None`: the client's own close is to be answered.
+    /// Holds the close to send afterwards. `None` if the client closed and expects close-ok.
     Releasing(Option<ChannelClose>),
-    /// A close was sent.
+    /// The server sent a close and awaits close-ok.
     Closing,
 }
 
@@ -118,20 +118,20 @@ enum Mode {
 struct Consumer {
     tag: ShortString,
     no_ack: bool,
-    /// The client cancels it: whether it waits for the answer.
+    /// `Some` while the client is cancelling this consumer; true if the client expects cancel-ok.
     cancel: Option<bool>,
 }
 
-/// What an answer is outstanding to.
+/// State of the synchronous method that awaits its answer.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pending {
     /// `basic.get` without acknowledgement.
     no_ack: bool,
-    /// What a commit under way is counted for.
+    /// Bytes charged for the commit in flight.
     transaction_bytes: u64,
 }
 
-/// See the module.
+/// The protocol state of one channel.
 #[derive(Debug)]
 pub struct Channel {
     key: ChannelKey,
@@ -144,10 +144,10 @@ pub struct Channel {
     consumer_tags: BTreeMap<ShortString, u64>,
     consumer_count: u64,
     pending: Option<Pending>,
-    /// Consumers that the kernel cancelled meanwhile: told behind the answer, as by RabbitMQ. So who deletes the queue that it consumes from
-    /// learns that it is deleted, and not first that its consumer is.
+    /// Cancel notifications deferred until after the pending answer, as in RabbitMQ. A client that deletes the queue it
+    /// consumes from sees delete-ok first.
     cancelled_meanwhile: Vec<ShortString>,
-    /// Methods with `nowait` that the kernel is not done with.
+    /// Number of `nowait` methods in flight.
     silent_count: usize,
     held: VecDeque<Work>,
     held_bytes: usize,
@@ -193,7 +193,7 @@ impl Channel {
         }
     }
 
-    /// By the number of the consumer in this channel.
+    /// Looks up a tag by the consumer's number within this channel.
     pub fn consumer_tag(&self, consumer: u64) -> Option<&ShortString> {
         self.consumers.get(&consumer).map(|consumer| &consumer.tag)
     }
@@ -206,20 +206,20 @@ impl Channel {
         self.state == State::Closing
     }
 
-    /// What waits for its turn, in memory.
+    /// Bytes queued behind the pending synchronous method.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
-    /// Methods with `nowait` that the kernel is not done with.
+    /// Number of `nowait` methods in flight.
     pub fn silent_count(&self) -> usize {
         self.silent_count
     }
 
-    /// Takes what came, or keeps it until its turn.
+    /// Executes `work`, or queues it behind the pending synchronous method.
     ///
     /// # Errors
-    /// [`Failure`]: it is refused, which ends the channel at least.
+    /// [`Failure`]: the caller must close the channel or the connection.
     pub fn take(&mut self, cx: &mut Cx<'_>, work: Work) -> Result<(), Failure> {
         if self.pending.is_some() {
             self.held_bytes += work.bytes();
@@ -229,7 +229,7 @@ impl Channel {
         self.act(cx, work)
     }
 
-    /// Goes on with what was kept, once nothing is outstanding.
+    /// Executes queued work until another synchronous method is pending.
     ///
     /// # Errors
     /// As [`Channel::take`].
@@ -259,9 +259,9 @@ impl Channel {
             Method::ChannelOpen(_) => return Err(Refusal::ChannelOpenTwice),
             Method::ChannelClose(_) => self.release(cx, None),
             Method::ChannelFlow(flow) if flow.active => self.say(cx, ChannelFlowOk { active: true }),
-            // RabbitMQ slows publishers down by other means, and does not stop deliveries for a client that asks.
+            // RabbitMQ does not let clients pause deliveries either.
             Method::ChannelFlow(_) => return Err(Refusal::FlowOff),
-            // Realms are gone since 0-9-1; old clients ask all the same, and go on with any ticket.
+            // 0-9-1 removed realms. Old clients still ask, and accept any ticket.
             Method::AccessRequest(_) => self.say(cx, AccessRequestOk { ticket: 1 }),
             Method::BasicQos(qos) => {
                 if qos.prefetch_size != 0 {
@@ -383,7 +383,7 @@ impl Channel {
 
     fn cancel(&mut self, cx: &mut Cx<'_>, cancel: BasicCancel) {
         let answered = !cancel.nowait;
-        // It is sent what comes until the kernel has heard of it.
+        // Deliveries continue until the kernel confirms the cancel.
         let Some(consumer) = self.consumer_tags.remove(&cancel.consumer_tag) else {
             if answered {
                 self.say(cx, BasicCancelOk { consumer_tag: cancel.consumer_tag });
@@ -397,7 +397,7 @@ impl Channel {
         self.wait(answered);
     }
 
-    /// The kernel has heard that the client cancels a consumer: nothing more comes.
+    /// Completes the client's `basic.cancel`. No delivery follows.
     pub fn cancelled(&mut self, cx: &mut Cx<'_>, consumer: u64) {
         match self.consumers.remove(&consumer) {
             Some(Consumer { tag, cancel: Some(true), .. }) => {
@@ -428,7 +428,7 @@ impl Channel {
         cx.output.method(self.key.number, &method.into());
     }
 
-    /// An answer is outstanding; or, with `nowait`, one that nobody is told.
+    /// Marks a synchronous method as pending, or counts a `nowait` method.
     fn wait(&mut self, is_answered: bool) {
         if is_answered {
             self.pending = Some(Pending::default());
@@ -437,12 +437,12 @@ impl Channel {
         }
     }
 
-    /// A method with `nowait` is done.
+    /// Completes a `nowait` method.
     pub fn done(&mut self) {
         self.silent_count = self.silent_count.saturating_sub(1);
     }
 
-    /// The kernel's answer to what is outstanding.
+    /// Sends the answer to the pending method.
     pub fn answer(&mut self, cx: &mut Cx<'_>, method: &Method) {
         if let Some(pending) = self.pending.take() {
             cx.forget_transaction(pending.transaction_bytes);
@@ -457,7 +457,7 @@ impl Channel {
         }
     }
 
-    /// The kernel's answer to `basic.get`: a message and how many are left, or nothing.
+    /// Answers `basic.get` with a message and the remaining count, or with get-empty.
     pub fn answer_get(&mut self, cx: &mut Cx<'_>, got: Option<(Delivery, u32)>) {
         let Some(pending) = self.pending.take() else { return };
         let Some((delivery, message_count)) = got else {
@@ -472,7 +472,7 @@ impl Channel {
         self.tell_cancelled(cx);
     }
 
-    /// The kernel gave a publish back that nobody was there for: comes before what becomes of it.
+    /// Sends `basic.return` for an unroutable message. Must precede the message's confirm.
     pub fn returned(&mut self, cx: &mut Cx<'_>, method: &BasicPublish, content: &Content) {
         if !self.is_open() {
             return;
@@ -487,7 +487,7 @@ impl Channel {
         cx.output.content(self.key.number, &method.into(), content, cx.frame_max);
     }
 
-    /// What became of publishes. True: there is something to tell of them.
+    /// Records the outcome of publishes. Returns whether confirms are due.
     pub fn published(&mut self, ticket: PublishTicket, outcome: Outcome) -> bool {
         match (&mut self.mode, ticket.confirm) {
             (Mode::Confirm(confirms), Some(first)) => {
@@ -498,7 +498,7 @@ impl Channel {
         }
     }
 
-    /// Tells the publisher.
+    /// Sends the confirms that are due.
     pub fn tell_confirms(&mut self, cx: &mut Cx<'_>) {
         let Mode::Confirm(confirms) = &mut self.mode else { return };
         if self.state != State::Open {
@@ -507,7 +507,7 @@ impl Channel {
         confirms.tell(|told| cx.output.method(self.key.number, &told.into()));
     }
 
-    /// From the oldest publish that is undecided to the newest.
+    /// Number of publishes from the oldest unconfirmed to the newest.
     pub fn confirm_window(&self) -> usize {
         match &self.mode {
             Mode::Confirm(confirms) => confirms.window(),
@@ -515,7 +515,7 @@ impl Channel {
         }
     }
 
-    /// An answer is outstanding.
+    /// Whether a synchronous method awaits its answer.
     pub fn is_waiting(&self) -> bool {
         self.pending.is_some()
     }
@@ -524,12 +524,12 @@ impl Channel {
         self.unacked.iter().any(|out| *out == lease)
     }
 
-    /// Deliveries that are out.
+    /// Number of unacknowledged deliveries.
     pub fn unacked_count(&self) -> usize {
         self.unacked.count()
     }
 
-    /// Delivers. False: there is no such consumer any more.
+    /// Sends `basic.deliver`. Returns false if the consumer is gone.
     pub fn deliver(&mut self, cx: &mut Cx<'_>, consumer: u64, delivery: Delivery) -> bool {
         let Some(Consumer { tag, no_ack, .. }) = self.consumers.get(&consumer).filter(|_| self.state == State::Open)
         else {
@@ -542,9 +542,9 @@ impl Channel {
         true
     }
 
-    /// The kernel cancelled a consumer: its queue is gone, say. A client hears of it if it can.
+    /// Removes a consumer that the kernel cancelled, and notifies a client that supports notifications.
     pub fn consumer_cancelled(&mut self, cx: &mut Cx<'_>, consumer: u64) {
-        // Not if the client cancels it: it is told when that is done, and the tag may be another's by now.
+        // Skip a consumer that the client is already cancelling: cancel-ok follows, and the tag may have been reused.
         let Some(known) = self.consumers.get(&consumer).filter(|known| known.cancel.is_none()) else { return };
         let tag = known.tag.clone();
         self.consumers.remove(&consumer);
@@ -557,9 +557,9 @@ impl Channel {
         }
     }
 
-    /// Ends the channel: with a close of ours, or in answer to the client's.
+    /// Starts closing the channel, with the server's `close` or in answer to the client's.
     pub fn release(&mut self, cx: &mut Cx<'_>, close: Option<ChannelClose>) {
-        // What was confirmed before is told before.
+        // Send the confirms that are due before the close.
         self.tell_confirms(cx);
         self.state = State::Releasing(close);
         self.assembly = Assembly::default();
@@ -582,7 +582,7 @@ impl Channel {
         cx.requests.push_back(Request::ChannelGone { channel: self.key, leases: leases(deliveries) });
     }
 
-    /// The client closes a channel that is being closed: its close is answered.
+    /// Answers a client's close that crossed the server's close.
     pub fn crossing_close(&mut self, cx: &mut Cx<'_>) {
         match &mut self.state {
             State::Releasing(close) => *close = None,
@@ -590,7 +590,7 @@ impl Channel {
         }
     }
 
-    /// The kernel has taken back what the channel held. True: the channel is gone.
+    /// Sends the close or close-ok after the release. Returns true if the channel can be removed.
     pub fn released(&mut self, cx: &mut Cx<'_>) -> bool {
         let State::Releasing(close) = std::mem::replace(&mut self.state, State::Closing) else { return false };
         match close {
@@ -615,7 +615,7 @@ fn bounded(transaction_bytes: u64, settings: &Settings) -> Result<(), Refusal> {
     if transaction_bytes > bytes_max { Err(Refusal::TransactionTooLarge { bytes_max }) } else { Ok(()) }
 }
 
-/// Whether the kernel's answer to it is waited for; `None` for what no client may send on a channel.
+/// Whether the client expects an answer. `None` if clients may not send the method on a channel.
 fn is_answered(method: &Method) -> Option<bool> {
     match method {
         Method::ExchangeDeclare(declare) => Some(!declare.nowait),

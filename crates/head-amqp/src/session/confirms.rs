@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Publisher confirms: the numbers of a channel's publishes, and what the publisher is told of them.
+//! Publisher confirms: numbers a channel's publishes and coalesces their outcomes into acks and nacks.
 //!
-//! Numbers count up from 1, from the `confirm.select` on. Outcomes may come in any order. What is told is made when output is taken, so
-//! that everything decided meanwhile is in it: a run of numbers with nothing undecided before it is one `ack` with `multiple`, everything
-//! else is told one by one. A `nack` is always told one by one and before the `ack` that passes over it, because an `ack` with
-//! `multiple` speaks of all that were not told of yet.
+//! Numbers start at 1 with `confirm.select`. Outcomes may arrive in any order. Confirms are generated when output is
+//! polled, so one frame can cover many outcomes. A decided prefix becomes one `ack` with `multiple`; other outcomes go
+//! out singly. Each `nack` goes out singly and first, because a `multiple` ack covers every earlier unconfirmed
+//! publish.
 //!
-//! Bound: one byte a publish between the oldest undecided and the newest; the caller lets no more in.
+//! Bound: one byte per publish from the oldest undecided to the newest. The caller limits this window.
 
 use crate::wire::Method;
 use crate::wire::methods::{BasicAck, BasicNack};
 use std::collections::VecDeque;
 
-/// What became of a publish.
+/// The outcome of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is where it should be, safely; or there was nowhere to bring it.
+    /// The message is safely stored, or was unroutable.
     Accepted,
-    /// A queue would not have it.
+    /// A queue rejected the message.
     Rejected,
 }
 
@@ -34,7 +34,7 @@ impl From<Told> for Method {
         let Told { tag: delivery_tag, multiple, outcome } = told;
         match outcome {
             Outcome::Accepted => BasicAck { delivery_tag, multiple }.into(),
-            // Clients that are told so must not take it for asking again by itself: `requeue` means nothing to a publisher.
+            // `requeue` has no meaning for a publisher. False avoids suggesting that the broker retries.
             Outcome::Rejected => BasicNack { delivery_tag, multiple, requeue: false }.into(),
         }
     }
@@ -47,13 +47,13 @@ enum State {
     Told,
 }
 
-/// See the module.
+/// The confirm window of one channel.
 #[derive(Debug)]
 pub struct Confirms {
-    /// The number of the first in `window`.
+    /// Sequence number of `window[0]`.
     first: u64,
     window: VecDeque<State>,
-    /// Decided since the last time something was told.
+    /// Publishes decided since confirms were last sent.
     fresh: Vec<u64>,
 }
 
@@ -64,13 +64,13 @@ impl Default for Confirms {
 }
 
 impl Confirms {
-    /// The number of the next publish.
+    /// Registers a publish and returns its sequence number.
     pub fn publish(&mut self) -> u64 {
         self.window.push_back(State::Undecided);
         self.first + self.window.len() as u64 - 1
     }
 
-    /// A publish is decided; a second time changes nothing.
+    /// Records a publish's outcome. The first outcome wins.
     pub fn decide(&mut self, number: u64, outcome: Outcome) {
         let state = number.checked_sub(self.first).and_then(|at| self.window.get_mut(at as usize));
         if let Some(state) = state
@@ -81,7 +81,7 @@ impl Confirms {
         }
     }
 
-    /// What is to be told now, in this order.
+    /// Emits the confirms that are due, in sending order.
     pub fn tell(&mut self, mut say: impl FnMut(Told)) {
         let mut run = None;
         let mut run_count = 0;
@@ -113,12 +113,12 @@ impl Confirms {
         }
     }
 
-    /// Something is to be told.
+    /// Whether confirms are due.
     pub fn has_news(&self) -> bool {
         !self.fresh.is_empty()
     }
 
-    /// From the oldest undecided to the newest.
+    /// Number of publishes from the oldest undecided to the newest.
     pub fn window(&self) -> usize {
         self.window.len()
     }
@@ -160,7 +160,8 @@ mod tests {
     }
 
     proptest! {
-        /// Steps: publish, decide one, tell. A client that believes what it is told knows what was decided, and nothing else.
+        /// Randomly publishes, decides and flushes. A client that applies the confirms must learn exactly the decided
+        /// outcomes.
         #[test]
         fn what_a_client_makes_of_it_is_what_was_decided(steps in proptest::collection::vec((0..4u8, 0..40u64), 0..120)) {
             let mut confirms = Confirms::default();

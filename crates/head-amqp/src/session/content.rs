@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Puts a publish together: its method, then a header, then as much body as the header announced.
+//! Assembles a publish from its method, header and body frames.
 //!
 //! ```text
-//! method --publish--> header --0 bytes--> whole
-//!                       |  \--n bytes--> body --the last of n--> whole
-//! anything else, anywhere: the frame is not the expected one, and the connection is lost
+//! method --publish--> header --0 bytes--> complete
+//!                          \--n bytes--> body --last of n--> complete
+//! any other frame is unexpected and closes the connection
 //! ```
-//! A body that comes in one frame stays the slice that it arrived as. One in several frames is gathered: its buffer grows with what
-//! came, and is never made for what was announced. What is announced beyond the bound is refused when it is announced.
+//! A single-frame body stays a slice of the input. A multi-frame body is copied into a buffer that grows with the bytes
+//! received, never with the announced size. An oversized message is rejected at its header.
 
 use super::Content;
 use crate::errors::{Refusal, Snippet};
@@ -15,10 +15,10 @@ use crate::wire::methods::BasicPublish;
 use crate::wire::{ContentHeader, Frame, frame};
 use bytes::{Bytes, BytesMut};
 
-/// Class basic: the only one with contents.
+/// Class `basic`, the only class with content.
 const BASIC: u16 = 60;
 
-/// See the module.
+/// The partly received publish of one channel.
 #[derive(Debug, Default)]
 pub struct Assembly {
     state: State,
@@ -37,23 +37,23 @@ enum State {
     },
 }
 
-/// What a frame completed.
+/// The result of adding a frame.
 #[derive(Debug)]
 pub enum Assembled {
-    /// Nothing yet.
+    /// More frames are needed.
     Part,
     Whole(BasicPublish, Content),
-    /// A message larger than allowed is announced: it closes the channel.
+    /// The header announces an oversized message, which closes the channel.
     TooLarge(Refusal),
 }
 
 impl Assembly {
-    /// A method may come now.
+    /// Whether a method frame may come next.
     pub fn is_idle(&self) -> bool {
         matches!(self.state, State::Method)
     }
 
-    /// Memory that parts of a body take.
+    /// Memory held by the partial body.
     pub fn gathered_bytes(&self) -> usize {
         match &self.state {
             State::Body { body, .. } => body.capacity(),
@@ -61,12 +61,12 @@ impl Assembly {
         }
     }
 
-    /// A publish came; its content follows.
+    /// Starts a publish; its content frames follow.
     pub fn begin(&mut self, publish: BasicPublish) {
         self.state = State::Header(publish);
     }
 
-    /// What is refused if a method comes now.
+    /// The error for a method frame that interrupts the content.
     pub fn instead_of_method(&self) -> Refusal {
         match self.state {
             State::Method | State::Header(_) => Refusal::NoContentHeader { class_id: BASIC },
@@ -74,10 +74,10 @@ impl Assembly {
         }
     }
 
-    /// A frame that is not a method.
+    /// Adds a header or body frame.
     ///
     /// # Errors
-    /// It is not the expected one. The connection is lost.
+    /// The frame is unexpected or malformed, which closes the connection.
     pub fn frame(&mut self, came: Frame, bytes_max: u64) -> Result<Assembled, Refusal> {
         match std::mem::take(&mut self.state) {
             State::Method => Err(Refusal::NoMethod),

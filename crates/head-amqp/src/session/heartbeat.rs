@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Heartbeats: how long either side may be silent.
+//! Heartbeat timers for both directions.
 //!
-//! The client's `tune-ok` decides; 0 switches both directions off. Anything that is sent or received counts. This side speaks after half
-//! an interval of silence, because clients give up after two without a word, some after less. A client is given up after two and
-//! a half: it is told that two may be missed, and clients' own tests look for the end within 3.1 intervals.
+//! The client's `tune-ok` sets the interval; 0 disables heartbeats. Any traffic resets its direction's timer. The
+//! server sends after half an idle interval, because clients give up after two intervals or fewer. The server drops a
+//! client after 2.5 silent intervals: two heartbeats may be missed, and client test suites expect the close within 3.1.
 
 use model::Now;
 
-/// See the module.
+/// The times of a connection's last send and receive.
 #[derive(Clone, Copy, Debug)]
 pub struct Heartbeat {
     interval_us: u64,
@@ -16,7 +16,7 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// `None`: switched off.
+    /// `None` if heartbeats are disabled.
     pub fn new(interval_s: u16, now: Now) -> Option<Heartbeat> {
         let interval_us = u64::from(interval_s) * 1_000_000;
         (interval_s > 0).then_some(Heartbeat { interval_us, sent_us: now.mono_us, received_us: now.mono_us })
@@ -30,17 +30,17 @@ impl Heartbeat {
         self.received_us = now.mono_us;
     }
 
-    /// It is time to say something.
+    /// Whether a heartbeat is due.
     pub fn must_send(&self, now: Now) -> bool {
         now.mono_us >= self.send_us()
     }
 
-    /// The client has been silent for too long.
+    /// Whether the client has timed out.
     pub fn is_over(&self, now: Now) -> bool {
         now.mono_us >= self.over_us()
     }
 
-    /// When to look again.
+    /// The next deadline in either direction.
     pub fn timeout_us(&self) -> u64 {
         self.send_us().min(self.over_us())
     }

@@ -1,32 +1,32 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a client says to be let in, in the mechanisms spoken here: PLAIN, AMQPLAIN, and EXTERNAL where somebody vouches for who it is. None has a challenge, so
-//! `connection.secure` is never sent. Who is let in is not decided here.
+//! Parses SASL responses: PLAIN, AMQPLAIN, and EXTERNAL for clients with a TLS certificate. No mechanism has a
+//! challenge, so `connection.secure` is never sent. The driver checks the credentials.
 //!
-//! PLAIN: `0 | user | 0 | password`. AMQPLAIN, older than the standard mechanisms and still OpenStack's default: a table's fields, without its
-//! length, with `LOGIN` and `PASSWORD` in it.
+//! PLAIN is `0 | user | 0 | password`. AMQPLAIN, a legacy mechanism and still OpenStack's default, is a field table
+//! without its length, holding `LOGIN` and `PASSWORD`.
 
 use crate::errors::Refusal;
 use crate::wire::{ShortString, Table, Value};
 use bytes::Bytes;
 use contract::login::Secret;
 
-/// What is announced, in this order.
+/// The mechanisms offered, in order.
 pub const MECHANISMS: &str = "PLAIN AMQPLAIN";
-/// The same to a client that has shown a certificate.
+/// The mechanisms offered to a client with a TLS certificate.
 pub const MECHANISMS_WHEN_VOUCHED: &str = "PLAIN AMQPLAIN EXTERNAL";
 
-/// Who wants to be let in.
+/// The identity that a client claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
     pub user: ShortString,
-    /// `None`: its certificate says that it is this user.
+    /// `None` for EXTERNAL: the certificate proves the identity.
     pub password: Option<Secret>,
 }
 
-/// Reads a response. `vouched`: who a certificate says it is.
+/// Parses a SASL response. `vouched` is the user from the client's certificate.
 ///
 /// # Errors
-/// A mechanism that is not announced, or a response that is not one of it.
+/// The mechanism was not offered, or the response is malformed.
 pub fn credentials(
     mechanism: &ShortString,
     response: &Bytes,

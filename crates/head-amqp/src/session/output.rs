@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is to be sent: frames written into one buffer, with large bodies between its pieces as the slices that they are.
+//! The output queue. Frames are encoded into one buffer; large bodies are spliced in without copying.
 //!
-//! Bound: the caller looks at [`Output::bytes`] before it writes more.
+//! Bound: the caller checks [`Output::bytes`] before writing more.
 
 use super::Content;
 use crate::wire::{ContentHeader, Method, frame};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 
-/// A body of this size or more is sent as a slice: below it, copying costs less than one more piece to send.
+/// Smallest body sent as its own slice. Copying a smaller body is cheaper than sending another piece.
 const SLICE_BYTES_MIN: usize = 4096;
 
-/// See the module.
+/// Encoded frames waiting to be sent.
 #[derive(Debug, Default)]
 pub struct Output {
     pieces: VecDeque<Bytes>,
@@ -20,12 +20,12 @@ pub struct Output {
 }
 
 impl Output {
-    /// What has not been taken.
+    /// Bytes not yet taken.
     pub fn bytes(&self) -> usize {
         self.pieces_bytes + self.tail.len()
     }
 
-    /// The next piece.
+    /// Removes the next piece to send.
     pub fn take(&mut self) -> Option<Bytes> {
         if let Some(piece) = self.pieces.pop_front() {
             self.pieces_bytes -= piece.len();
@@ -46,7 +46,7 @@ impl Output {
         frame::put_heartbeat(&mut self.tail);
     }
 
-    /// A method with its content, the body in frames of at most `frame_max` (0: no limit).
+    /// Writes a method and its content, splitting the body at `frame_max` (0: unlimited).
     pub fn content(&mut self, channel: u16, method: &Method, content: &Content, frame_max: u32) {
         self.method(channel, method);
         let (class_id, body_bytes) = (method.id().class_id, content.body.len() as u64);

@@ -1,34 +1,35 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Prefetch: how many deliveries may be out unacknowledged, for each consumer and for the channel. The kernel counts; this says what to.
+//! Prefetch limits on unacknowledged deliveries, per consumer and per channel. This module tracks the limits; the
+//! kernel enforces them.
 //!
-//! `basic.qos` as RabbitMQ has it: with `global` unset it is for consumers that come afterwards, each on its own; with `global` set it
-//! is one more limit, shared by the channel's consumers, at once. Both hold together; 0 is no limit. A limit that is lowered below what
-//! is out takes nothing back. Consumers without acknowledgements, and `basic.get`, are not limited and do not count.
+//! `basic.qos` follows RabbitMQ. Without `global`, the limit applies separately to each later consumer. With `global`,
+//! all consumers of the channel share the limit immediately. Both limits apply together, and 0 means unlimited.
+//! Lowering a limit recalls no delivery. `no_ack` consumers and `basic.get` are exempt.
 
 use std::num::NonZeroU16;
 
-/// A limit that all consumers of a channel share. `None`: there is none any more.
+/// The limit that a channel's consumers share. `None` if the limit was lifted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shared(pub Option<NonZeroU16>);
 
-/// See the module.
+/// A channel's current `basic.qos` settings.
 #[derive(Debug, Default)]
 pub struct Prefetch {
     for_new: Option<NonZeroU16>,
     shared: Option<Shared>,
 }
 
-/// What a `basic.qos` changed.
+/// The effect of a `basic.qos`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// Nothing for those that are there.
+    /// Existing consumers are unaffected.
     ForNew,
-    /// `is_first`: those that are there share nothing yet.
+    /// The shared limit changed. With `is_first`, existing consumers must join the pool.
     Shared { shared: Shared, is_first: bool },
 }
 
 impl Prefetch {
-    /// `basic.qos`.
+    /// Applies `basic.qos`.
     pub fn set(&mut self, count: u16, global: bool) -> Changed {
         let limit = NonZeroU16::new(count);
         if !global {
@@ -44,7 +45,7 @@ impl Prefetch {
         Changed::Shared { shared, is_first }
     }
 
-    /// What a consumer that comes now may have out: it alone, and with the others.
+    /// The individual and the shared limit for a new consumer.
     pub fn of_new(&self) -> (Option<NonZeroU16>, Option<Shared>) {
         (self.for_new, self.shared)
     }

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What of a publish can be refused by looking at it alone, in RabbitMQ's order.
+//! Stateless validation of a publish, in RabbitMQ's order.
 
 use crate::errors::{BadExpiration, Refusal};
 use crate::wire::methods::BasicPublish;
 use crate::wire::{Properties, ShortString, Value};
 
-/// Reads the properties of a publish of `user`.
+/// Parses and validates the properties of a publish by `user`.
 ///
 /// # Errors
-/// What it is refused with.
+/// The first failed check.
 pub fn check(publish: &BasicPublish, properties: bytes::Bytes, user: &ShortString) -> Result<Properties, Refusal> {
     if publish.immediate {
         return Err(Refusal::Immediate);
@@ -33,10 +33,10 @@ pub fn check(publish: &BasicPublish, properties: bytes::Bytes, user: &ShortStrin
     Ok(properties)
 }
 
-/// Milliseconds, which the property holds as text. What is larger than any clock is as long as the longest.
+/// Parses the `expiration` property, a decimal string of milliseconds. Saturates on overflow.
 ///
 /// # Errors
-/// It is no number, or one below 0.
+/// The text is not an integer, or is negative.
 pub fn expiration_ms(given: &ShortString) -> Result<u64, BadExpiration> {
     let text = given.as_str().ok_or(BadExpiration::NoInteger)?;
     let digits = text.strip_prefix('-').or(text.strip_prefix('+')).unwrap_or(text);

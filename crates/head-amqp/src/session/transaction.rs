@@ -1,42 +1,42 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a transactional channel has published and settled since its last commit or rollback: kept, and done all at once.
+//! Buffers a transactional channel's publishes and acknowledgements until commit or rollback.
 //!
-//! A tag is known or unknown when it is settled, not at the commit; settled tags that are rolled back are out again. Publishes that are
-//! rolled back were never made.
+//! Delivery tags are validated on arrival, not at commit. A rollback makes the tags unacknowledged again and drops the
+//! publishes.
 //!
-//! Bound: what all of a connection's hold is counted in a number of the connection, at which the caller looks.
+//! Bound: all transactions of a connection add to one counter, which the caller checks.
 
 use super::{Publish, Settlement};
 use kernel::queue::Lease;
 
-/// What an acknowledgement, or its opposite, named.
+/// The deliveries covered by one ack, nack or reject.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settled {
     pub settlement: Settlement,
-    /// By their tags.
+    /// Pairs of delivery tag and lease.
     pub deliveries: Vec<(u64, Lease)>,
 }
 
-/// See the module.
+/// The uncommitted work of one channel.
 #[derive(Debug, Default)]
 pub struct Transaction {
     publishes: Vec<Publish>,
     settled: Vec<Settled>,
-    /// About what it takes in memory.
+    /// Approximate memory use.
     bytes: u64,
 }
 
-/// Of a publish or a delivery, besides its body: about what it takes in memory.
+/// Approximate memory overhead per publish or delivery.
 const ITEM_BYTES: u64 = 256;
 
 impl Transaction {
-    /// Keeps a publish; counts it in `held_bytes`.
+    /// Buffers a publish and adds its size to `held_bytes`.
     pub fn publish(&mut self, publish: Publish, held_bytes: &mut u64) {
         self.count(ITEM_BYTES + publish.content.bytes() as u64, held_bytes);
         self.publishes.push(publish);
     }
 
-    /// Keeps what was settled; counts it in `held_bytes`.
+    /// Buffers a settlement and adds its size to `held_bytes`.
     pub fn settle(&mut self, settled: Settled, held_bytes: &mut u64) {
         self.count(ITEM_BYTES * (1 + settled.deliveries.len() as u64), held_bytes);
         self.settled.push(settled);
@@ -47,8 +47,7 @@ impl Transaction {
         *held_bytes += bytes;
     }
 
-    /// Takes everything out, in the order in which it came in, and how much was counted for it: that is to be given back when it is
-    /// in memory no more.
+    /// Empties the transaction in arrival order. The caller subtracts the returned size once the memory is freed.
     pub fn take(&mut self) -> (Vec<Publish>, Vec<Settled>, u64) {
         let bytes = std::mem::take(&mut self.bytes);
         (std::mem::take(&mut self.publishes), std::mem::take(&mut self.settled), bytes)

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Delivery tags: which deliveries of a channel are out, by the number that the client was told.
+//! A channel's unacknowledged deliveries, by delivery tag.
 //!
-//! Tags count up from 1 in each channel and never repeat; a delivery that needs no acknowledgement takes one too. An acknowledgement
-//! names one tag that is out, or with `multiple` that one and all before it; 0 with `multiple` is all there are, even if there are
-//! none. Anything else is an unknown tag, which closes the channel, as in RabbitMQ.
+//! Tags start at 1 per channel and never repeat; `no_ack` deliveries consume tags too. An acknowledgement names one
+//! outstanding tag, and with `multiple` all earlier tags as well. Tag 0 with `multiple` covers everything and is always
+//! valid. Any other tag is unknown and closes the channel, as in RabbitMQ.
 //!
-//! Bound: as many as the caller lets out.
+//! Bound: the caller limits the deliveries.
 
 use std::collections::BTreeMap;
 
-/// Not out: never told, or settled already.
+/// The tag was never issued or is already settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownTag(pub u64);
 
-/// See the module.
+/// Outstanding deliveries and the tag counter.
 #[derive(Debug)]
 pub struct Unacked<T> {
     last_tag: u64,
@@ -27,20 +27,20 @@ impl<T> Default for Unacked<T> {
 }
 
 impl<T> Unacked<T> {
-    /// The tag of a delivery that is settled with its sending.
+    /// Issues a tag for a delivery that needs no acknowledgement.
     pub fn next_tag(&mut self) -> u64 {
         self.last_tag += 1;
         self.last_tag
     }
 
-    /// The tag of a delivery that is out from now on.
+    /// Tracks a delivery and returns its tag.
     pub fn deliver(&mut self, delivery: T) -> u64 {
         let tag = self.next_tag();
         self.out.insert(tag, delivery);
         tag
     }
 
-    /// What an acknowledgement names, in the order of delivery; none of it is out any more.
+    /// Removes the deliveries that an acknowledgement covers, in delivery order.
     ///
     /// # Errors
     /// [`UnknownTag`]: nothing changed.
@@ -58,7 +58,7 @@ impl<T> Unacked<T> {
         Ok(std::mem::replace(&mut self.out, later).into_iter().collect())
     }
 
-    /// The delivery of that tag, which is not out any more.
+    /// Removes one delivery.
     ///
     /// # Errors
     /// [`UnknownTag`]: nothing changed.
@@ -66,17 +66,17 @@ impl<T> Unacked<T> {
         self.out.remove(&tag).ok_or(UnknownTag(tag))
     }
 
-    /// Takes back what was settled: the transaction that settled it was rolled back.
+    /// Restores settled deliveries after a rollback.
     pub fn put_back(&mut self, settled: Vec<(u64, T)>) {
         self.out.extend(settled);
     }
 
-    /// Everything that is out, in the order of delivery.
+    /// Removes all deliveries, in delivery order.
     pub fn take_all(&mut self) -> Vec<(u64, T)> {
         std::mem::take(&mut self.out).into_iter().collect()
     }
 
-    /// All that is out.
+    /// The outstanding deliveries.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.out.values()
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Any bytes: no panic; what is written is read back; a cut or a lie in any length is seen.
+//! Codec property tests: no input panics, values round-trip, and truncation or a wrong length is detected.
 
 use crate::wire::sample::Sampler;
 use crate::wire::{ContentHeader, Method, Properties, Writer, frame};
@@ -12,7 +12,7 @@ fn payload(method: &Method) -> Bytes {
     out.freeze()
 }
 
-/// Every method and some properties, framed, of arbitrary content.
+/// Frames for every method and one message, filled from `seed`.
 fn stream(seed: Vec<u8>) -> (Vec<Method>, Properties, BytesMut) {
     let mut sampler = Sampler::new(seed);
     let methods = Method::samples(&mut sampler);

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Whole connections over a plain kernel, as text, in `testdata/broker/`: what clients send and, indented, what each of them hears.
-//! `UPDATE_EXPECT=1` rewrites what came.
+//! Runs the scripts in `testdata/broker/`: full connections against a model kernel. Indented lines are the expected
+//! output; `UPDATE_EXPECT=1` rewrites them.
 //!
 //! ```text
-//! > a 1 queue.declare queue=q        what client a sends, as `lines.rs` has it; clients and channels are there when they are named
-//! < a 1 queue.declare-ok queue=q     what it hears
-//! kafka q                            what a Kafka client reads of the queue q: key, value, headers
-//! produce q key value [name=value]   what a Kafka client writes into it; t:NAME is a topic's name in both, with two partitions if it is new
-//! wait 1500                          milliseconds
-//! leave a                            its socket ends
-//! again                              a fresh broker
+//! > a 1 queue.declare queue=q        client a sends (syntax: `lines.rs`); clients and channels open on first use
+//! < a 1 queue.declare-ok queue=q     client a receives
+//! kafka q                            read queue q as a Kafka client: key, value, headers
+//! produce q key value [name=value]   write as a Kafka client; t:NAME is a topic, created with two partitions
+//! wait 1500                          advance the clock, in milliseconds
+//! leave a                            close client a's socket
+//! again                              start a fresh broker
 //! ```
 
 use super::golden::play;
@@ -34,13 +34,13 @@ struct Client {
     channels: BTreeSet<u16>,
 }
 
-/// See the module.
+/// Named clients connected to a model kernel.
 pub struct Broker {
     pub kernel: PlainKernel,
     clients: BTreeMap<String, Client>,
     settings: Arc<Settings>,
     now: Now,
-    /// How clients come in.
+    /// The password and vhost that new clients use.
     pub password: &'static str,
     pub virtual_host: &'static str,
     /// Selects the commands whose shard is on another node.
@@ -64,7 +64,7 @@ impl Broker {
         HolderId(u64::from(name.as_bytes()[0]))
     }
 
-    /// A handshake; what is heard of it, but for what went well.
+    /// Performs a handshake and returns any close that the client receives.
     pub fn connect(&mut self, name: &str) -> Vec<String> {
         let holder = Broker::holder(name);
         let connection = Connection::new(self.settings.clone(), holder, holder.0, self.now);
@@ -86,7 +86,7 @@ impl Broker {
         heard.into_iter().filter(|line| line.contains(".close ")).collect()
     }
 
-    /// What a client sends: `a 1 basic.ack ...`; and what all hear then.
+    /// Sends a line such as `a 1 basic.ack ...` and returns the output to all clients.
     pub fn send(&mut self, line: &str) -> Vec<String> {
         let (name, line) = line.split_once(' ').expect("a client");
         let mut heard = if self.clients.contains_key(name) { Vec::new() } else { self.connect(name) };
@@ -102,7 +102,7 @@ impl Broker {
         heard
     }
 
-    /// Lets everything happen that can; gives what clients hear.
+    /// Runs until idle and returns the output to all clients.
     pub fn run(&mut self) -> Vec<String> {
         let now = self.now;
         let catalog = self.kernel.catalog.clone();
@@ -223,7 +223,7 @@ talks! {
     topics_with_partitions_are_streams "streams.txt";
 }
 
-/// Queues and exchanges that the cases of `cases.txt` speak of.
+/// Sets up the queues and exchanges that `cases.txt` uses.
 const BEFORE: [&str; 10] = [
     "b 1 queue.declare queue=x-TAG exclusive=true",
     "a 1 queue.declare queue=q-TAG durable=true",
@@ -237,13 +237,13 @@ const BEFORE: [&str; 10] = [
     "a 1 queue.declare queue=q-TAG passive=true",
 ];
 
-/// What a client hears that says why something is closed: the code and the text.
+/// Finds client a's close: whether it ends the connection, and its code and text.
 fn closed(heard: &[String]) -> Option<(bool, String)> {
     let line = heard.iter().find(|line| line.starts_with("< a") && line.contains(".close "))?;
     let (_, rest) = line.split_once("reply_code=").expect("a code");
     let (code, rest) = rest.split_once(" reply_text=\"").expect("a text");
     let text = &rest[..rest.rfind('"').expect("its end")];
-    // As scripts write it.
+    // Undo the script's escaping.
     let text = text.replace("\\\"", "\"").replace("\\x22", "\"");
     Some((line.contains("connection.close"), format!("{code} {text}")))
 }
@@ -301,7 +301,7 @@ fn each_case_is_answered_as_rabbitmq_answers_it() {
                 broker.virtual_host = "none-TAG";
                 broker.connect("a")
             }
-            // What is offered, and what a client makes of it: `session/dialects.txt` and the session's tests.
+            // `session/dialects.txt` and the session tests cover negotiation.
             "frame-max above the server's" | "tune" | "server-properties" => continue,
             case => {
                 BEFORE.iter().for_each(|line| assert_eq!(closed(&broker.send(line)), None, "{line}"));
@@ -332,7 +332,7 @@ fn each_case_is_answered_as_rabbitmq_answers_it() {
     assert_eq!((tried, cases.len()), (90, 88));
 }
 
-/// A name that the broker chose, in what was heard.
+/// Extracts a server-generated name from the output.
 fn chosen(heard: &[String], field: &str) -> String {
     let line = heard.iter().find(|line| line.contains(field)).expect("a name");
     line.split_once(field).expect("a name").1.split(' ').next().expect("a name").to_string()
@@ -343,7 +343,7 @@ fn a_left_out_name_is_given_and_remembered() {
     let mut broker = Broker::new();
     let queue = chosen(&broker.send("a 1 queue.declare"), "queue=");
     assert!(queue.starts_with("amq.gen-") && queue.len() == 30, "{queue}");
-    // Pipelined, and without waiting for any answer.
+    // Pipeline the methods without waiting for answers.
     broker.send("a 1 queue.bind exchange=amq.topic routing_key=a.# nowait=true");
     broker.send("a 1 basic.publish exchange=amq.topic routing_key=a.b");
     broker.send("a 1 message x");
@@ -372,7 +372,7 @@ fn publishes_that_follow_each_other_travel_together() {
     let same = ("routing_key=q", "x");
     assert_eq!(publish(&[same; 100]), (1, vec!["< a 1 basic.ack delivery_tag=100 multiple=true".to_string()]));
     assert_eq!(publish(&[same; 257]).0, 2, "a batch has its bounds");
-    // Whatever differs travels alone, and so does what may come back.
+    // A publish that differs from its predecessor, or is mandatory, starts a new batch.
     let others = [
         same,
         ("routing_key=none", "x"),
@@ -400,7 +400,7 @@ fn a_connection_ends_after_what_it_sent_to_a_topic() {
     lines::write(input, "1 message last");
     lines::write(input, "0 connection.close reply_code=200");
     connection.handle_input(broker.now, &catalog, input);
-    // Asked of the queues, then of the topic, and only then all is given back.
+    // The publish goes to the queues, then to the topic. `Gone` follows only after both.
     for _ in 0..2 {
         let Submission { ctx, ticket, command, .. } = connection.poll_command().expect("the message on its way");
         assert!(!matches!(command, Command::Gone));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Every refusal that RabbitMQ 4.0.5 was seen to answer, word for word, with its code and what it closes.
+//! Compares each error's text, code and scope with the recorded replies of RabbitMQ 4.0.5.
 
 use crate::errors::{BadArgument, BadExpiration, Compared, Kind, Object, QueueType, Refusal, Snippet};
 use crate::wire::{ShortString, Value};
@@ -28,7 +28,7 @@ fn argument(argument: &'static str, name: &str, why: BadArgument) -> Refusal {
     Refusal::Argument { argument, queue: queue(name), why }
 }
 
-/// What the case is refused with; `None` if it is not.
+/// The error for a case, or `None` if the case succeeds.
 fn refusal(case: &str) -> Option<Refusal> {
     let property = |value: &str| Compared::Property(value.to_string());
     Some(match case {
@@ -130,7 +130,7 @@ fn refusal(case: &str) -> Option<Refusal> {
     })
 }
 
-/// Case, what it closes, and what came. A long case leaves one space behind it, so what it closes is looked for: a code follows it.
+/// Splits a line into case, scope and reply. A long case name has no padding, so search for a scope followed by a code.
 pub fn split(line: &str) -> (&str, &str, &str) {
     for level in ["auth", "access", "channel", "connection", "ok"] {
         for (at, found) in line.match_indices(&format!(" {level} ")) {
@@ -155,7 +155,7 @@ fn every_refusal_is_rabbitmq_s_word_for_word() {
             continue;
         };
         refused += 1;
-        // At login the answer stands as a client library printed it.
+        // Login failures are recorded as the client library printed them.
         let (code, text) = answer.split_once(' ').unwrap();
         let text = text.split_once(") '").map_or(text, |(_, text)| text.trim_end_matches('\''));
         assert_eq!(

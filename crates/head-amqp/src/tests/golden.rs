@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Bytes as text, in `testdata/`. A file is lines and, indented, what stands for them. `UPDATE_EXPECT=1` rewrites those of ours; the
-//! bytes in `clients.txt` were made by client libraries, and are not ours to rewrite.
+//! Golden files in `testdata/`: input lines, each followed by its indented expected output. `UPDATE_EXPECT=1` rewrites
+//! the output, except in `clients.txt`, whose bytes come from client libraries.
 
 use crate::wire::frame;
 use crate::wire::{ContentHeader, Malformed, Method, Properties, Reader, Table};
@@ -18,7 +18,7 @@ pub fn unhex(text: &str) -> Bytes {
     (0..digits.len() / 2).map(byte).collect()
 }
 
-/// Lines that are not indented go through `answer`; the file must be what comes out.
+/// Passes each unindented line to `answer` and compares the results with the file.
 pub fn play(name: &str, mut answer: impl FnMut(&str) -> String) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/testdata").join(name);
     let text = std::fs::read_to_string(&path).expect("the script");

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a client sends and hears, as lines of a script.
+//! The script syntax for frames.
 //!
 //! ```text
-//! amqp 0 0 9 1                        the first eight bytes
+//! amqp 0 0 9 1                        the protocol header
 //! 1 queue.declare queue=q             a method on a channel, as in methods.txt
-//! 1 header 5 [delivery_mode=2 ...]    a header frame for a body of that many bytes, with properties
+//! 1 header 5 [delivery_mode=2 ...]    a header frame: body size, properties
 //! 1 body hello                        a body frame
-//! 1 message hello [delivery_mode=2]   both, in one body frame
-//! 1 heartbeat        hex 0800...      anything
+//! 1 message hello [delivery_mode=2]   a header frame and one body frame
+//! 1 heartbeat                         a heartbeat frame
+//! hex 0800...                         raw bytes
 //! ```
 
 use super::golden::unhex;
@@ -16,7 +17,7 @@ use crate::wire::{ContentHeader, Method, Properties, frame};
 use bytes::BytesMut;
 use std::fmt::Write;
 
-/// Writes the frames that a line stands for.
+/// Encodes the frames of one script line.
 pub fn write(input: &mut BytesMut, line: &str) {
     if let Some(bytes) = line.strip_prefix("hex ") {
         return input.extend_from_slice(&unhex(bytes));
@@ -61,7 +62,7 @@ fn put_body(input: &mut BytesMut, channel: u16, body: &[u8]) {
     input.extend_from_slice(&[frame::END]);
 }
 
-/// Takes all frames out of what was sent to a client, a line each.
+/// Decodes all of `output` into one line per frame.
 pub fn read(output: &mut BytesMut) -> Vec<String> {
     let mut lines = Vec::new();
     while !output.is_empty() {

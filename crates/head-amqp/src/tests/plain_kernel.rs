@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A kernel as plain as can be: queues are maps, nothing is durable, nothing waits. It routes with the kernel's own router, and decides the
-//! rest by itself, so that the head is tried without a log or a medium.
+//! A minimal in-memory model of the kernel, for testing the head without a WAL or storage. Queues are maps and replies
+//! are immediate. Only the router is the real one.
 
 use bytes::Bytes;
 use kernel::auth::Principal;
@@ -35,7 +35,7 @@ struct Kept {
 struct Consumer {
     holder: HolderId,
     consume: Consume,
-    /// Below 0 by the last record.
+    /// Byte credit. The last delivery may overdraw it.
     room: i64,
 }
 
@@ -48,7 +48,7 @@ struct Line {
     was_consumed: bool,
 }
 
-/// What a holder is told.
+/// A message for a holder.
 #[derive(Debug)]
 pub enum Out {
     Reply(Ticket, Reply),
@@ -57,13 +57,13 @@ pub enum Out {
     Notice(Notice),
 }
 
-/// See the module.
+/// The model kernel.
 #[derive(Default)]
 pub struct PlainKernel {
     pub out: VecDeque<(HolderId, Out)>,
     pub route_count: usize,
     pub catalog: Catalog,
-    /// Batches, each at its place.
+    /// Each partition's batches, with offsets assigned.
     logs: BTreeMap<PartitionId, Vec<Bytes>>,
     watches: BTreeSet<(PartitionId, HolderId)>,
     now_ms: u64,
@@ -128,7 +128,7 @@ impl PlainKernel {
                 let offset = match locate.by {
                     LocateBy::Start => Some(Offset(0)),
                     LocateBy::End => Some(end),
-                    // All of a test is at one time.
+                    // All records of a test share one timestamp.
                     LocateBy::Timestamp(ms) => (ms <= self.now_ms as i64).then_some(Offset(0)),
                     other => panic!("{other:?}"),
                 };
@@ -151,7 +151,7 @@ impl PlainKernel {
         self.deliver();
     }
 
-    /// Time passes.
+    /// Advances the clock.
     pub fn pass(&mut self, now: Now) {
         self.now_ms = now.wall_ms;
         self.deliver();
@@ -186,7 +186,7 @@ impl PlainKernel {
         base_offset
     }
 
-    /// What a Kafka client finds in a topic, partition by partition, or in a queue: a line a record.
+    /// Lists a topic or queue as a Kafka client sees it, one line per record.
     pub fn read(&self, name: &str) -> Vec<String> {
         if let Some(name) = name.strip_prefix("t:") {
             let topic = self.catalog.by_name(&self.ctx(), name).expect("a topic");
@@ -222,7 +222,7 @@ impl PlainKernel {
         self.lines[name].ready.values().map(show).collect()
     }
 
-    /// What a Kafka client writes into one.
+    /// Writes a record to a topic or queue as a Kafka client would.
     pub fn produce(&mut self, line: &str) {
         let mut words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
         let mut next = || words.next().filter(|word| &word[..] != b"none");
@@ -244,7 +244,7 @@ impl PlainKernel {
                 self.declare_topic(&ctx, declare);
             }
             let topic = self.catalog.by_name(&ctx, &name).expect("a topic").clone();
-            // In turn.
+            // Round-robin.
             let shortest = topic.partitions.iter().min_by_key(|placement| self.end_of(placement.partition));
             self.append_to_log(shortest.expect("a partition").partition, &batch);
             return;
@@ -256,7 +256,7 @@ impl PlainKernel {
         self.deliver();
     }
 
-    /// Of Kafka's clients.
+    /// The context of the Kafka client.
     fn ctx(&self) -> Ctx {
         Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(0) }
     }
@@ -343,7 +343,7 @@ impl PlainKernel {
     fn bind(&mut self, ctx: &Ctx, bind: &Bind, is_bind: bool) -> Result<u64, QueueError> {
         let source = self.exchanges.get(&bind.source).ok_or(QueueError::NoTopic)?.id;
         let destination = match &bind.destination {
-            // As one whose topics are in other shards.
+            // Act like a kernel whose topics live on other shards.
             BindTo::Queue(name) if !self.lines.contains_key(name) && self.catalog.by_name(ctx, name).is_some() => {
                 return Err(QueueError::Bind(BindError::Elsewhere));
             }
@@ -397,7 +397,7 @@ impl PlainKernel {
         routed
     }
 
-    /// Where a message goes: by the names of queues, or by the router.
+    /// The queues for a message: by name on the default exchange, otherwise from the router.
     fn destinations(&self, topic: &str, keys: &[Bytes], route: Option<&Route>) -> Vec<Arc<str>> {
         if topic.is_empty() {
             let named = keys.iter().filter_map(|key| std::str::from_utf8(key).ok());
@@ -435,7 +435,7 @@ impl PlainKernel {
         routed
     }
 
-    /// False: the queue is full, and says so.
+    /// Returns false if the queue is full and rejects publishes.
     fn append(&mut self, name: &Arc<str>, mut kept: Kept, priority: u8) -> bool {
         self.last += 1;
         let key = self.last;
@@ -460,7 +460,7 @@ impl PlainKernel {
         true
     }
 
-    /// To the dead letters, if the queue has any.
+    /// Dead-letters a message if the queue has a dead-letter exchange.
     fn bury(&mut self, name: &Arc<str>, mut kept: Kept, why: Why) {
         let Some(to) = self.lines.get(name).and_then(|line| line.queue.settings.dead_letter.clone()) else { return };
         let mut rows = kept.deaths.as_ref().map_or(Vec::new(), |deaths| deaths.rows.clone());
@@ -591,7 +591,7 @@ impl PlainKernel {
         }
     }
 
-    /// Gives out what can be given, and buries what is too old.
+    /// Delivers ready messages and dead-letters expired ones.
     fn deliver(&mut self) {
         let names: Vec<Arc<str>> = self.lines.keys().cloned().collect();
         for name in names {
@@ -628,7 +628,7 @@ impl PlainKernel {
                 if !consumer.consume.no_ack {
                     line.leased.insert(key, (holder, Some(id), kept));
                 }
-                // Those of one priority take turns.
+                // Consumers of equal priority take turns.
                 let same = line
                     .consumers
                     .iter()
@@ -642,7 +642,7 @@ impl PlainKernel {
     }
 }
 
-/// What is kept for ever does not keep the buffer that it came in.
+/// Asserts that long-lived bytes do not pin the input buffer.
 fn assert_alone(stored: &Bytes) {
     assert!(stored.is_empty() || stored.is_unique());
 }

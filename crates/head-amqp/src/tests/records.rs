@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Messages as records and back: byte for byte, and whatever a record says.
+//! Messages round-trip through records byte for byte, and every record converts to a valid message.
 
 use crate::map::record::{Writer, message};
 use crate::session::{ChannelKey, Content, Publish, PublishTicket};
@@ -60,7 +60,7 @@ proptest! {
         prop_assert_eq!(came.content, publish.content);
     }
 
-    /// Whoever wrote it, and whatever the queues have to add.
+    /// Covers both origins and the headers that the broker adds.
     #[test]
     fn any_record_is_a_message(
         key in any::<Option<Vec<u8>>>(), value in any::<Option<Vec<u8>>>(),

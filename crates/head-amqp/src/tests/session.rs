@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A session against any bytes and against much of everything.
+//! Tests a session with arbitrary input and at its limits.
 
 use super::session_script::Talk;
 use crate::Settings;
@@ -16,7 +16,7 @@ fn connected() -> Talk {
     talk
 }
 
-/// Everything that is read goes in, and the peer takes everything; the kernel never answers.
+/// Feeds input and drains all output. The kernel never answers.
 fn feed(talk: &mut Talk, bytes: &[u8]) {
     talk.input.extend_from_slice(bytes);
     talk.session.handle_input(talk.now, &mut talk.input);
@@ -31,7 +31,7 @@ proptest! {
             feed(&mut talk, &frame::PROTOCOL_HEADER);
         }
         feed(&mut talk, &bytes);
-        // Whatever it was, it does not stay.
+        // The connection must time out, whatever the input was.
         for _ in 0..4 {
             talk.now.mono_us += 40_000_000;
             talk.session.handle_timeout(talk.now);
@@ -157,7 +157,7 @@ fn a_body_takes_no_memory_before_it_comes_and_one_frame_is_not_copied() {
     assembly.begin(BasicPublish::default());
     assert!(matches!(assembly.frame(header(1 << 24), 1 << 24), Ok(Assembled::Part)));
     for _ in 0..1000 {
-        // Frames without anything in them are allowed, and are nothing.
+        // Empty body frames are legal and have no effect.
         assert!(matches!(assembly.frame(body(Bytes::new()), 1 << 24), Ok(Assembled::Part)));
     }
     let mut assembly = Assembly::default();

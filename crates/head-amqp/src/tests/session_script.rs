@@ -1,20 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Conversations as text, in `testdata/session/`: what a client sends and what the kernel's side answers and, indented, what came of it.
-//! `UPDATE_EXPECT=1` rewrites what came.
+//! Runs the scripts in `testdata/session/`, which play both the client (`>`) and the kernel (`k`). Indented lines are
+//! the expected output; `UPDATE_EXPECT=1` rewrites them.
 //!
 //! ```text
-//! > 1 queue.declare queue=q             what the client sends, as `lines.rs` has it
-//! k login yes | no       k open yes | no-vhost | no-access
-//! k 1 answer queue.declare-ok queue=q   k 1 done (nowait)   k 1 refuse 50.10 | 60.40    refused as a missing queue q, or a missing exchange e
-//! k 1 published 1 ok | rejected         the first of the connection's publishes; k 1 returned 1 before it
-//! k 1 deliver c1 r7 hello [redelivered] record 7 to the channel's first consumer; k 1 got r7 hello 3 | k 1 got nothing
-//! k 1 cancelled c1 | gone c1 (its client cancelled it)       k 1 released      k released      k blocked why | k blocked       k force why
-//! wait 1500              milliseconds
-//! connect [vhost /] [capabilities ...]  a whole handshake, not shown; then `open 1` a channel, not shown
-//! set message_bytes_max 10              before the first line
+//! > 1 queue.declare queue=q              the client sends (syntax: `lines.rs`)
+//! k login yes | no
+//! k open yes | no-vhost | no-access
+//! k 1 answer queue.declare-ok queue=q    answer a synchronous method; `k 1 done` completes a nowait method
+//! k 1 refuse 50.10 | 60.40               fail with missing queue q, or missing exchange e
+//! k 1 published 1 ok | rejected          decide the connection's first publish; `k 1 returned 1` may precede
+//! k 1 deliver c1 r7 hello [redelivered]  deliver record 7 to the channel's first consumer
+//! k 1 got r7 hello 3 | got nothing       answer basic.get
+//! k 1 cancelled c1 | gone c1             cancel from the server, or complete the client's cancel
+//! k 1 released | k released              complete the release of a channel, or of the connection
+//! k blocked [why] | k force why          raise or clear an alarm; force a close
+//! wait 1500                              advance the clock, in milliseconds
+//! connect [capabilities ...]             a hidden handshake; `open 1` opens a channel, also hidden
+//! set message_bytes_max 10               change a setting and start a new session
 //! ```
-//! What came: `< 0 connection.tune ...` to the client, a message as its three frames' contents; `? ...` asked of the kernel's side; `x ...`
-//! the connection is over; `not read` and `read again` where that changes.
+//! In the output, `<` is a frame for the client, `?` a request for the kernel, and `x` the connection's end. `not read`
+//! and `read again` mark changes of `wants_input`.
 
 use super::golden::{hex, play};
 use super::lines::{self, shorten};
@@ -43,7 +48,7 @@ pub struct Talk {
     channels: BTreeMap<u16, ChannelKey>,
     was_read: bool,
     is_over: bool,
-    /// The last delivery had nobody to go to.
+    /// The last delivery had no consumer.
     is_unwanted: bool,
 }
 
@@ -68,7 +73,7 @@ impl Talk {
         self.session.handle_input(self.now, &mut self.input);
     }
 
-    /// A handshake, whose answers nobody looks at.
+    /// Performs a handshake and discards its output.
     pub fn connect(&mut self, virtual_host: &str, capabilities: &[&str]) {
         self.input.extend_from_slice(&frame::PROTOCOL_HEADER);
         let table = capabilities.iter().fold(TableWriter::new(), |writer, name| writer.field(name, &Value::Bool(true)));
@@ -93,7 +98,7 @@ impl Talk {
         self.output.clear();
     }
 
-    /// What is asked and sent meanwhile, as lines.
+    /// Drains the session and lists its requests.
     pub fn drain(&mut self) -> String {
         let mut shown = String::new();
         if std::mem::take(&mut self.is_unwanted) {
@@ -113,7 +118,7 @@ impl Talk {
         shown
     }
 
-    /// The same, with what was sent.
+    /// Drains the session and lists its requests and frames.
     fn heard(&mut self) -> String {
         let mut shown = self.drain();
         for line in lines::read(&mut self.output) {
@@ -267,7 +272,7 @@ impl Talk {
             "released" => self.session.handle_channel_released(key),
             word => panic!("{word}"),
         }
-        // What waited behind a bound.
+        // Resume input that a limit had paused.
         self.session.handle_input(now, &mut self.input);
     }
 
@@ -360,7 +365,6 @@ talks! {
     order_is_kept_on_a_channel "order.txt";
 }
 
-/// `Table` is what scripts name capabilities in.
 #[test]
 fn what_is_announced_is_what_the_settings_say() {
     let settings = Settings::default();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tables: every depth, every lie about a length, every end that comes too early.
+//! Tests tables with deep nesting, wrong lengths and truncation.
 
 use crate::wire::sample::{Sample, Sampler};
 use crate::wire::table::NESTING_MAX;
@@ -7,7 +7,7 @@ use crate::wire::{Array, Malformed, Table, TableWriter, Value};
 use bytes::{BufMut, Bytes, BytesMut};
 use proptest::prelude::*;
 
-/// `depth` tables within each other, or arrays, the lengths true.
+/// Well-formed tables or arrays nested `depth` deep.
 fn nested(depth: usize, tag: u8) -> Bytes {
     let head = if tag == b'F' { 6 } else { 5 };
     let mut out = BytesMut::new();
@@ -37,7 +37,7 @@ fn as_deep_as_the_bound_is_read_and_deeper_is_refused() {
 
 #[test]
 fn a_value_that_reaches_beyond_its_own_table_is_refused() {
-    // A table that holds a table of one byte, in which stands a whole boolean.
+    // The inner table declares three bytes, but its boolean field needs four.
     let bytes = [&[1, b'a', b'F', 0, 0, 0, 3][..], &[1, b'b', b't', 1]].concat();
     assert_eq!(Table::new(bytes.into()), Err(Malformed::Short));
 }
@@ -58,7 +58,7 @@ fn numbers_are_one_number_whatever_their_width() {
     assert_eq!(Value::Timestamp(5).as_integer(), None);
 }
 
-/// Counts everything in it, to the bottom.
+/// Counts all values recursively.
 fn count(table: &Table) -> usize {
     fn of(value: &Value) -> usize {
         1 + match value {

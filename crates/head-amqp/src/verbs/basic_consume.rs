@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `basic.consume`: messages come by themselves.
+//! `basic.consume`: starts a consumer.
 //!
-//! Direct reply-to: who consumes from `amq.rabbitmq.reply-to` gets a queue of its own, in memory, for as long as it consumes. Its name begins with
-//! that and ends in something that nobody guesses, and stands in the `reply-to` of what the channel publishes; the one who answers publishes to it
-//! as to any queue.
+//! Direct reply-to: a consumer of `amq.rabbitmq.reply-to` gets a private in-memory queue for its lifetime. The queue's
+//! name is that prefix plus a random suffix, and replaces `reply-to` in the channel's publishes. The responder
+//! publishes to that name as to any queue.
 
 use super::queue_declare::REPLY_TO;
 use super::{Cx, Names};
@@ -18,18 +18,19 @@ use kernel::subscription::ConsumerId;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-/// What the channel lets a consumer have.
+/// The limits that a channel sets for a new consumer.
 pub struct Limits {
     pub prefetch: Option<NonZeroU16>,
-    /// The pool's number, and its limit.
+    /// The id and limit of the channel's pool.
     pub shared: Option<(u64, Shared)>,
     pub room_bytes: u64,
 }
 
-/// What the kernel is asked: to make a queue first, perhaps, and to consume. The queue's name is put into `consume`.
+/// Builds the consume command, preceded by a declaration for direct reply-to. Writes the resolved queue name into
+/// `consume`.
 ///
 /// # Errors
-/// It is refused without the kernel.
+/// The method fails validation.
 pub fn start(
     cx: &mut Cx<'_>,
     names: &mut Names,
@@ -73,7 +74,7 @@ pub fn start(
     Ok((declare, command))
 }
 
-/// A queue for answers, for this connection alone.
+/// Declares an exclusive reply queue.
 fn own_queue(cx: &Cx<'_>, queue: &ShortString) -> Result<Command, Refusal> {
     let declare = QueueDeclare { queue: queue.clone(), exclusive: true, ..QueueDeclare::default() };
     let settings = match map::queue::settings(&declare, &cx.about_queue(queue).queue(), cx.who.holder, cx.policies)? {

@@ -27,7 +27,7 @@ impl Running for Taking {
             Err(QueueError::NoQueue) if cx.log(&self.0.queue).is_some() => {
                 Err(Refusal::StreamGet { queue: self.0.queue() })
             }
-            // Only a quorum queue with a single active consumer is for consumers alone.
+            // Only a quorum queue with a single active consumer forbids `basic.get`.
             Err(QueueError::NotForThis) => Err(Refusal::GetFromSingleActive { queue: self.0.queue() }),
             Err(error) => Err(of_kernel(error, &self.0)),
         }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `queue.bind`, `exchange.bind` and their opposites. A binding that is not there is unbound, also where an end of it is not.
+//! Binds and unbinds queues and exchanges. Unbinding succeeds even if the binding or either end is missing.
 
 use super::{Cx, Finished, Names, Running, Started, done};
 use crate::errors::{About, Refusal, of_kernel};
@@ -52,7 +52,7 @@ pub fn queue_unbind(cx: &mut Cx<'_>, names: &Names, method: QueueUnbind) -> Resu
     start(about, true, &arguments, QueueUnbindOk {}.into())
 }
 
-/// Who leaves out both the queue and the key means the queue's name by the key.
+/// Resolves the queue. If both queue and key are empty, the key defaults to the queue's name.
 fn of_queue(cx: &Cx<'_>, names: &Names, named: &ShortString, key: ShortString) -> Result<About, Refusal> {
     let queue = names.queue(named)?;
     let routing_key = if named.is_empty() && key.is_empty() { queue.clone() } else { key };

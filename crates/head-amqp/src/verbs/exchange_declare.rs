@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `exchange.declare`: makes one, or finds one that is what is declared. One that may not be made may still be there.
+//! `exchange.declare`: creates an exchange, or checks that the existing exchange is equivalent. Creation errors count
+//! only if the exchange is missing.
 
 use super::{Cx, Finished, Running, STRANGE_REPLY, Started, is_reserved, one_line};
 use crate::errors::{About, Compared, Kind, Refusal, of_kernel};
@@ -14,7 +15,7 @@ use std::sync::Arc;
 struct Declaring {
     declare: ExchangeDeclare,
     about: About,
-    /// What is said if it is not there.
+    /// The error to send if the exchange does not exist.
     missing: Refusal,
 }
 
@@ -40,7 +41,7 @@ pub fn start(cx: &mut Cx<'_>, mut declare: ExchangeDeclare) -> Result<Started, R
 }
 
 /// # Errors
-/// What is said if there is none.
+/// The error to send if the exchange does not exist.
 fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &About) -> Result<RoutedTopicSettings, Refusal> {
     if declare.passive {
         return Err(Refusal::None { object: about.exchange() });
@@ -71,7 +72,7 @@ impl Running for Declaring {
     }
 }
 
-/// Is it what is declared? Looked at in RabbitMQ's order.
+/// Checks that an existing exchange is equivalent to the declaration, in RabbitMQ's order.
 fn compare(settings: &RoutedTopicSettings, declare: &ExchangeDeclare, about: &About) -> Result<(), Refusal> {
     let (kind, arguments) = map::exchange_stored(settings);
     let differs = |argument, received, current| {
@@ -91,7 +92,7 @@ fn compare(settings: &RoutedTopicSettings, declare: &ExchangeDeclare, about: &Ab
             return differs(argument, map::queue::flag(received), map::queue::flag(current));
         }
     }
-    // The only one of its arguments that is looked at.
+    // RabbitMQ compares no other argument.
     let argument = "alternate-exchange";
     match map::queue::differs(declare.arguments.get(argument), arguments.get(argument)) {
         Some((received, current)) => differs(argument, received, current),

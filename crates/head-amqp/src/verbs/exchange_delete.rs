@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `exchange.delete`. One that is not there is deleted.
+//! `exchange.delete`. Deleting a missing exchange succeeds.
 
 use super::{Cx, Finished, Running, Started, done, is_reserved};
 use crate::errors::{About, Refusal, of_kernel};

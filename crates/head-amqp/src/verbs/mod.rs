@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What each method means for the kernel: what is asked for it, and what its client is told of the answer. A verb a file.
+//! Translates methods to kernel commands and replies to answers, one verb per file.
 //!
-//! A verb is started with its method, and has an answer at once or is *running*: a command was sent, and its reply comes back to it. Names
-//! that are left out, and those that are for us to choose, are put in here, in the order in which methods came.
+//! A verb either answers at once or sends a command and is *running* until the reply. Omitted and server-generated
+//! names are resolved here, in method order.
 
 pub mod basic_consume;
 pub mod basic_get;
@@ -23,25 +23,25 @@ use model::random::Random;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// What a verb sees of its connection.
+/// The connection state that a verb borrows.
 pub struct Cx<'a> {
     pub who: &'a Ctx,
     pub vhost: &'a ShortString,
     pub user: &'a ShortString,
-    /// Of the vhost.
+    /// The vhost's policies.
     pub policies: &'a Policies,
     pub random: &'a mut Random,
-    /// With an answer only.
+    /// Available only while handling a reply.
     pub catalog: Option<&'a Catalog>,
 }
 
 impl Cx<'_> {
-    /// No queue is called so; but a topic with partitions may be, which is a stream then.
+    /// Looks up a topic, which acts as a stream when no queue has its name.
     pub fn log(&self, name: &ShortString) -> Option<&Arc<Topic>> {
         self.catalog?.by_name(self.who, name.as_str()?)
     }
 
-    /// For the words of a refusal.
+    /// The context for an error text.
     pub fn about(&self) -> About {
         About { vhost: self.vhost.clone(), user: self.user.clone(), ..About::default() }
     }
@@ -55,20 +55,20 @@ impl Cx<'_> {
     }
 }
 
-/// What a channel's methods mean by names that they leave out.
+/// A channel's implicit names.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// Declared last.
+    /// The queue declared last.
     pub queue: Option<ShortString>,
-    /// Stands for `amq.rabbitmq.reply-to`, and the consumer that it is for.
+    /// The queue behind `amq.rabbitmq.reply-to`, and its consumer.
     pub reply_to: Option<(ShortString, u64)>,
 }
 
 impl Names {
-    /// The queue that is meant.
+    /// Resolves an empty name to the queue declared last.
     ///
     /// # Errors
-    /// None is named, and none was declared.
+    /// The name is empty and the channel has declared no queue.
     pub fn queue(&self, named: &ShortString) -> Result<ShortString, Refusal> {
         if !named.is_empty() {
             return Ok(named.clone());
@@ -77,9 +77,9 @@ impl Names {
     }
 }
 
-/// How a verb begins.
+/// The result of starting a verb.
 pub enum Started {
-    /// Its answer is known.
+    /// The answer needs no command.
     Answered(Method),
     Asked(Command, Box<dyn Running>),
 }
@@ -87,26 +87,26 @@ pub enum Started {
 /// A verb that waits for the kernel.
 pub trait Running: Debug + Send {
     /// # Errors
-    /// The method is refused.
+    /// The error for the client.
     fn finish(self: Box<Self>, cx: &mut Cx<'_>, reply: Reply) -> Result<Finished, Refusal>;
 }
 
-/// How a verb goes on.
+/// The result of handling a reply.
 pub enum Finished {
     Answer(Method),
-    /// `basic.get` was given a record, or none is ready.
+    /// The record for `basic.get`, or `None` if the queue is empty.
     Got(Option<Box<kernel::queue::TakenRecord>>),
-    /// Something else is to be done first.
+    /// The verb needs another command.
     Asked(Command, Box<dyn Running>),
 }
 
-/// The kernel answered with something else than what was asked.
+/// The reply's type does not match the command.
 pub const STRANGE_REPLY: Refusal = Refusal::Internal { what: "a command was answered as if it were another" };
 
-/// The count that a reply tells, for those that tell no more.
+/// Unwraps `Reply::Done`. The caller maps the inner kernel error.
 ///
 /// # Errors
-/// What the kernel refuses, for the caller to put into words.
+/// The reply has another type.
 pub fn done(reply: Reply) -> Result<Result<u64, QueueError>, Refusal> {
     match reply {
         Reply::Done(done) => Ok(done),
@@ -114,10 +114,10 @@ pub fn done(reply: Reply) -> Result<Result<u64, QueueError>, Refusal> {
     }
 }
 
-/// Starts a method that concerns exchanges, queues, bindings, or takes a message.
+/// Starts an exchange, queue or binding method, or `basic.get`.
 ///
 /// # Errors
-/// It is refused without the kernel.
+/// The method fails validation.
 pub fn start(cx: &mut Cx<'_>, names: &mut Names, method: Method) -> Result<Started, Refusal> {
     match method {
         Method::ExchangeDeclare(declare) => exchange_declare::start(cx, declare),
@@ -134,7 +134,7 @@ pub fn start(cx: &mut Cx<'_>, names: &mut Names, method: Method) -> Result<Start
     }
 }
 
-/// Nobody waits for the answer.
+/// Whether the method has `nowait` set.
 pub fn is_silent(method: &Method) -> bool {
     match method {
         Method::ExchangeDeclare(method) => method.nowait,
@@ -149,7 +149,7 @@ pub fn is_silent(method: &Method) -> bool {
     }
 }
 
-/// Names are declared without line ends, as by RabbitMQ.
+/// Strips CR and LF from a declared name, as RabbitMQ does.
 pub fn one_line(name: &ShortString) -> ShortString {
     let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
     if !name.as_bytes().iter().any(is_end) {
@@ -159,7 +159,7 @@ pub fn one_line(name: &ShortString) -> ShortString {
     ShortString::new(kept.into()).unwrap_or_default()
 }
 
-/// Such names are the broker's to give.
+/// Whether the name has the `amq.` prefix, which only the broker may use.
 pub fn is_reserved(name: &ShortString) -> bool {
     name.as_bytes().starts_with(b"amq.")
 }

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `queue.declare`: makes one, or finds one that is what is declared. One that may not be made may still be there.
+//! `queue.declare`: creates a queue, or checks that the existing queue is equivalent. Creation errors count only if the
+//! queue is missing.
 //!
-//! A stream is a topic with one partition, which Kafka's clients read and write too. Where there is no queue of a name, a topic of that name is one.
+//! A stream is a topic with one partition, which Kafka clients can also use. Any topic acts as a stream unless a queue
+//! has its name.
 
 use super::{Cx, Finished, Names, Running, STRANGE_REPLY, Started, is_reserved, one_line};
 use crate::errors::{About, Kind, QueueType, Refusal, of_declare, of_kernel};
@@ -13,14 +15,14 @@ use kernel::queue::{DeclareQueue, Life, QueueError};
 use kernel::{Command, Reply};
 use std::sync::Arc;
 
-/// Stands for a channel's own queue of answers ([`super::basic_consume`]); real ones begin with it.
+/// The pseudo-queue for direct reply-to ([`super::basic_consume`]), and the prefix of real reply queues.
 pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 #[derive(Debug)]
 struct Declaring {
     declare: QueueDeclare,
     about: About,
-    /// What is done if it is not there.
+    /// The next step if the queue does not exist.
     missing: Missing,
 }
 
@@ -44,7 +46,7 @@ pub fn start(cx: &mut Cx<'_>, names: &mut Names, mut declare: QueueDeclare) -> R
             QueueDeclareOk { queue: declare.queue, message_count: 0, consumer_count: 1 }.into(),
         ));
     }
-    // Who answers looks whether the one who asked is still there.
+    // A responder declares a reply queue only to check that the requester is still connected.
     declare.passive |= declare.queue.as_bytes().starts_with(REPLY_TO.as_bytes());
     let is_server_named = declare.queue.is_empty() && !declare.passive;
     if is_server_named {
@@ -72,7 +74,7 @@ pub fn start(cx: &mut Cx<'_>, names: &mut Names, mut declare: QueueDeclare) -> R
 }
 
 /// # Errors
-/// What is said if there is none.
+/// The error to send if the queue does not exist.
 fn settings(cx: &Cx<'_>, declare: &QueueDeclare, is_server_named: bool, about: &About) -> Result<Made, Refusal> {
     if declare.passive {
         return Err(Refusal::None { object: about.queue() });
@@ -88,7 +90,7 @@ impl Running for Declaring {
         let Declaring { declare, about, missing } = *self;
         let declared = match reply {
             Reply::Queue(declared) => declared,
-            // A stream was made, or somebody else was first.
+            // This client or a concurrent one created the stream.
             Reply::Declared(Ok(_) | Err(DeclareError::Exists)) => return stream(cx, declare, &about),
             Reply::Declared(Err(error)) => return Err(of_declare(error, &about)),
             _ => return Err(STRANGE_REPLY),
@@ -132,7 +134,7 @@ impl Running for Declaring {
     }
 }
 
-/// Makes the topic that a stream is.
+/// Creates a stream's topic.
 fn make(cx: &mut Cx<'_>, declare: QueueDeclare, about: About, settings: TopicSettings) -> Result<Finished, Refusal> {
     let command = Command::DeclareTopic(DeclareTopic {
         topic: map::topic_id(cx.random),
@@ -144,7 +146,7 @@ fn make(cx: &mut Cx<'_>, declare: QueueDeclare, about: About, settings: TopicSet
     Ok(Finished::Asked(command, Box::new(Declaring { declare, about, missing: Missing::Log(settings) })))
 }
 
-/// There is one: is it what is declared?
+/// Answers for an existing stream, after checking equivalence.
 fn stream(cx: &Cx<'_>, declare: QueueDeclare, about: &About) -> Result<Finished, Refusal> {
     if let Some(log) = cx.log(&declare.queue)
         && !declare.passive

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `queue.delete`. One that is not there is deleted. So is a stream, if it was declared as one: a topic that others made is theirs.
+//! `queue.delete`. Deleting a missing queue succeeds. Also deletes a declared stream, but never a topic that another
+//! protocol created.
 
 use super::{Cx, Finished, Names, Running, Started, done};
 use crate::errors::{About, Refusal, of_delete, of_kernel};

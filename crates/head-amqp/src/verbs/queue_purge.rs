@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `queue.purge`: what is ready goes; what is out with consumers stays theirs.
+//! `queue.purge`: drops ready messages and keeps unacknowledged ones.
 
 use super::{Cx, Finished, Names, Running, Started, done};
 use crate::errors::{About, Refusal, of_kernel};

@@ -4,11 +4,11 @@
 use super::{Malformed, Reader, ShortString, Table, Writer};
 use bytes::Bytes;
 
-/// Something with a layout: `u8` octet, `u16` short, `u32` long, `u64` long long and timestamp (seconds), `bool` bit,
-/// [`ShortString`], [`Bytes`] long string, [`Table`].
+/// A type with a wire encoding: `u8` octet, `u16` short, `u32` long, `u64` long long and timestamp (seconds), `bool`
+/// bit, [`ShortString`], [`Bytes`] long string, [`Table`].
 pub trait Field: Sized {
     /// # Errors
-    /// [`Malformed`]: the bytes are not laid out so.
+    /// [`Malformed`]: the encoding is invalid.
     fn read(reader: &mut Reader) -> Result<Self, Malformed>;
     fn write(&self, writer: &mut Writer<'_>);
 }

@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Frames, and what a connection begins with.
+//! Frames and the protocol header.
 //!
-//! Layout: `kind u8 | channel u16 | length u32 | payload | 0xce`. A header frame's payload: `class u16 | weight u16 | body length u64 |
-//! properties`. `frame_max` counts whole frames, so a payload of `frame_max - 8` is the largest that may be sent. Eight more are
-//! taken, as RabbitMQ does, because clients are known to get this wrong by that much.
-//! A connection begins with eight bytes: `AMQP`, 0, and the version.
+//! ```text
+//! protocol header   "AMQP" | 0 | version, 3 bytes
+//! frame             kind u8 | channel u16 | length u32 | payload | 0xce
+//! header payload    class u16 | weight u16 | body length u64 | properties
+//! ```
+//! `frame_max` covers the whole frame, so the largest legal payload is `frame_max - 8`. Like RabbitMQ, the reader
+//! tolerates eight more bytes, because some clients forget the overhead.
 
 use super::{Field, Malformed, Method, Properties, Reader, Writer};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// What a client of 0-9-1 begins with, and what others are answered.
+/// The first bytes from a 0-9-1 client, and the reply to any other header.
 pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x00\x00\x09\x01";
 
 pub const METHOD: u8 = 1;
@@ -20,11 +23,11 @@ pub const HEARTBEAT: u8 = 8;
 /// Ends every frame.
 pub const END: u8 = 0xce;
 
-/// A frame without its payload: seven bytes before it, one behind it.
+/// Framing around a payload: seven bytes before and one after.
 pub const OVERHEAD_BYTES: usize = 8;
 const HEAD_BYTES: usize = 7;
 
-/// A whole frame, its payload unread.
+/// A complete frame with an undecoded payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub kind: u8,
@@ -32,7 +35,7 @@ pub struct Frame {
     pub payload: Bytes,
 }
 
-/// Why nothing that comes from this peer can be understood any more. Told with what RabbitMQ tells of such a frame.
+/// A fatal framing error, with the details for RabbitMQ's error text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FrameError {
     TooLarge {
@@ -41,18 +44,18 @@ pub enum FrameError {
         payload_bytes: u32,
         payload_bytes_max: u32,
     },
-    /// Not [`END`] where the frame should end.
+    /// The frame's last byte is not [`END`].
     End {
         frame: Frame,
         end: u8,
     },
 }
 
-/// Takes the next whole frame out of `input`. `None`: it has not arrived yet. Its size is looked at as soon as it is known, so that
-/// a frame that is too large is not gathered first. `frame_bytes_max` 0 is for peers that agreed on no limit; `u32::MAX` then is one.
+/// Removes the next frame from `input`, or returns `None` if the frame is incomplete. Rejects an oversized frame before
+/// buffering its payload. A `frame_bytes_max` of 0 means unlimited.
 ///
 /// # Errors
-/// [`FrameError`]: the stream is lost.
+/// [`FrameError`]: the rest of the stream is unreadable.
 pub fn next(input: &mut BytesMut, frame_bytes_max: u32) -> Result<Option<Frame>, FrameError> {
     let Some(head) = input.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
     let (kind, channel) = (head[0], u16::from_be_bytes([head[1], head[2]]));
@@ -73,17 +76,17 @@ pub fn next(input: &mut BytesMut, frame_bytes_max: u32) -> Result<Option<Frame>,
     }
 }
 
-/// What precedes a body.
+/// The payload of a header frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContentHeader {
     pub class_id: u16,
     pub body_bytes: u64,
-    /// As they came: [`Properties::new`] reads them.
+    /// The encoded properties; [`Properties::new`] parses them.
     pub properties: Bytes,
 }
 
 impl ContentHeader {
-    /// Reads the payload of a header frame; not the properties.
+    /// Parses a header frame's payload, leaving the properties encoded.
     ///
     /// # Errors
     /// [`Malformed::Short`].
@@ -99,7 +102,7 @@ pub fn put_method(out: &mut BytesMut, channel: u16, method: &Method) {
     put_frame(out, METHOD, channel, |out| method.write(&mut Writer::new(out)));
 }
 
-/// Writes a header frame with properties as they came.
+/// Writes a header frame from already encoded properties.
 pub fn put_header(out: &mut BytesMut, channel: u16, header: &ContentHeader) {
     put_frame(out, HEADER, channel, |out| {
         out.put_u16(header.class_id);
@@ -109,14 +112,14 @@ pub fn put_header(out: &mut BytesMut, channel: u16, header: &ContentHeader) {
     });
 }
 
-/// Properties as a header frame carries them.
+/// Encodes properties for a header frame.
 pub fn properties_bytes(properties: &Properties) -> Bytes {
     let mut out = BytesMut::new();
     properties.write(&mut Writer::new(&mut out));
     out.freeze()
 }
 
-/// Writes what stands before a piece of body. The piece and [`END`] follow.
+/// Writes the start of a body frame. The caller appends the payload and [`END`].
 pub fn put_body_head(out: &mut BytesMut, channel: u16, payload_bytes: u32) {
     out.put_u8(BODY);
     out.put_u16(channel);

@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Every method of AMQP 0-9-1, and RabbitMQ's, as one table.
+//! One table of all AMQP 0-9-1 methods and RabbitMQ's extensions.
 //!
-//! A row: name, (class, method), type, reserved fields before the others, fields in order, reserved fields behind them. Reserved fields
-//! are read and forgotten, and written empty. `exchange.unbind-ok` really is 51: RabbitMQ made it so, and clients know it as that.
+//! A row holds: name, (class, method), type, leading reserved fields, fields, trailing reserved fields. Reserved fields
+//! are skipped on read and written empty. `exchange.unbind-ok` really is 51: RabbitMQ chose that number, and clients
+//! rely on it.
 //!
-//! Layout of a method's payload: `class u16 | method u16 | fields`, exactly.
+//! Payload layout: `class u16 | method u16 | fields`, with no trailing bytes.
 
 use super::{Field, Malformed, Reader, ShortString, Table, Writer};
 use bytes::Bytes;
 use std::fmt;
 
-/// Which method: what a close says was at fault. Zeros: none.
+/// A class and method id. A close uses the pair to name the failed method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MethodId {
     pub class_id: u16,
@@ -28,14 +29,14 @@ impl fmt::Display for MethodId {
     }
 }
 
-/// Why a method cannot be understood.
+/// The reason why a method cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MethodError {
-    /// There is none of these numbers.
+    /// No method has this id.
     Unknown(MethodId),
-    /// Its fields are not laid out so.
+    /// The fields are malformed.
     Fields(MethodId, Malformed),
-    /// Not even its numbers are there.
+    /// The payload is too short to hold an id.
     Short,
 }
 
@@ -86,7 +87,7 @@ macro_rules! methods {
         }
 
         impl Method {
-            /// All there are.
+            /// The id and name of every method.
             pub const ALL: &'static [(MethodId, &'static str)] = &[ $( ($method::ID, $name), )* ];
 
             pub fn id(&self) -> MethodId {
@@ -95,7 +96,7 @@ macro_rules! methods {
                 }
             }
 
-            /// As the specification writes it: `queue.declare-ok`.
+            /// The name in the specification, such as `queue.declare-ok`.
             pub fn name(&self) -> &'static str {
                 match self {
                     $( Method::$method(_) => $name, )*
@@ -128,13 +129,13 @@ macro_rules! methods {
 
         #[cfg(test)]
         impl Method {
-            /// One of each.
+            /// One sample of each method.
             pub fn samples(sampler: &mut super::sample::Sampler) -> Vec<Method> {
                 use super::sample::Sample;
                 vec![ $( Method::$method($method { $( $field: <$type>::sample(sampler), )* }), )* ]
             }
 
-            /// As a line of a script.
+            /// Formats the method as a script line.
             pub fn show(&self) -> String {
                 let mut line = super::sample::Line::new(self.name());
                 match self {
@@ -143,7 +144,7 @@ macro_rules! methods {
                 line.into_text()
             }
 
-            /// From a line of a script: the method's name and what of its fields is not empty.
+            /// Parses a script line: the method's name and its non-default fields.
             pub fn parse(text: &str) -> Method {
                 let mut line = super::sample::Line::parse(text);
                 let method = match line.name() {
@@ -271,10 +272,10 @@ methods! {
 }
 
 impl Method {
-    /// Reads the payload of a method frame.
+    /// Decodes the payload of a method frame.
     ///
     /// # Errors
-    /// [`MethodError`], with the method's numbers if they could be read.
+    /// [`MethodError`], with the method's id if readable.
     pub fn read(payload: Bytes) -> Result<Method, MethodError> {
         let mut reader = Reader::new(payload);
         let (Ok(class_id), Ok(method_id)) = (reader.u16(), reader.u16()) else { return Err(MethodError::Short) };
@@ -295,7 +296,7 @@ impl Method {
         self.write_fields(writer);
     }
 
-    /// A header frame and a body follow it.
+    /// Whether content frames follow the method.
     pub fn has_content(&self) -> bool {
         matches!(
             self,

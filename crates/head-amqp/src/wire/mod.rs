@@ -2,13 +2,12 @@
 //! The codec: bytes to frames, methods, properties and tables, and back.
 //!
 //! Owns: framing, the field types, every method of AMQP 0-9-1 with RabbitMQ's extensions, the basic properties.
-//! Must not know: the kernel, sessions, what any method is for.
+//! Must not know: the kernel, sessions, the meaning of any method.
 //!
-//! What is read stays where it arrived: strings, tables and bodies are slices of the received bytes. A table is checked once, in one
-//! pass without recursion, and then walked over in place, so that nothing is allocated for it and its bytes go on unchanged. What
-//! is written goes straight into the output buffer.
+//! Decoding is zero-copy: strings, tables and bodies are slices of the input. A table is validated once, without
+//! recursion, then iterated in place and forwarded unchanged. Encoding writes straight into the output buffer.
 //!
-//! Source: the AMQP 0-9-1 specification, and RabbitMQ's table of methods and its errata for the types of fields.
+//! Source: the AMQP 0-9-1 specification, RabbitMQ's method table, and its errata on field types.
 
 pub mod field;
 pub mod frame;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The properties of a message (class basic).
+//! Message properties (class `basic`).
 //!
-//! Layout: `flags u16 | the fields whose flag is set, in order`. The highest flag is the first property; the lowest would say that more
-//! flags follow, which no class of 0-9-1 needs. Flags that mean nothing are refused: what stands behind them could not be read.
+//! Layout: `flags u16 | the flagged fields, in order`. The highest bit is the first property. The lowest bit announces
+//! more flags, which no 0-9-1 class needs. Unknown flags are rejected, because their fields cannot be skipped.
 
 use super::{Field, Malformed, Reader, ShortString, Table, Writer};
 use bytes::Bytes;
 
 macro_rules! properties {
     ($( $flag:literal $field:ident : $type:ty, )*) => {
-        /// What is said about a message besides its body. The names are the specification's, but `kind`, which there is `type`.
+        /// A message's properties. Field names follow the specification, except that `type` is `kind`.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub struct Properties {
             $( pub $field: Option<$type>, )*
@@ -43,14 +43,14 @@ macro_rules! properties {
                 Properties { $( $field: bool::sample(sampler).then(|| <$type>::sample(sampler)), )* }
             }
 
-            /// As a line of a script.
+            /// Formats the properties as a script line.
             pub fn show(&self) -> String {
                 let mut line = super::sample::Line::new("properties");
                 $( if let Some(value) = &self.$field { line.show_always(stringify!($field), value); } )*
                 line.into_text()
             }
 
-            /// From a line of a script.
+            /// Parses a script line.
             pub fn parse(text: &str) -> Properties {
                 let mut line = super::sample::Line::parse(text);
                 let properties = Properties { $( $field: line.take_optional(stringify!($field)), )* };
@@ -79,10 +79,10 @@ properties! {
 }
 
 impl Properties {
-    /// Reads all of `bytes`.
+    /// Decodes all of `bytes`.
     ///
     /// # Errors
-    /// [`Malformed`]: they are not laid out so.
+    /// [`Malformed`]: the encoding is invalid.
     pub fn new(bytes: Bytes) -> Result<Properties, Malformed> {
         let mut reader = Reader::new(bytes);
         let properties = Properties::read(&mut reader)?;

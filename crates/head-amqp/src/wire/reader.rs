@@ -1,27 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads the primitive types. Total: any bytes give a value or [`Malformed`].
+//! Decodes the primitive types. Any input yields a value or [`Malformed`].
 //!
-//! A length is believed only if that many bytes are there, and what it speaks of is then a slice of them. Bits that follow each other
-//! share octets, lowest bit first; anything else begins at the next octet.
+//! Every length is checked against the remaining input, and values are slices of the input. Consecutive bits share an
+//! octet, lowest bit first. Any other type starts at the next octet.
 
 use super::short_string::ShortString;
 use bytes::{Buf, Bytes};
 use std::fmt;
 
-/// The bytes are not laid out so.
+/// A decoding error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// They end too early.
+    /// The input is truncated.
     Short,
-    /// A length says more than what is there.
+    /// A length exceeds the remaining input.
     Length,
-    /// A field of a table is of a type that nobody knows.
+    /// A table field has an unknown type tag.
     FieldType(u8),
-    /// Tables within tables, deeper than anybody needs.
+    /// Tables or arrays exceed the nesting limit.
     TooDeep,
-    /// A property that nobody knows.
+    /// An unknown property flag is set.
     Property,
-    /// Something is left over.
+    /// The input has trailing bytes.
     TooLong,
 }
 
@@ -40,10 +40,10 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
-/// See the module.
+/// A decoding cursor.
 pub struct Reader {
     bytes: Bytes,
-    /// Bits of the last octet of bits that have not been read, from the lowest, and how many.
+    /// The unread bits of the current octet, lowest first.
     bits: u8,
     bit_count: u8,
 }
@@ -54,7 +54,7 @@ impl Reader {
         Reader { bytes, bits: 0, bit_count: 0 }
     }
 
-    /// What has not been read.
+    /// The unread bytes.
     pub fn rest(self) -> Bytes {
         self.bytes
     }

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tests only: methods and properties made out of arbitrary bytes, and as lines of text.
+//! Test support: generates methods and properties from arbitrary bytes, and converts them to and from text.
 //!
-//! A line is a name and what is not empty: `queue.declare queue=q durable arguments={x-max-length=I:5 x-overflow=S:drop-head}`. Strings
-//! stand as they are or, where that could not be read back, in quotes with `\xNN`. Values carry their tag: `t:true b:-1 D:2/314 S:text
-//! x:text A:[I:1 V:] F:{name=T:0}`.
+//! A line holds a name and the non-default fields: `queue.declare queue=q arguments={x-max-length=I:5}`. Strings are
+//! bare, or quoted with `\xNN` escapes where needed. Table values carry their tag: `t:true b:-1 D:2/314 S:text x:text
+//! A:[I:1 V:] F:{name=T:0}`.
 
 use super::{Array, ShortString, Table, TableWriter, Value};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Deals out bytes; zeros when they run out.
+/// A byte source that yields zeros once exhausted.
 pub struct Sampler {
     bytes: std::vec::IntoIter<u8>,
     depth: usize,
@@ -34,7 +34,7 @@ impl Sampler {
     }
 }
 
-/// Something that can be made for a test.
+/// A type that tests can generate.
 pub trait Sample: Sized {
     fn sample(sampler: &mut Sampler) -> Self;
 }
@@ -124,7 +124,7 @@ fn nested(sampler: &mut Sampler, one: impl Fn(TableWriter, &mut Sampler) -> Tabl
     writer
 }
 
-/// Something that stands in a line.
+/// A type with a script syntax.
 pub trait Text: Sized {
     fn show(&self) -> String;
     fn parse(cursor: &mut Cursor<'_>) -> Self;
@@ -250,7 +250,7 @@ fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-_.,;:+*#@$%&!?/'()<>".contains(&byte)
 }
 
-/// As it stands in a line.
+/// Formats bytes for a script, quoted if necessary.
 pub fn quote(bytes: &[u8]) -> String {
     if !bytes.is_empty() && bytes.iter().all(|byte| is_plain(*byte)) {
         return String::from_utf8_lossy(bytes).into_owned();
@@ -266,7 +266,7 @@ pub fn quote(bytes: &[u8]) -> String {
     quoted + "\""
 }
 
-/// Reads a line from its left.
+/// A parsing cursor over a script line.
 pub struct Cursor<'a> {
     rest: &'a str,
 }
@@ -307,7 +307,7 @@ impl<'a> Cursor<'a> {
         number.parse().unwrap_or_else(|_| panic!("{number:?} is no such number"))
     }
 
-    /// A string, in quotes or not.
+    /// Parses a bare or quoted string.
     pub fn word(&mut self) -> Vec<u8> {
         let mut word = Vec::new();
         if !self.skip('"') {
@@ -332,7 +332,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The text of one field, up to the space behind it.
+    /// Takes one field, up to the next top-level space.
     fn field(&mut self) -> &'a str {
         let (mut depth, mut quoted, mut escaped) = (0, false, false);
         let end = self.rest.find(|letter| {
@@ -356,7 +356,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// A name and fields.
+/// A script line: a name and fields.
 pub struct Line<'a> {
     name: &'a str,
     shown: String,

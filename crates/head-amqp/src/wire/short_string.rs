@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A short string: up to 255 octets of any kind, mostly a name. A slice of what was received.
+//! AMQP's short string, used mostly for names.
 //!
-//! The specification asks for UTF-8, RabbitMQ takes any octets and gives them back as they were, and so does this.
+//! The specification requires UTF-8. Like RabbitMQ, this type accepts any octets and preserves them.
 
 use bytes::Bytes;
 use std::fmt;
 
-/// The longest there is.
+/// The limit set by the one-byte length prefix.
 pub const SHORT_STRING_BYTES_MAX: usize = u8::MAX as usize;
 
-/// See the module.
+/// Up to 255 octets, usually a slice of the input buffer.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShortString(Bytes);
 
 impl ShortString {
-    /// No letters.
+    /// The empty string.
     pub const EMPTY: ShortString = ShortString(Bytes::new());
 
-    /// `None`: too long.
+    /// `None` if `bytes` is too long.
     pub fn new(bytes: Bytes) -> Option<ShortString> {
         (bytes.len() <= SHORT_STRING_BYTES_MAX).then_some(ShortString(bytes))
     }
 
-    /// As much of a text as fits, `...` at its end where something is left out: what is told to a person.
+    /// Copies human-readable text, truncating with `...` if too long.
     pub fn clipped(text: &str) -> ShortString {
         if text.len() <= SHORT_STRING_BYTES_MAX {
             return ShortString(Bytes::copy_from_slice(text.as_bytes()));
@@ -35,18 +35,18 @@ impl ShortString {
         &self.0
     }
 
-    /// The same letters, as a slice.
+    /// The octets, sharing the same buffer.
     pub fn bytes(&self) -> Bytes {
         self.0.clone()
     }
 
-    /// The same letters by themselves: for what stays, so that the buffer that they came in does not stay with them.
+    /// A deep copy for long-lived values, which must not pin the input buffer.
     #[must_use]
     pub fn alone(&self) -> ShortString {
         ShortString(Bytes::copy_from_slice(&self.0))
     }
 
-    /// `None`: not UTF-8.
+    /// `None` if the octets are not UTF-8.
     pub fn as_str(&self) -> Option<&str> {
         std::str::from_utf8(&self.0).ok()
     }
@@ -57,7 +57,7 @@ impl ShortString {
 }
 
 impl From<&str> for ShortString {
-    /// For texts of this program, which are short. See [`ShortString::clipped`] for what happens to one that is not.
+    /// Meant for short literals. Longer text is truncated as by [`ShortString::clipped`].
     fn from(text: &str) -> ShortString {
         ShortString::clipped(text)
     }

@@ -1,22 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Field tables and arrays: slices of what was received, checked once and then walked over in place.
+//! Field tables and arrays: slices of the input, validated once and then iterated in place.
 //!
-//! Layout. A table is `length u32 | fields`, a field `name short string | tag u8 | value`; an array is `length u32 | values`, a value
-//! `tag u8 | value`. A [`Table`] holds what follows the length. Tags are RabbitMQ's, not the specification's: `s` is a 16-bit
-//! number, not a short string. Strings (`S`) and byte strings (`x`) stay apart.
+//! ```text
+//! table   length u32 | (name short string | tag u8 | value)*
+//! array   length u32 | (tag u8 | value)*
+//! ```
+//! A [`Table`] holds the bytes after the length. Tags follow RabbitMQ, not the specification: `s` is a 16-bit integer,
+//! not a short string. Strings (`S`) and byte strings (`x`) stay distinct.
 //!
-//! Invariant: what a `Table` or an `Array` holds is well formed, at most [`NESTING_MAX`] deep. So walking over one cannot fail, and
-//! whoever recurses into one recurses no deeper than that.
+//! Invariant: a `Table` or `Array` is well formed and at most [`NESTING_MAX`] deep, so iteration cannot fail and
+//! recursion is bounded.
 
 use super::{Malformed, ShortString};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::fmt;
 
-/// Tables and arrays within each other, the outermost included. RabbitMQ has no such bound; x-death, the deepest that anybody is known to
-/// send, is three deep. Beyond it: refused as malformed.
+/// Nesting limit, counting the outermost level; deeper input is malformed. RabbitMQ has no limit. The deepest known
+/// use, `x-death`, nests three levels.
 pub const NESTING_MAX: usize = 64;
 
-/// Fields with names, in the order in which they came; names may repeat.
+/// Named fields in wire order. Names may repeat.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Table(Bytes);
 
@@ -24,7 +27,7 @@ pub struct Table(Bytes);
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Array(Bytes);
 
-/// A field as it is written.
+/// A field with its value still encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RawField<'a> {
     pub name: &'a [u8],
@@ -34,7 +37,7 @@ pub struct RawField<'a> {
 }
 
 impl RawField<'_> {
-    /// Writes it as it stands in a table.
+    /// Encodes the field as a table entry.
     pub fn put(&self, out: &mut BytesMut) {
         out.put_u8(self.name.len() as u8);
         out.put_slice(self.name);
@@ -46,7 +49,7 @@ impl RawField<'_> {
     }
 }
 
-/// One value, by its tag.
+/// A decoded value. Each variant lists its wire tag.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     /// `t`
@@ -69,9 +72,9 @@ pub enum Value {
     F32(f32),
     /// `d`
     F64(f64),
-    /// `D`: `value` with the point `scale` digits from its right
+    /// `D`: `value` divided by 10 to the power of `scale`
     Decimal { scale: u8, value: u32 },
-    /// `S`: text, by custom UTF-8
+    /// `S`: text, UTF-8 by convention
     String(Bytes),
     /// `x`: bytes
     Binary(Bytes),
@@ -81,18 +84,18 @@ pub enum Value {
     Timestamp(u64),
     /// `F`
     Table(Table),
-    /// `V`: nothing, which is still something: headers exchanges look whether it is there
+    /// `V`: no value; a headers exchange tests only for the field's presence
     Void,
 }
 
 impl Table {
-    /// No fields.
+    /// The empty table.
     pub const EMPTY: Table = Table(Bytes::new());
 
-    /// Takes the fields of a table (what follows its length).
+    /// Validates an encoded table without its length prefix.
     ///
     /// # Errors
-    /// [`Malformed`]: they are not laid out so.
+    /// [`Malformed`]: the encoding is invalid.
     pub fn new(fields: Bytes) -> Result<Table, Malformed> {
         check(&fields, Inside::Table)?;
         Ok(Table(fields))
@@ -102,7 +105,7 @@ impl Table {
         &self.0
     }
 
-    /// The same fields by themselves: for what stays, so that the buffer that they came in does not stay with them.
+    /// A deep copy for long-lived values, which must not pin the input buffer.
     #[must_use]
     pub fn alone(&self) -> Table {
         Table(Bytes::copy_from_slice(&self.0))
@@ -116,7 +119,7 @@ impl Table {
         self.0.is_empty()
     }
 
-    /// A part of it, such as [`RawField::value`], that stays when it goes.
+    /// Turns a borrowed part, such as [`RawField::value`], into shared bytes that can outlive the table.
     pub fn slice_ref(&self, part: &[u8]) -> Bytes {
         self.0.slice_ref(part)
     }
@@ -130,12 +133,12 @@ impl Table {
         })
     }
 
-    /// Every field, in order, its value not looked into.
+    /// Every field in order, without decoding values.
     pub fn raw(&self) -> impl Iterator<Item = RawField<'_>> {
         self.raw_from().map(|(field, _)| field)
     }
 
-    /// The same, with what follows each name.
+    /// Like `raw`, but also yields the table's bytes from each field's tag on.
     fn raw_from(&self) -> impl Iterator<Item = (RawField<'_>, &[u8])> {
         let mut rest = &self.0[..];
         std::iter::from_fn(move || {
@@ -162,13 +165,13 @@ impl Table {
 }
 
 impl Array {
-    /// No values.
+    /// The empty array.
     pub const EMPTY: Array = Array(Bytes::new());
 
-    /// Takes the values of an array (what follows its length).
+    /// Validates an encoded array without its length prefix.
     ///
     /// # Errors
-    /// [`Malformed`]: they are not laid out so.
+    /// [`Malformed`]: the encoding is invalid.
     pub fn new(values: Bytes) -> Result<Array, Malformed> {
         check(&values, Inside::Array)?;
         Ok(Array(values))
@@ -189,7 +192,7 @@ impl Array {
     }
 }
 
-/// Writes the fields of a table, or the values of an array. Nests no deeper than the caller's code does.
+/// Builds a table or an array.
 #[derive(Debug, Default)]
 pub struct TableWriter {
     out: BytesMut,
@@ -200,7 +203,7 @@ impl TableWriter {
         TableWriter::default()
     }
 
-    /// A field of a table.
+    /// Appends a table field.
     #[must_use]
     pub fn field(mut self, name: &str, value: &Value) -> TableWriter {
         let name = ShortString::from(name);
@@ -209,39 +212,39 @@ impl TableWriter {
         self.value(value)
     }
 
-    /// A field as it was written.
+    /// Appends a field whose value is already encoded.
     #[must_use]
     pub fn raw(mut self, field: &RawField<'_>) -> TableWriter {
         field.put(&mut self.out);
         self
     }
 
-    /// Fields that are written already.
+    /// Appends already encoded fields.
     #[must_use]
     pub fn fields(mut self, written: &[u8]) -> TableWriter {
         self.out.put_slice(written);
         self
     }
 
-    /// A value of an array.
+    /// Appends an array element.
     #[must_use]
     pub fn value(mut self, value: &Value) -> TableWriter {
         put(&mut self.out, value);
         self
     }
 
-    /// Text.
+    /// Appends a string field.
     #[must_use]
     pub fn string(self, name: &str, text: &str) -> TableWriter {
         self.field(name, &Value::String(Bytes::copy_from_slice(text.as_bytes())))
     }
 
-    /// As a table; empty if what was written is nested too deeply.
+    /// Finishes a table. The result is empty if nested too deeply.
     pub fn table(self) -> Table {
         Table::new(self.out.freeze()).unwrap_or_default()
     }
 
-    /// As an array; empty if what was written is nested too deeply.
+    /// Finishes an array. The result is empty if nested too deeply.
     pub fn array(self) -> Array {
         Array::new(self.out.freeze()).unwrap_or_default()
     }
@@ -304,14 +307,14 @@ fn put(out: &mut BytesMut, value: &Value) {
     }
 }
 
-/// What the bytes at hand are made of.
+/// The kind of container being validated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Inside {
     Table,
     Array,
 }
 
-/// How long a value is, by its tag: so many bytes, or a length that says it, perhaps with values inside.
+/// A value's size by tag: fixed, length-prefixed, or a length-prefixed container.
 enum Extent {
     Fixed(usize),
     Sized,
@@ -333,8 +336,7 @@ fn extent(tag: u8) -> Result<Extent, Malformed> {
     })
 }
 
-/// One pass over all of it. What it is inside of is remembered in an array of fixed size, not on the stack of the program, so that
-/// no depth can exhaust that.
+/// Validates in one pass. A fixed array tracks the open containers, so nesting cannot overflow the call stack.
 fn check(bytes: &[u8], outermost: Inside) -> Result<(), Malformed> {
     let mut open = [(bytes.len(), outermost); NESTING_MAX];
     let mut depth = 0;
@@ -346,7 +348,7 @@ fn check(bytes: &[u8], outermost: Inside) -> Result<(), Malformed> {
             depth = outer;
             continue;
         }
-        // What does not fit its own table is wrong even where bytes follow.
+        // A value must end within its own container, even if more bytes follow.
         let here = &bytes[..end];
         if inside == Inside::Table {
             let name_bytes = usize::from(*here.get(at).ok_or(Malformed::Short)?);
@@ -370,14 +372,14 @@ fn check(bytes: &[u8], outermost: Inside) -> Result<(), Malformed> {
     }
 }
 
-/// The length that stands at `at`, if that much follows it.
+/// Reads the length at `at` and checks that enough bytes follow.
 fn sized(here: &[u8], at: usize) -> Result<usize, Malformed> {
     let length = here.get(at..).and_then(|rest| rest.first_chunk::<4>()).ok_or(Malformed::Short)?;
     let length = u32::from_be_bytes(*length) as usize;
     if length > here.len() - at - 4 { Err(Malformed::Length) } else { Ok(length) }
 }
 
-/// `None` at the end (and nowhere else: what is walked over was checked).
+/// Returns `None` only at the end, because the table is already validated.
 fn name(rest: &mut Bytes) -> Option<ShortString> {
     let length = usize::from(rest.try_get_u8().ok()?);
     (length <= rest.len()).then(|| rest.split_to(length)).and_then(ShortString::new)
@@ -413,7 +415,7 @@ fn sized_slice(rest: &mut Bytes) -> Option<Bytes> {
 }
 
 impl Value {
-    /// What RabbitMQ calls the type where it tells of an argument.
+    /// The type's name in RabbitMQ's error texts.
     pub fn type_name(&self) -> &'static str {
         match self {
             Value::Bool(_) => "bool",
@@ -436,7 +438,7 @@ impl Value {
         }
     }
 
-    /// The number, whatever its width.
+    /// The value of an integer of any width.
     pub fn as_integer(&self) -> Option<i64> {
         match self {
             Value::I8(value) => Some(i64::from(*value)),

@@ -4,15 +4,15 @@
 use super::short_string::ShortString;
 use bytes::{BufMut, BytesMut};
 
-/// See the module.
+/// An encoding cursor.
 pub struct Writer<'a> {
     out: &'a mut BytesMut,
-    /// The bit that comes next in the last octet of `out`; 0 begins another.
+    /// Mask of the next bit in the last octet of `out`. 0 starts a new octet.
     next_bit: u8,
 }
 
 impl<'a> Writer<'a> {
-    /// Writes behind what is in `out`.
+    /// Appends to `out`.
     pub fn new(out: &'a mut BytesMut) -> Writer<'a> {
         Writer { out, next_bit: 0 }
     }
@@ -50,12 +50,12 @@ impl<'a> Writer<'a> {
 
     pub fn short_string(&mut self, text: &ShortString) {
         let bytes = text.as_bytes();
-        // Not longer than 255: that is what the type is for.
+        // `ShortString` guarantees at most 255 bytes.
         self.u8(bytes.len() as u8);
         self.out.put_slice(bytes);
     }
 
-    /// Anything of up to 4 GiB: callers bound what they write by the size of a frame.
+    /// Writes up to 4 GiB. Callers keep the length within the frame size.
     pub fn long_string(&mut self, bytes: &[u8]) {
         self.u32(bytes.len() as u32);
         self.out.put_slice(bytes);

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The broker's settings: what is fixed at its start, what may be changed, and for whom.
+//! Broker configs: which are read-only, and which are dynamic per broker or cluster-wide.
 //!
-//! Owns: which of them act and how, the values that this node's own settings give them. Must not know: where changed values are kept
-//! (`coordinator/configs.rs`), how the node was told its settings.
+//! Owns: the effect of each config, and the values derived from the node's settings.
+//! Must not know: where dynamic values are stored (`coordinator/configs.rs`), or how the node loads its settings.
 //!
-//! A value that was given while the broker runs wins over the node's own, as in Apache Kafka: for this broker, for every broker (the
-//! resource without a name), then the node's, then the default. What no table names is taken as it comes, for plug-ins would read it;
-//! it is never shown again, for it might be a secret.
+//! Precedence follows Apache Kafka: per-broker value, cluster-wide value (the unnamed resource), node setting, default.
+//! Unknown names are stored unchecked, as Kafka does for plugins. Their values are never shown, because they might be
+//! secrets.
 
 pub use super::broker_table::TABLE;
 use super::change::Wrong;
@@ -15,26 +15,26 @@ use crate::Settings;
 use crate::wire::ErrorCode;
 use std::collections::BTreeMap;
 
-/// Where a setting may be changed while the broker runs.
+/// Kafka's update mode of a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Nowhere.
+    /// Cannot change at runtime.
     ReadOnly,
-    /// For a broker by its id.
+    /// Can be set for one broker id.
     PerBroker,
-    /// For a broker, and for all of them.
+    /// Can be set for one broker or as the cluster default.
     ClusterWide,
 }
 
-/// The definition of that name.
+/// Looks up a config by name.
 pub fn find(name: &str) -> Option<&'static (Definition, Mode)> {
     TABLE.binary_search_by(|(definition, _)| definition.name.cmp(name)).ok().map(|at| &TABLE[at])
 }
 
-/// The definition of a setting that is to be changed, for one broker or for all; `None`: one that is taken as it comes.
+/// Looks up a config to alter, for one broker or for all. `None` for an unknown name, which is stored unchecked.
 ///
 /// # Errors
-/// It cannot be changed (there): the number for it, and a line for people.
+/// The config cannot be altered at this level.
 pub fn find_changeable(name: &str, for_all: bool) -> Result<Option<&'static Definition>, Wrong> {
     let refuse = |message: String| Err((ErrorCode::InvalidRequest, message));
     match find(name) {
@@ -50,7 +50,7 @@ pub fn find_changeable(name: &str, for_all: bool) -> Result<Option<&'static Defi
     }
 }
 
-/// What the settings do that do something: most of them are the node's own under another name.
+/// The configs that have an effect, with their documentation. Most mirror a node setting.
 pub const DOES: &[(&str, &str)] = &[
     ("advertised.listeners", "Acts. The node's kafka.advertise, or the address that the client came to."),
     ("auto.create.topics.enable", "Acts. The node's kafka.auto_create_topics."),
@@ -79,12 +79,12 @@ pub const DOES: &[(&str, &str)] = &[
     ("socket.request.max.bytes", "Acts. The node's kafka.request_bytes_max."),
 ];
 
-/// What a setting does, for people.
+/// The documentation that DescribeConfigs returns.
 pub fn documentation(name: &str) -> &'static str {
     DOES.iter().find(|row| row.0 == name).map_or(DOES_NOTHING, |row| row.1)
 }
 
-/// The values that this node's own settings give, by name.
+/// The config values derived from the node's settings.
 pub fn values_of(settings: &Settings) -> BTreeMap<&str, String> {
     let address = format!("PLAINTEXT://{}:{}", settings.advertised_host, settings.advertised_port);
     let mut values: BTreeMap<&str, String> = BTreeMap::new();
@@ -101,7 +101,7 @@ pub fn values_of(settings: &Settings) -> BTreeMap<&str, String> {
     values.insert("num.partitions", settings.default_partitions.to_string());
     values.insert("process.roles", "broker,controller".to_owned());
     values.insert("socket.request.max.bytes", settings.request_bytes_max.to_string());
-    // What only the driver knows comes last and wins.
+    // Values from the driver take precedence.
     values.extend(settings.broker_config.iter().map(|(name, value)| (&**name, value.to_string())));
     values
 }

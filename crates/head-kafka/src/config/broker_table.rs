@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The broker's settings: names, defaults, types and where they may be changed, as Apache Kafka 4.3.1 has them (its internal ones are
-//! left out). Sorted by name.
+//! The public broker configs of Apache Kafka 4.3.1, sorted by name, with defaults, types and update modes.
 //!
-//! `message.max.bytes` is bounded by the largest batch there can be, as the topics' setting is that it is the default of.
-//! `listeners` and `listener.security.protocol.map` may be changed there and not here: this node's listeners are fixed at its start.
+//! Differences from Kafka: `message.max.bytes` is capped at the largest batch size, like the topic config that inherits
+//! it. `listeners` and `listener.security.protocol.map` are read-only, because listeners are fixed at startup.
 
 use super::broker::Mode;
 use super::kind::{INT, LONG, SHORT};

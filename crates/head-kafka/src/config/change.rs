@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! How a set of given values changes: one by one (set, delete, append, subtract) or all of them at once.
+//! Applies config changes, either incrementally (set, delete, append, subtract) or as a full replacement.
 //!
-//! Owns: the meaning of the four operations and what is refused with which number. Must not know: whose settings they are.
-//! Source: Apache Kafka's `ConfigAdminManager` and `ConfigurationControlManager` (behaviour).
+//! Owns: the four operations and their error codes.
+//! Must not know: which resource the configs belong to.
+//! Source: the behaviour of Apache Kafka's `ConfigAdminManager` and `ConfigurationControlManager`.
 
 use super::Definition;
 use super::kind::items;
@@ -10,13 +11,13 @@ use crate::wire::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Longest value: what a list has grown to must still fit into an answer.
+/// Longest value. A list that grows by appends must still fit a protocol string.
 const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 
-/// The values that were given, by name.
+/// Explicitly set values, by name.
 pub type Given = BTreeMap<Arc<str>, Arc<str>>;
 
-/// What is done to one setting, by the protocol's numbers.
+/// An operation on one config, with the protocol's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     Set = 0,
@@ -33,31 +34,31 @@ impl Operation {
     }
 }
 
-/// One change of a request.
+/// One change from a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Change<'a> {
     pub name: &'a str,
     pub operation: Operation,
-    /// Not looked at by a delete.
+    /// Ignored by `Delete`.
     pub value: Option<&'a str>,
 }
 
-/// Why changes are refused, all of them.
+/// The error code and message that reject all changes to a resource.
 pub type Wrong = (ErrorCode, String);
 
-/// What is known of the settings of one kind of resource.
+/// The validation rules for one resource type.
 #[derive(Clone, Copy)]
 pub struct Rules<F> {
-    /// A setting's definition; one without takes anything.
+    /// Looks up a definition. A config without a definition accepts any value.
     pub find: F,
-    /// The number for a value of the wrong type.
+    /// The error code for an invalid value.
     pub wrong_value: ErrorCode,
 }
 
-/// The given values after the changes. `is_complete`: what is not named goes back to its default.
+/// Returns the explicit values after the changes. With `is_complete`, omitted configs revert to their defaults.
 ///
 /// # Errors
-/// What is wrong. Nothing is to be changed then.
+/// The first invalid change. No change applies then.
 pub fn apply<'a>(
     given: &Given,
     changes: &[Change<'a>],
@@ -72,7 +73,7 @@ pub fn apply<'a>(
             return Err((ErrorCode::InvalidRequest, format!("Error due to duplicate config keys: {name}")));
         }
         let definition = match ((rules.find)(name), change.operation) {
-            // What nobody knows is not there either.
+            // Deleting an unknown config succeeds, because it cannot be set.
             (Err((ErrorCode::InvalidConfig, _)) | Ok(_), Operation::Delete) => {
                 after.remove(name);
                 continue;
@@ -107,7 +108,7 @@ pub fn apply<'a>(
 fn changed_list(before: &str, change: &str, is_append: bool) -> String {
     let mut list: Vec<&str> = items(before).collect();
     if is_append {
-        // In the order given, what is not there yet.
+        // Append the missing items in request order.
         let mut seen: BTreeSet<&str> = list.iter().copied().collect();
         list.extend(items(change).filter(|item| seen.insert(item)));
     } else {

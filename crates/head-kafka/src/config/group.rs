@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The settings of groups. None of them acts: they are about kinds of group that do not exist here yet (consumer groups of the newer
-//! protocol, share groups, streams groups). They are kept, so that tools which set and read them work. Their bounds are the defaults of the
-//! broker's settings that bound them there.
+//! Group configs. They configure KIP-848 consumer groups, share groups and streams groups, which Polylog does not
+//! implement. Values are stored without effect, so that admin tools work. The ranges are Kafka's default broker limits.
 
 use super::change::Wrong;
 use super::kind::INT;
@@ -33,10 +32,10 @@ pub const TABLE: &[Definition] = &[
     Definition::kept("streams.session.timeout.ms", Some("45000"), Kind::Int(45_000, 60_000)),
 ];
 
-/// The definition of that name.
+/// Looks up a group config by name.
 ///
 /// # Errors
-/// There is none: the number for it, and a line for people.
+/// The name is unknown.
 pub fn find(name: &str) -> Result<Option<&'static Definition>, Wrong> {
     match named(TABLE, name) {
         Some(definition) => Ok(Some(definition)),
@@ -44,7 +43,7 @@ pub fn find(name: &str) -> Result<Option<&'static Definition>, Wrong> {
     }
 }
 
-/// The broker's setting that is the default of a group's: `group.` and its name, where there is one.
+/// The broker config (`group.` plus the name) that provides a group config's default, if any.
 pub fn broker_name(name: &str) -> Option<&'static str> {
     const NONE: [&str; 3] = ["share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable"];
     let name = (!NONE.contains(&name)).then(|| format!("group.{name}"))?;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What values a setting takes.
+//! Config types and their validation.
 
 use std::fmt;
 
-/// See the module. Numbers stand between bounds, both included.
+/// A config's type and valid values. Numeric bounds are inclusive.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     Bool,
@@ -15,10 +15,10 @@ pub enum Kind {
     GzipLevel,
     Word,
     OneOf(&'static [&'static str]),
-    /// Where a share group begins: a word, or how far back.
+    /// A share group's start position: `latest`, `earliest` or a duration.
     OffsetReset,
     List,
-    /// Any of them.
+    /// A list drawn from these words.
     ListOf(&'static [&'static str]),
     /// `partition:broker`, or `*` for all.
     Replicas,
@@ -31,7 +31,7 @@ pub const INT: i64 = i32::MAX as i64;
 pub const LONG: i64 = i64::MAX;
 
 impl Kind {
-    /// The protocol's number for its type.
+    /// The protocol's config type number.
     pub fn number(self) -> i8 {
         match self {
             Kind::Bool => 1,
@@ -46,12 +46,12 @@ impl Kind {
         }
     }
 
-    /// Whether values can be appended and taken away.
+    /// Whether append and subtract apply.
     pub fn is_list(self) -> bool {
         matches!(self, Kind::List | Kind::ListOf(_) | Kind::Replicas)
     }
 
-    /// Whether it takes this value. White space around values does not count.
+    /// Whether `value` is valid, ignoring surrounding whitespace.
     pub fn takes(self, value: &str) -> bool {
         let value = value.trim();
         match self {
@@ -70,7 +70,7 @@ impl Kind {
     }
 }
 
-/// The items of a list; an empty text is the empty list.
+/// Splits a comma-separated list. An empty string is the empty list.
 pub fn items(list: &str) -> impl Iterator<Item = &str> {
     let list = list.trim();
     list.split(',').map(str::trim).filter(move |_| !list.is_empty())

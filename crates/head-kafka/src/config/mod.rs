@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The settings that the protocol's users know: of topics, of the broker, of groups, by the protocol's names, with its defaults.
+//! Kafka's topic, broker and group configs, with Kafka's names and defaults.
 //!
-//! Owns: the tables (`topic.rs`, `broker.rs`, `group.rs`), what values a setting takes (`kind.rs`), and how a set of given values
-//! changes (`change.rs`). Must not know: the kernel, where given values are kept.
+//! Owns: the tables (`topic.rs`, `broker.rs`, `group.rs`), validation (`kind.rs`) and alteration (`change.rs`).
+//! Must not know: the kernel, or where values are stored.
 //!
-//! All names of Apache Kafka 4.3.1 are known, so that tools which set and read them work. Few of them act here; `Definition::does`
-//! says which, in words that DescribeConfigs gives out as documentation and that `docs/user/kafka-settings.md` is made of. The others
-//! describe machinery that does not exist here: they are kept, listed, and change nothing.
+//! Every config of Apache Kafka 4.3.1 is recognised, so admin tools work. Only a few have an effect. `Definition::does`
+//! describes the effect, for DescribeConfigs and for `docs/user/kafka-settings.md`. The other configs are stored and
+//! listed but change nothing.
 
 pub mod broker;
 mod broker_table;
@@ -18,18 +18,18 @@ pub mod topic;
 pub use kind::Kind;
 pub use topic::TopicConfig;
 
-/// One setting.
+/// The definition of one config.
 #[derive(Clone, Copy, Debug)]
 pub struct Definition {
     pub name: &'static str,
-    /// `None`: it has no value until one is given.
+    /// `None` if the config has no default.
     pub default: Option<&'static str>,
     pub kind: Kind,
-    /// What it does here; empty: nothing.
+    /// The config's effect in Polylog. Empty if it has none.
     pub does: &'static str,
 }
 
-/// What DescribeConfigs says of a setting that does nothing.
+/// The documentation of a config without effect.
 pub const DOES_NOTHING: &str = "Kept and listed. It is about machinery that does not exist here and changes nothing.";
 
 impl Definition {
@@ -41,15 +41,15 @@ impl Definition {
         Definition { name, default, kind, does }
     }
 
-    /// For people.
+    /// The documentation that DescribeConfigs returns.
     pub fn documentation(&self) -> &'static str {
         if self.does.is_empty() { DOES_NOTHING } else { self.does }
     }
 
-    /// Checks a value.
+    /// Validates a value.
     ///
     /// # Errors
-    /// What is wrong, for people.
+    /// A message that states the valid values.
     pub fn check(&self, value: &str) -> Result<(), String> {
         match self.kind.takes(value) {
             true => Ok(()),
@@ -58,7 +58,7 @@ impl Definition {
     }
 }
 
-/// The definition of that name in a table that is sorted by name.
+/// Looks up a definition in a table sorted by name.
 fn named(table: &'static [Definition], name: &str) -> Option<&'static Definition> {
     table.binary_search_by(|definition| definition.name.cmp(name)).ok().map(|at| &table[at])
 }

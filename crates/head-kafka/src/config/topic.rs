@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The settings of topics.
+//! Topic configs.
 //!
-//! Owns: the table, what values are together, and what of them this head acts upon itself. Must not know: the kernel.
+//! Owns: the table, validation across configs, and typed access to the configs that have an effect.
+//! Must not know: the kernel.
 
 use super::change::{Given, Rules, Wrong};
 use super::kind::{INT, LONG, items};
@@ -118,10 +119,10 @@ pub const TABLE: &[Definition] = &[
     Definition::kept("unclean.leader.election.enable", Some("false"), Kind::Bool),
 ];
 
-/// The definition of that name.
+/// Looks up a topic config by name.
 ///
 /// # Errors
-/// There is none: the number for it, and a line for people.
+/// The name is unknown.
 pub fn find(name: &str) -> Result<Option<&'static Definition>, Wrong> {
     match named(TABLE, name) {
         Some(definition) => Ok(Some(definition)),
@@ -131,10 +132,10 @@ pub fn find(name: &str) -> Result<Option<&'static Definition>, Wrong> {
 
 type Find = fn(&str) -> Result<Option<&'static Definition>, Wrong>;
 
-/// How topics' settings change.
+/// The rules for altering topic configs.
 pub const RULES: Rules<Find> = Rules { find, wrong_value: ErrorCode::InvalidConfig };
 
-/// The broker's setting that is the default of a topic's, where it has one.
+/// The broker config that provides a topic config's default, if any.
 pub fn broker_name(name: &str) -> Option<&'static str> {
     BROKER_NAMES.iter().find(|row| row.0 == name).map(|row| row.1)
 }
@@ -170,7 +171,7 @@ const BROKER_NAMES: &[(&str, &str)] = &[
     ("unclean.leader.election.enable", "unclean.leader.election.enable"),
 ];
 
-/// Where a value comes from, by the protocol's numbers.
+/// The source of a value, with the protocol's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     Topic = 1,
@@ -179,15 +180,15 @@ pub enum Source {
     Default = 5,
 }
 
-/// The topics' settings whose default is the broker's to give: what the kernel acts upon of them.
+/// The topic configs that inherit their default from a dynamic broker config.
 pub const BROKERS: [&str; 3] = ["max.message.bytes", "retention.bytes", "retention.ms"];
 
-/// The defaults that were given to the broker while it runs, by the topics' names for them.
+/// Defaults from dynamic broker configs, keyed by topic config name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Defaults(Arc<BTreeMap<&'static str, (Arc<str>, Source)>>);
 
 impl Defaults {
-    /// `broker` and `all_brokers` know the values that were given, by the broker's names.
+    /// `broker` and `all_brokers` look up per-broker and cluster-wide values by broker config name.
     pub fn of<'a>(broker: impl Fn(&str) -> Option<&'a str>, all_brokers: impl Fn(&str) -> Option<&'a str>) -> Defaults {
         let given = |name: &str| {
             let name = broker_name(name)?;
@@ -197,13 +198,13 @@ impl Defaults {
         Defaults(Arc::new(BROKERS.into_iter().filter_map(|name| Some((name, given(name)?))).collect()))
     }
 
-    /// Whether a change of this setting of the broker's changes them.
+    /// Whether altering this broker config changes a topic default.
     pub fn are_changed_by(broker_setting: &str) -> bool {
         BROKERS.iter().any(|name| broker_name(name) == Some(broker_setting))
     }
 }
 
-/// The settings of one topic that were given, checked: names and values, sorted by name; and the defaults of those that were not.
+/// A topic's validated overrides, sorted by name, and the defaults for the other configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicConfig {
     given: Arc<[(Arc<str>, Arc<str>)]>,
@@ -211,10 +212,10 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// Takes names and values as a request gives them.
+    /// Validates the names and values of a request.
     ///
     /// # Errors
-    /// What is wrong, for people.
+    /// A message for the client.
     pub fn check<'a>(given: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Result<TopicConfig, String> {
         let mut checked = BTreeMap::new();
         for (name, value) in given {
@@ -230,10 +231,10 @@ impl TopicConfig {
         TopicConfig::of(&checked)
     }
 
-    /// Takes values that were each checked, and looks at what they are together.
+    /// Checks that individually valid values are consistent with each other.
     ///
     /// # Errors
-    /// What is wrong, for people.
+    /// A message for the client.
     pub fn of(given: &Given) -> Result<TopicConfig, String> {
         let given = given.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let config = TopicConfig { given, defaults: Defaults::default() };
@@ -249,27 +250,27 @@ impl TopicConfig {
         Ok(config)
     }
 
-    /// Nothing given: every setting has its default.
+    /// A config without overrides.
     pub fn none() -> TopicConfig {
         TopicConfig { given: Arc::from([]), defaults: Defaults::default() }
     }
 
-    /// Settings that were checked when they were stored.
+    /// Wraps stored overrides, which were validated when set.
     pub fn stored(stored: &Arc<[(Arc<str>, Arc<str>)]>) -> TopicConfig {
         TopicConfig { given: stored.clone(), defaults: Defaults::default() }
     }
 
-    /// The same under these defaults.
+    /// Replaces the defaults.
     pub fn under(self, defaults: &Defaults) -> TopicConfig {
         TopicConfig { defaults: defaults.clone(), ..self }
     }
 
-    /// What was given.
+    /// The explicit overrides.
     pub fn given(&self) -> &Arc<[(Arc<str>, Arc<str>)]> {
         &self.given
     }
 
-    /// Every setting with the value it has, and where that comes from.
+    /// Every config with its effective value and source.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, &str, Source)> {
         TABLE.iter().map(|definition| match (self.given_value(definition.name), self.defaults.0.get(definition.name)) {
             (Some(value), _) => (definition.name, value, Source::Topic),
@@ -278,7 +279,7 @@ impl TopicConfig {
         })
     }
 
-    /// The value that was given for that name.
+    /// The override for `name`, if any.
     pub fn given_value(&self, name: &str) -> Option<&str> {
         let at = self.given.binary_search_by(|(given, _)| (**given).cmp(name)).ok()?;
         Some(&self.given[at].1)
@@ -298,39 +299,39 @@ impl TopicConfig {
         items(self.value("cleanup.policy")).any(|word| word == policy)
     }
 
-    /// Records are kept by key: every record needs one.
+    /// Whether the topic is compacted, so that every record needs a key.
     pub fn is_compacted(&self) -> bool {
         self.has_policy("compact")
     }
 
-    /// Between these ages (milliseconds) a record may be compacted away; at the second it is looked at.
+    /// The minimum age before a record may be compacted, and the age that forces compaction.
     pub fn compaction_lag_ms(&self) -> (u64, u64) {
         let ms = |name: &str| u64::try_from(self.number(name)).unwrap_or(0);
         (ms("min.compaction.lag.ms"), ms("max.compaction.lag.ms"))
     }
 
-    /// How long a record may rest where it is not compacted yet.
+    /// How long a record may stay in the memory tail, where compaction cannot reach it.
     pub fn segment_ms(&self) -> u64 {
         u64::try_from(self.number("segment.ms")).unwrap_or(0)
     }
 
-    /// How long a record without value is kept as the last of its key.
+    /// How long compaction keeps a tombstone.
     pub fn delete_retention_ms(&self) -> u64 {
         u64::try_from(self.number("delete.retention.ms")).unwrap_or(0)
     }
 
-    /// Thousandths of the stored bytes that must not have been compacted yet.
+    /// The uncompacted share of stored bytes, in thousandths, that triggers compaction.
     pub fn dirty_permille_min(&self) -> u32 {
         let ratio: f64 = self.value("min.cleanable.dirty.ratio").trim().parse().unwrap_or(0.5);
         (ratio.clamp(0.0, 1.0) * 1000.0) as u32
     }
 
-    /// How long records are kept; `None`: for ever.
+    /// Retention time. `None` means forever.
     pub fn retention_ms(&self) -> Option<u64> {
         self.has_policy("delete").then(|| u64::try_from(self.number("retention.ms")).ok()).flatten()
     }
 
-    /// How many bytes of a partition are kept; `None`: all.
+    /// Retention size per partition. `None` means unlimited.
     pub fn retention_bytes(&self) -> Option<u64> {
         self.has_policy("delete").then(|| u64::try_from(self.number("retention.bytes")).ok()).flatten()
     }
@@ -340,12 +341,12 @@ impl TopicConfig {
         u32::try_from(self.number("max.message.bytes")).unwrap_or(0)
     }
 
-    /// The broker's clock stamps the batches.
+    /// Whether the broker's clock stamps the batches.
     pub fn has_log_append_time(&self) -> bool {
         self.value("message.timestamp.type").trim() == "LogAppendTime"
     }
 
-    /// How far a client's time stamp may be from the broker's clock: (in the past, in the future), in milliseconds.
+    /// How far a record's timestamp may lie (before, after) the broker's clock, in milliseconds.
     pub fn timestamp_window_ms(&self) -> (i64, i64) {
         (self.number("message.timestamp.before.max.ms"), self.number("message.timestamp.after.max.ms"))
     }

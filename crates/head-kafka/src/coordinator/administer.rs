@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What administrators ask about groups: DescribeGroups, ListGroups, DeleteGroups.
+//! Group administration: DescribeGroups, ListGroups, DeleteGroups.
 //!
-//! Owns: how a group is shown. Must not know: how it came to be so.
+//! Owns: how a group is presented.
+//! Must not know: how rebalances work.
 
 use super::group::{Asker, Member, State};
 use super::messages::{Answer, Described, DescribedMember, Done, List, Listed, ListedGroup};
@@ -11,12 +12,12 @@ use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use model::{NamespaceId, TopicId};
 
-/// All groups here speak the classic protocol.
+/// All groups use the classic protocol.
 const CLASSIC: &str = "classic";
 
-/// What one list of groups may take: it takes a hundred thousand groups with long names to reach it.
+/// Size limit of a ListGroups answer. Only many groups with very long names reach it.
 const LIST_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Of it, a group beside what it and its members are called.
+/// Overhead per listed group, besides its name and protocol type.
 const LISTED_BYTES: usize = 32;
 
 /// The state of groups that do not exist.
@@ -24,7 +25,7 @@ const DEAD: &str = "Dead";
 
 impl Turn<'_> {
     pub fn describe(&mut self, asker: Asker) {
-        // In between, members differ in what they speak.
+        // During a rebalance, no protocol is agreed.
         let protocol = if self.live.state == State::Stable { self.live.protocol_name.clone() } else { None };
         let member = |(id, member): (&Text, &Member)| DescribedMember {
             member_id: id.clone(),
@@ -72,12 +73,12 @@ pub fn described_dead() -> Answer {
     })
 }
 
-/// The groups of a namespace in the states and of the types asked for. A list of more than [`LIST_BYTES_MAX`] is not made.
+/// Lists a namespace's groups that match the state and type filters. Fails if the list exceeds [`LIST_BYTES_MAX`].
 pub fn list(stored: &Stored, namespace: NamespaceId, list: &List) -> Answer {
     let is_one_of = |filters: &[Text], value: &str| {
         filters.is_empty() || filters.iter().any(|filter| filter.as_str().trim().eq_ignore_ascii_case(value))
     };
-    // Looked at once, not for each group: both may be many.
+    // Evaluate the filters once, not per group: both can be numerous.
     let mut states = vec![State::Empty, State::PreparingRebalance, State::CompletingRebalance, State::Stable];
     states.retain(|state| is_one_of(&list.states, state.name()) && is_one_of(&list.types, CLASSIC));
     let mut bytes = 0;

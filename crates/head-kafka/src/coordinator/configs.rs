@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The settings that were given while the broker runs and are not a topic's: of the broker, of all brokers, of groups.
+//! The coordinator for dynamic configs of the broker, the cluster default and groups.
 //!
-//! Owns: the values, as they were given, and that a change of several of them is one change. Must not know: topics (their settings
-//! are part of the catalog), what a value does.
+//! Owns: the values, verbatim, and the atomicity of a resource's changes.
+//! Must not know: topic configs (the catalog holds them), or the effect of a value.
 //!
-//! Invariants: what is kept has been checked against the tables of `config/`; a resource without values is not kept.
-//! Bounds: `RESOURCES_MAX` resources, `RESOURCE_BYTES_MAX` of names and values each, `BYTES_MAX` of all of them; a change that would go
-//! beyond is refused (44).
+//! Invariants: every stored value passed the tables in `config/`; a resource without values is removed.
+//! Bounds: `RESOURCES_MAX` resources, `RESOURCE_BYTES_MAX` each, `BYTES_MAX` in total. A change beyond a limit fails
+//! with POLICY_VIOLATION (44).
 //!
-//! A note: key = namespace u64 big-endian, type u8, name; value = its settings (`Stored`), or none when the last one has gone.
+//! Note layout: the key is `namespace u64 big-endian | type u8 | name`. The value is `Stored`, or absent after the last
+//! config is deleted.
 
 use super::messages::numbered;
 use crate::config::change::{self, Change, Given, Operation, Rules, Wrong};
@@ -23,17 +24,17 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The number of this coordinator among its shard's. Written on media.
+/// This coordinator's number within a shard. Part of the on-disk format.
 pub const CONFIGS: u8 = CoordinatorNumber::KafkaConfigs as u8;
 
-/// Most resources with values.
+/// Limit on resources that have values.
 const RESOURCES_MAX: usize = 100_000;
-/// What names and values of one resource may take.
+/// Limit on one resource's config names and values.
 const RESOURCE_BYTES_MAX: usize = 64 * 1024;
-/// What names and values of all resources may take, their own names included. One ask about all of them is answered with no more.
+/// Limit on all resources, including their names. Also bounds an answer that covers every resource.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The broker, by its id; with an empty name: all brokers.
+/// The resource type of a broker, named by id. The empty name is the cluster default.
 pub const BROKER: i8 = 4;
 pub const GROUP: i8 = 32;
 
@@ -50,7 +51,7 @@ crate::wire::field::messages! {
         value: Text,
     }
 
-    /// What is asked of several resources is answered for each, in order.
+    /// The answer has one entry per resource, in order.
     Get {
         resources: Vec<Resource>,
     }
@@ -59,7 +60,7 @@ crate::wire::field::messages! {
         found: Vec<Stored>,
     }
 
-    /// The layout of a note's value as well: stored.
+    /// Also the on-disk layout of a note's value.
     Stored {
         settings: Vec<Setting>,
     }
@@ -67,14 +68,14 @@ crate::wire::field::messages! {
     Alter {
         resource: Resource,
         operations: Vec<AlterOperation>,
-        /// What is not named goes back to its default.
+        /// Omitted configs revert to their defaults.
         is_complete: bool,
         validate_only: bool,
     }
 
     AlterOperation {
         name: Text,
-        /// By the protocol's numbers.
+        /// The protocol's operation number.
         operation: i8,
         value: Option<Text>,
     }
@@ -84,7 +85,7 @@ crate::wire::field::messages! {
         error_message: Option<Text>,
     }
 
-    /// The resources of a type that have values.
+    /// Lists the resources of a type that have values.
     List {
         resource_type: i8,
     }
@@ -95,7 +96,7 @@ crate::wire::field::messages! {
 }
 
 numbered! {
-    /// To this coordinator.
+    /// A request to this coordinator.
     Ask {
         Get(Get) = 0,
         Alter(Alter) = 1,
@@ -104,7 +105,7 @@ numbered! {
 }
 
 numbered! {
-    /// From it, one to each ask, of the same number.
+    /// The answer to the request with the same number.
     Answer {
         Got(Got) = 0,
         Altered(Altered) = 1,
@@ -114,7 +115,7 @@ numbered! {
 
 type Key = (NamespaceId, i8, Arc<str>);
 
-/// See the module.
+/// The dynamic configs of all brokers and groups on a shard.
 #[derive(Debug, Default)]
 pub struct Configs {
     given: BTreeMap<Key, Given>,
@@ -158,7 +159,7 @@ impl Configs {
         let after = change::apply(known.unwrap_or(&none), &changes, alter.is_complete, &rules)?;
         let is_surplus = known.is_none() && !after.is_empty() && self.given.len() >= RESOURCES_MAX;
         let (before, bytes) = (known.map_or(0, |known| bytes_of(&key, known)), bytes_of(&key, &after));
-        // What takes away is never refused.
+        // A change that shrinks a resource always succeeds.
         let is_too_much = bytes > RESOURCE_BYTES_MAX || self.bytes - before + bytes > BYTES_MAX;
         if is_surplus || (is_too_much && bytes > before) {
             return Err((ErrorCode::PolicyViolation, "There are too many settings.".to_owned()));
@@ -231,7 +232,7 @@ impl Coordinator for Configs {
                 Answer::Altered(Altered { error_code: code.number(), error_message: message })
             }
             Ok(Ask::List(list)) => Answer::Listed(self.list(namespace, list.resource_type)),
-            // A bug of a verb, which sees in the empty answer that it is one.
+            // Only a bug in a verb gets here. The verb detects the empty answer.
             Err(_) => return Decision { notes, replies: vec![(ctx.holder, ticket, Bytes::new())] },
         };
         Decision { notes, replies: vec![(ctx.holder, ticket, answer.encode())] }

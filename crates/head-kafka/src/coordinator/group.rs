@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One group of the classic protocol while somebody is in it: its state, its members, who waits for what.
+//! The in-memory state of an active classic group: its phase, its members and their pending requests.
 //!
-//! Owns: what follows from what within one group. Must not know: timers' queue, answers, notes; when anything happens
-//! (`rebalance.rs`).
+//! Owns: the bookkeeping within one group.
+//! Must not know: the timer queue, answers, notes, or when transitions happen (`rebalance.rs`).
 //!
 //! ```text
-//!           join                      all joined, or time is up            the leader's assignment
+//!           join                      all joined, or timeout               the leader's assignment
 //!   Empty ------> PreparingRebalance ---------------------------> CompletingRebalance -----------> Stable
-//!                   ^      |  nobody is left: Empty                   |                              |
-//!                   +------+------------- join, leave, a session ends, a sync too late --------------+
+//!                   ^      |  no members left: Empty                  |                              |
+//!                   +------+---------- join, leave, session timeout, sync timeout -------------------+
 //! ```
 //! Invariants:
-//!   1. A protocol that all members support exists, or there are no members.
-//!   2. The leader is a member; there is one whenever there are members.
-//!   3. `awaiting_join` counts the members with a join that is not answered; `protocol_counts` counts supporters.
-//!   4. An instance id belongs to one member.
-//!   5. Empty means: no members.
+//! 1. All members support at least one common protocol.
+//! 2. A group with members has a leader, and the leader is a member.
+//! 3. `awaiting_join` counts the members with an unanswered join; `protocol_counts` counts each protocol's supporters.
+//! 4. An instance id belongs to one member.
+//! 5. An Empty group has no members.
 
 use super::notes::{GroupNote, MemberNote};
 use super::subscription;
@@ -25,11 +25,11 @@ use bytes::Bytes;
 use model::{HolderId, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a member costs beside the bytes it brought, and each of its protocols: so that many empty ones have a bound as well.
+/// Fixed overhead charged per member and per protocol, so that empty entries are bounded too.
 const MEMBER_BYTES: usize = 256;
 const PROTOCOL_BYTES: usize = 64;
 
-/// The protocol type of groups whose members say which topics they subscribe to.
+/// The protocol type whose member metadata lists subscribed topics.
 pub const CONSUMER: &str = "consumer";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub enum State {
 }
 
 impl State {
-    /// As the protocol says it.
+    /// The state's name in the protocol.
     pub fn name(self) -> &'static str {
         match self {
             State::Empty => "Empty",
@@ -52,15 +52,15 @@ impl State {
     }
 }
 
-/// Whose answer is outstanding. Its connection may be gone: then the answer goes nowhere, and the member is one that joined, until
-/// its session ends.
+/// The return address of a pending request. If the connection has closed, the answer is dropped and the member stays
+/// until its session expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asker {
     pub holder: HolderId,
     pub ticket: Ticket,
 }
 
-/// Name and metadata, in the member's order of preference, each name once.
+/// Distinct protocol names with their metadata, in the member's order of preference.
 pub type Protocols = Vec<(Text, Bytes)>;
 
 #[derive(Debug)]
@@ -74,7 +74,7 @@ pub struct Member {
     pub assignment: Bytes,
     pub join: Option<Asker>,
     pub sync: Option<Asker>,
-    /// It has not been told yet that it is a member, so it sends no heartbeats.
+    /// The member awaits its first join response, so it sends no heartbeats yet.
     pub is_new: bool,
     pub session: Alarm,
 }
@@ -97,11 +97,11 @@ pub fn protocol_bytes<'a>(protocols: impl Iterator<Item = (&'a Text, &'a Bytes)>
     protocols.map(|(name, metadata)| PROTOCOL_BYTES + name.as_str().len() + metadata.len()).sum()
 }
 
-/// See the module.
+/// The volatile half of a group, rebuilt from the group's note after a restart.
 #[derive(Debug)]
 pub struct Live {
     pub state: State,
-    /// Wall-clock milliseconds.
+    /// When the group entered `state`, in wall-clock milliseconds.
     pub since_ms: u64,
     pub generation: i32,
     pub protocol_type: Option<Text>,
@@ -109,13 +109,13 @@ pub struct Live {
     pub leader: Option<Text>,
     members: BTreeMap<Text, Member>,
     by_instance: BTreeMap<Text, Text>,
-    /// Who was told an id and has not joined with it.
+    /// Member ids issued with MEMBER_ID_REQUIRED that have not joined yet.
     pub pending: BTreeMap<Text, Alarm>,
     awaiting_join: usize,
     protocol_counts: BTreeMap<Text, usize>,
-    /// Who has not asked for its assignment.
+    /// Members that have not sent SyncGroup yet.
     pub pending_sync: BTreeSet<Text>,
-    /// `None`: not known, or not such a group.
+    /// All subscribed topics. `None` if unknown, or if this is not a consumer group.
     subscribed: Option<BTreeSet<Text>>,
     pub join_alarm: Alarm,
     pub sync_alarm: Alarm,
@@ -123,7 +123,7 @@ pub struct Live {
 }
 
 impl Live {
-    /// A group that nobody was ever in.
+    /// A new, empty group.
     pub fn new(since_ms: u64) -> Live {
         Live {
             state: State::Empty,
@@ -145,7 +145,7 @@ impl Live {
         }
     }
 
-    /// As it was at its last stable generation. Sessions are not set.
+    /// Restores the last stable generation. The caller starts the session timers.
     pub fn restore(note: GroupNote) -> Live {
         let mut live = Live::new(u64::try_from(note.since_ms).unwrap_or(0));
         live.generation = note.generation;
@@ -161,7 +161,7 @@ impl Live {
                     .as_ref()
                     .is_some_and(|instance_id| live.by_instance.contains_key(instance_id));
             if is_twice {
-                // No note of ours. It is kept as it is; the group goes on with the first.
+                // This code never writes duplicates. Keep the first entry and leave the note unchanged.
                 continue;
             }
             let protocols = live.protocol_name.clone().map(|name| (name, member.metadata));
@@ -189,7 +189,7 @@ impl Live {
         live
     }
 
-    /// What is to be remembered of it.
+    /// The state to persist.
     pub fn note(&self) -> GroupNote {
         let member = |(id, member): (&Text, &Member)| MemberNote {
             member_id: id.clone(),
@@ -215,7 +215,7 @@ impl Live {
         (self.state, self.since_ms) = (state, now_ms);
     }
 
-    /// What members brought and were assigned.
+    /// Memory charged for members, their metadata and their assignments.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -236,12 +236,13 @@ impl Live {
         self.members.get(id)
     }
 
-    /// For its session and its sync; what is counted (joins, protocols, bytes) has methods of its own.
+    /// For the session and sync fields only. Joins, protocols and assignments are counted, so they have their own
+    /// methods.
     pub fn member_mut(&mut self, id: &Text) -> Option<&mut Member> {
         self.members.get_mut(id)
     }
 
-    /// Of a member, or of somebody expected.
+    /// The session timer of a member or pending member.
     pub fn session_mut(&mut self, id: &Text) -> Option<&mut Alarm> {
         if self.members.contains_key(id) {
             self.members.get_mut(id).map(|member| &mut member.session)
@@ -266,13 +267,13 @@ impl Live {
         self.members.len() == self.awaiting_join && self.pending.is_empty()
     }
 
-    /// Somebody who was told this id may join with it.
+    /// Registers a pending member id.
     pub fn expect(&mut self, id: Text) {
         self.bytes += MEMBER_BYTES + id.as_str().len();
         self.pending.insert(id, Alarm::default());
     }
 
-    /// Gives out the alarm of who is expected no longer.
+    /// Removes a pending member id and returns its timer.
     pub fn unexpect(&mut self, id: &Text) -> Option<Alarm> {
         let alarm = self.pending.remove(id)?;
         self.bytes -= MEMBER_BYTES + id.as_str().len();
@@ -310,8 +311,7 @@ impl Live {
         Some(member)
     }
 
-    /// A static member came back under a new id: everything of the old one is its. Gives out who waited under the old id, and its
-    /// alarm.
+    /// Moves a returning static member to its new id. Returns the old id's pending join, pending sync and timer.
     pub fn rename(&mut self, old: &Text, new: Text) -> Option<(Option<Asker>, Option<Asker>, Alarm)> {
         let mut member = self.take_out(old)?;
         let waited = (member.join.take(), member.sync.take(), std::mem::take(&mut member.session));
@@ -324,7 +324,7 @@ impl Live {
         Some(waited)
     }
 
-    /// A member joins again. Gives out the join that it had waiting.
+    /// Updates a rejoining member. Returns the pending join that this one replaces.
     pub fn update(&mut self, id: &Text, renewed: Renewed) -> Option<Asker> {
         let mut member = self.take_out(id)?;
         let waited = member.join.replace(renewed.join);
@@ -335,7 +335,7 @@ impl Live {
         waited
     }
 
-    /// Its join is being answered.
+    /// Removes a member's pending join in order to answer it.
     pub fn take_join(&mut self, id: &Text) -> Option<Asker> {
         let asker = self.members.get_mut(id)?.join.take()?;
         self.awaiting_join -= 1;
@@ -365,7 +365,7 @@ impl Live {
         }
     }
 
-    /// May somebody with these protocols join?
+    /// Whether a member with these protocols is compatible with the group.
     pub fn supports(&self, protocol_type: &Text, protocols: &Protocols) -> bool {
         if self.state == State::Empty {
             return *protocol_type != Text::EMPTY && !protocols.is_empty();
@@ -378,7 +378,7 @@ impl Live {
         self.protocol_counts.get(protocol).copied().unwrap_or(0)
     }
 
-    /// Each member votes for the first of its protocols that all support; most votes win. `None`: there are no members.
+    /// Each member votes for its first commonly supported protocol, and the most votes win. `None` without members.
     pub fn select_protocol(&self) -> Option<Text> {
         let mut votes: BTreeMap<&Text, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -391,7 +391,7 @@ impl Live {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
     }
 
-    /// Sees to it that the leader is one of those who joined. False: nobody did.
+    /// Ensures that the leader has rejoined, electing another member if not. Returns false if no member has joined.
     pub fn elect(&mut self) -> bool {
         let joined = |id: &Text| self.members.get(id).is_some_and(|member| member.join.is_some());
         if self.leader.as_ref().is_some_and(joined) {
@@ -407,9 +407,9 @@ impl Live {
         }
     }
 
-    /// Who joined is the next generation.
+    /// Starts the next generation with the current members.
     pub fn begin_generation(&mut self, now_ms: u64) {
-        // After two thousand million of them it begins again: below zero means "none" to clients.
+        // Wrap to 1: clients read a negative generation as "none".
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.protocol_name = self.select_protocol();
         self.subscribed = self.subscriptions();
@@ -417,7 +417,7 @@ impl Live {
         self.enter(if self.members.is_empty() { State::Empty } else { State::CompletingRebalance }, now_ms);
     }
 
-    /// How long a rebalance waits: as long as the most patient member.
+    /// The longest rebalance timeout among the members.
     pub fn rebalance_timeout_ms(&self) -> u64 {
         self.members.values().map(|member| u64::from(member.rebalance_timeout_ms)).max().unwrap_or(0)
     }
@@ -437,7 +437,7 @@ impl Live {
         Some(subscribed)
     }
 
-    /// Do members read this topic, as far as is known? Where it is not known, those of consumers might.
+    /// Whether a member subscribes to the topic. A consumer group with unknown subscriptions counts as subscribed.
     pub fn is_subscribed(&self, topic: &Text) -> bool {
         self.subscribed.as_ref().map_or(self.is_consumer(), |subscribed| subscribed.contains(topic))
     }
@@ -447,7 +447,7 @@ impl Live {
     }
 }
 
-/// What a member brings when it joins again.
+/// The fields that a rejoin replaces.
 #[derive(Debug)]
 pub struct Renewed {
     pub join: Asker,
@@ -458,7 +458,7 @@ pub struct Renewed {
 
 #[cfg(test)]
 impl Live {
-    /// The invariants, in words: see the module.
+    /// Checks the invariants listed at the top of this file.
     pub fn check(&self) -> Result<(), String> {
         let members = &self.members;
         let holds = [

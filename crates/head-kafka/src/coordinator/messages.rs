@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the verbs ask the group coordinator, and what it answers: one layout of our own, whatever version the client speaks.
+//! The messages between the verbs and the group coordinator, independent of the client's protocol version.
 //!
-//! Owns: the asks and answers and their bytes (they pass through the kernel, which knows them as opaque). Must not know: wire
-//! versions, what the coordinator does. They live in memory only and are never stored, so the layout may change freely.
-//! Topics are named by id: the verbs translate names with the catalog that they see, and check there what exists.
+//! Owns: requests, answers and their encoding, which is opaque to the kernel.
+//! Must not know: wire versions, or the coordinator's logic.
+//!
+//! The messages are never stored, so their layout may change freely. They identify topics by id; the verbs resolve
+//! names against the catalog.
 
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Uuid, Writer};
 use bytes::Bytes;
@@ -13,22 +15,21 @@ const FORMAT: Format = Format { version: 0, flexible: true };
 crate::wire::field::messages! {
     Join {
         group: Text,
-        /// Empty: a new member.
+        /// Empty for a new member.
         member_id: Text,
         group_instance_id: Option<Text>,
-        /// For a member that has no id yet: made of the client id and random bits by the session, because the coordinator has
-        /// no source of randomness.
+        /// The id to give a new member. The session generates it, because the coordinator has no source of randomness.
         fresh_member_id: Text,
-        /// A new dynamic member is first told its id (MEMBER_ID_REQUIRED) and joins with its next request: versions 4 and later.
+        /// From version 4, a new dynamic member first gets its id with MEMBER_ID_REQUIRED, then joins again.
         must_know_member_id: bool,
         client_id: Text,
         client_host: Text,
         session_timeout_ms: i32,
-        /// -1: the session time-out (version 0).
+        /// -1 (version 0) means the session timeout.
         rebalance_timeout_ms: i32,
         protocol_type: Text,
         protocols: Vec<Protocol>,
-        /// A static leader that comes back can be told to skip the assignment: versions 9 and later.
+        /// From version 9, a returning static leader can be told to skip the assignment.
         can_skip_assignment: bool,
     }
 
@@ -84,7 +85,7 @@ crate::wire::field::messages! {
         group_instance_id: Option<Text>,
     }
 
-    /// The whole answer to a heartbeat, and to a group's deletion.
+    /// The answer to a heartbeat or a group deletion.
     Done {
         error_code: i16,
     }
@@ -95,7 +96,7 @@ crate::wire::field::messages! {
     }
 
     LeavingMember {
-        /// Empty with an instance id: whoever holds that.
+        /// If empty, the instance id identifies the member.
         member_id: Text,
         group_instance_id: Option<Text>,
     }
@@ -113,7 +114,7 @@ crate::wire::field::messages! {
 
     Commit {
         group: Text,
-        /// -1 with an empty member id: a client that manages its partitions itself.
+        /// -1 with an empty member id for a client that assigns partitions manually.
         generation_id: i32,
         member_id: Text,
         group_instance_id: Option<Text>,
@@ -122,7 +123,7 @@ crate::wire::field::messages! {
 
     CommitTopic {
         topic_id: Uuid,
-        /// As members subscribe to it: what a live group no longer subscribes to may expire.
+        /// Subscriptions use names, and an active group's offsets expire only for unsubscribed topics.
         name: Text,
         partitions: Vec<CommitPartition>,
     }
@@ -130,13 +131,13 @@ crate::wire::field::messages! {
     CommitPartition {
         partition: i32,
         offset: i64,
-        /// -1: not known.
+        /// -1 if unknown.
         leader_epoch: i32,
         metadata: Text,
     }
 
-    /// One code for each topic and partition of the ask, in its order. GROUP_ID_NOT_FOUND (69) is for versions from 9 on; before,
-    /// it is ILLEGAL_GENERATION (22).
+    /// One code per requested partition, in order. Before version 9, the verb turns GROUP_ID_NOT_FOUND (69) into
+    /// ILLEGAL_GENERATION (22).
     Committed {
         topics: Vec<CodesOfTopic>,
     }
@@ -153,9 +154,9 @@ crate::wire::field::messages! {
 
     FetchOffsets {
         group: Text,
-        /// Null: everything that is committed.
+        /// Null fetches all committed offsets.
         topics: Option<Vec<PartitionsOfTopic>>,
-        /// Empty unless the client says who it is (versions 9 and later). Groups of the classic protocol do not look at it.
+        /// Sent from version 9. Classic groups ignore it.
         member_id: Text,
         member_epoch: i32,
     }
@@ -177,7 +178,7 @@ crate::wire::field::messages! {
 
     OffsetOfPartition {
         partition: i32,
-        /// -1: nothing is committed.
+        /// -1 if no offset is committed.
         offset: i64,
         leader_epoch: i32,
         metadata: Text,
@@ -190,12 +191,12 @@ crate::wire::field::messages! {
 
     NamedPartitionsOfTopic {
         topic_id: Uuid,
-        /// As members subscribe to it.
+        /// Needed to check the members' subscriptions.
         name: Text,
         partitions: Vec<i32>,
     }
 
-    /// `error_code` is that of the group.
+    /// `error_code` applies to the whole group.
     DeletedOffsets {
         error_code: i16,
         topics: Vec<CodesOfTopic>,
@@ -207,7 +208,7 @@ crate::wire::field::messages! {
 
     Described {
         error_code: i16,
-        /// As the protocol says it: Empty, PreparingRebalance, CompletingRebalance, Stable, Dead.
+        /// Empty, PreparingRebalance, CompletingRebalance, Stable or Dead.
         state: Text,
         protocol_type: Text,
         /// The chosen protocol, or empty.
@@ -227,7 +228,7 @@ crate::wire::field::messages! {
         assignment: Bytes,
     }
 
-    /// Empty filters take all. Letters of filters count as the protocol has it: small or capital alike.
+    /// An empty filter matches every group. Filters are case-insensitive, as in Kafka.
     List {
         states: Vec<Text>,
         types: Vec<Text>,
@@ -242,7 +243,7 @@ crate::wire::field::messages! {
         group: Text,
         protocol_type: Text,
         state: Text,
-        /// "classic".
+        /// Always "classic".
         group_type: Text,
     }
 
@@ -252,7 +253,7 @@ crate::wire::field::messages! {
 }
 
 impl Joined {
-    /// Nobody joined.
+    /// The answer to a failed join.
     pub fn refused(member_id: Text, code: ErrorCode) -> Joined {
         Joined {
             error_code: code.number(),
@@ -268,13 +269,13 @@ impl Joined {
 }
 
 impl Synced {
-    /// Nothing is assigned.
+    /// The answer to a failed sync.
     pub fn refused(code: ErrorCode) -> Synced {
         Synced { error_code: code.number(), protocol_type: None, protocol_name: None, assignment: Bytes::new() }
     }
 }
 
-/// Declares the two enums and their bytes: a number, then the message.
+/// Declares a message enum and its encoding: a variant number, then the message.
 macro_rules! numbered {
     ($(#[$doc:meta])* $name:ident { $( $variant:ident ( $message:ident ) = $number:literal, )* }) => {
         $(#[$doc])*
@@ -296,7 +297,7 @@ macro_rules! numbered {
             }
 
             /// # Errors
-            /// It is no such message: a bug of who made it, never of a client.
+            /// The bytes are malformed, which is a bug in the sender and never the client's fault.
             pub fn decode(bytes: Bytes) -> Result<$name, Malformed> {
                 let reader = &mut Reader::own(bytes);
                 match reader.i8()? {
@@ -309,7 +310,7 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// To the coordinator.
+    /// A request to the coordinator.
     Ask {
         Join(Join) = 0,
         Sync(Sync) = 1,
@@ -325,7 +326,7 @@ numbered! {
 }
 
 numbered! {
-    /// From the coordinator, one to each ask, of the same number.
+    /// The answer to the request with the same number.
     Answer {
         Joined(Joined) = 0,
         Synced(Synced) = 1,
@@ -343,7 +344,7 @@ numbered! {
 pub(super) use numbered;
 
 impl Ask {
-    /// Are these the bytes of an ask that changes nothing which is remembered?
+    /// Whether an encoded request leaves the persistent state unchanged.
     pub fn only_reads(bytes: &Bytes) -> bool {
         // Heartbeat, FetchOffsets, Describe, List.
         matches!(bytes.first(), Some(2 | 5 | 7 | 8))

@@ -1,25 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The group coordinator, run beside the shard of the namespace's cell; and beside it, small and apart, the settings that are given while
-//! the broker runs (`configs.rs`).
+//! The group coordinator, hosted by the shard of the namespace's cell. `configs.rs` is a separate, small coordinator
+//! for dynamic configs.
 //!
-//! Owns: which group an ask is for, and when what is due. Must not know: connections, wire versions, the log.
+//! Owns: dispatching requests and timers to groups.
+//! Must not know: connections, wire versions, the WAL.
 //!
 //! ```text
-//! messages  what verbs ask and are answered          settings      bounds and times
-//! stored    what survives: the fold of notes         notes         their bytes
-//! group     one group while somebody is in it        rebalance     joins, syncs, heartbeats, leaves
-//! offsets   commits, fetches, what expires           administer    describe, list, delete
-//! timers    what is due                              subscription  topics of a member
+//! messages  requests and answers                 settings      limits and timeouts
+//! stored    persistent state, folded from notes  notes         the encoding of notes
+//! group     the state of an active group         rebalance     join, sync, heartbeat, leave
+//! offsets   commit, fetch, expiry                administer    describe, list, delete
+//! timers    the deadline queue                   subscription  a member's topics
 //! ```
-//! A group has two halves. What survives is the last note of each key and changes in `apply` alone. The other half, [`group::Live`],
-//! exists while somebody is in the group, is never stored, and is made anew from the note of the last stable generation: after a
-//! restart members are there as they were, and their sessions begin at the first call that knows the time.
+//! A group has two halves. The persistent half is the latest note of each key and changes only in `apply`. The volatile
+//! half, [`group::Live`], exists while the group has members and is rebuilt from the last stable generation. Members
+//! therefore survive a restart; their sessions restart at the first call that supplies the time.
 //!
 //! Invariants:
-//!   1. A group in state Stable or Empty is what its note says. A decision carries the note that makes it so.
-//!   2. The notes of a decision fit into one frame: everything that grows with what clients send is refused before it could not
-//!      (`settings.rs`, `offsets.rs`). So no decision is ever refused by the kernel for its size.
-//!   3. Who is gone (a connection) changes nothing: its members stay until their sessions end.
+//! 1. A Stable or Empty group matches its note. The decision that enters either state carries the note.
+//! 2. A decision's notes fit one frame. Limits reject client data early (`settings.rs`, `offsets.rs`), so the kernel
+//!    never rejects a decision for its size.
+//! 3. A closed connection changes nothing: its members stay until their sessions expire.
 
 mod administer;
 pub mod configs;
@@ -55,28 +56,29 @@ use std::collections::BTreeSet;
 use stored::Stored;
 use timers::{Alarm, Timer, Timers};
 
-/// The number of the group coordinator among its shard's coordinators. Written on media.
+/// The group coordinator's number within a shard. Part of the on-disk format.
 pub const GROUPS: u8 = CoordinatorNumber::KafkaGroups as u8;
 
-/// One call of the timer looks at so many deadlines, and at so many groups for offsets that expired; what is left comes at once.
+/// Work limits of one timer call: deadlines handled, and groups scanned for expired offsets. The next call follows
+/// immediately.
 const DEADLINES_A_SLICE: usize = 1_000;
 const GROUPS_A_SLICE: usize = 1_000;
-/// A slice of deadlines that has so many notes ends. Each of them is a group that is empty now, so it is small.
+/// A slice of deadlines ends at this many notes. Each note records a newly empty group, so it is small.
 const NOTES_A_SLICE: usize = 1_000;
-/// A slice of groups ends whose removals take so much. The last of its groups may add what one group may take.
+/// An expiry slice ends once its tombstones exceed this size. The last group may add up to one group's limit.
 const CHECK_NOTES_BYTES_MAX: usize = 1024 * 1024;
 
 const _: () = assert!(CHECK_NOTES_BYTES_MAX + offsets::NOTES_BYTES_MAX < DECISION_BYTES_MAX);
 
-/// See the module.
+/// The coordinator for all consumer groups on a shard.
 pub struct Groups {
     settings: GroupSettings,
     stored: Stored,
     timers: Timers,
     check: Alarm,
-    /// Where the next slice of the look for expired offsets begins.
+    /// The group number at which the expiry scan resumes.
     check_from: u64,
-    /// Groups with members whose sessions wait for a call that knows the time.
+    /// Restored groups whose session timers start at the next call that supplies the time.
     asleep: BTreeSet<u64>,
     is_awake: bool,
 }
@@ -94,7 +96,7 @@ impl Groups {
         }
     }
 
-    /// The first call that knows the time sets what runs by it.
+    /// Starts the timers that recovery could not start without a clock.
     fn wake_up(&mut self, now: Now) {
         if !std::mem::replace(&mut self.is_awake, true) {
             self.set_check(now, self.settings.offsets_check_ms);
@@ -109,7 +111,7 @@ impl Groups {
         self.timers.set(&mut self.check, Timer::Check, now.mono_us_after_ms(wait_ms));
     }
 
-    /// Makes a group's other half, if it has none. Sessions of members begin.
+    /// Builds a group's volatile half if missing, and starts its members' sessions.
     fn wake(&mut self, now: Now, number: u64) {
         let Some(group) = self.stored.get_mut(number) else { return };
         if group.live.is_some() {
@@ -123,7 +125,7 @@ impl Groups {
         });
     }
 
-    /// Runs one group's turn.
+    /// Runs `act` on an active group.
     fn turn(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut Turn<'_>)) {
         let room_bytes = self.settings.memory_bytes_max.saturating_sub(self.stored.bytes);
         if let Some((group, topic_names)) = self.stored.get_with_names(number)
@@ -145,7 +147,7 @@ impl Groups {
         }
     }
 
-    /// A group's other half goes with the last who was in it, or expected.
+    /// Drops the volatile half of a group without members or pending members, and updates the memory accounting.
     fn settle(&mut self, number: u64) {
         if let Some(group) = self.stored.get_mut(number)
             && group.live.as_ref().is_some_and(|live| live.state == State::Empty && live.pending.is_empty())
@@ -155,7 +157,7 @@ impl Groups {
         self.stored.settle(number);
     }
 
-    /// Wakes a group, runs its turn, counts what it takes.
+    /// Activates a group, runs `act`, and updates the memory accounting.
     fn visit(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut Turn<'_>)) {
         self.wake(now, number);
         self.turn(now, number, out, act);
@@ -188,7 +190,7 @@ impl Groups {
         }
     }
 
-    /// The number of a group that is to exist, or why it cannot.
+    /// Finds or creates a group, within the limits.
     fn make(&mut self, name: &GroupName) -> Result<u64, ErrorCode> {
         if let Some(number) = self.stored.number(name) {
             return Ok(number);
@@ -220,7 +222,7 @@ impl Groups {
         }
     }
 
-    /// The number of a group that must exist.
+    /// Finds an existing group, or fails with `otherwise`.
     fn known(&self, name: &GroupName, otherwise: ErrorCode) -> Result<u64, ErrorCode> {
         if name.group == Text::EMPTY {
             return Err(ErrorCode::InvalidGroupId);
@@ -245,7 +247,7 @@ impl Groups {
     fn leave(&mut self, now: Now, name: &GroupName, asker: Asker, leave: &Leave, out: &mut Decision) {
         let left = match self.known(name, ErrorCode::UnknownMemberId) {
             Ok(number) => return self.visit(now, number, out, |turn| turn.leave(asker, leave)),
-            // Told to each by itself.
+            // This error is reported per member.
             Err(ErrorCode::UnknownMemberId) => Left {
                 error_code: ErrorCode::None.number(),
                 members: leave
@@ -285,7 +287,7 @@ impl Groups {
         }
     }
 
-    /// Looks for offsets that expired, a slice of the groups.
+    /// Scans the next slice of groups for expired offsets.
     fn check_slice(&mut self, now: Now, out: &mut Decision) {
         let numbers: Vec<u64> =
             self.stored.from(self.check_from).take(GROUPS_A_SLICE).map(|(number, _)| number).collect();
@@ -309,7 +311,8 @@ impl Groups {
     }
 }
 
-/// A note in words, for people who look at a checkpoint. `None`: it is of no machine of this head, or of a later version.
+/// Describes a note for checkpoint inspection. `None` if the note is not the group coordinator's, or has a later
+/// version.
 pub fn note_text(which: u8, key: &[u8], value: &[u8]) -> Option<String> {
     match which {
         GROUPS => notes::text(key, value),
@@ -317,7 +320,7 @@ pub fn note_text(which: u8, key: &[u8], value: &[u8]) -> Option<String> {
     }
 }
 
-/// The machines that this head has beside every shard.
+/// The coordinators that every shard hosts for this head.
 pub fn machines(groups: &GroupSettings) -> Vec<Box<dyn Coordinator>> {
     vec![Box::new(Groups::new(groups.clone())), Box::new(Configs::new())]
 }
@@ -332,7 +335,7 @@ impl Coordinator for Groups {
         let mut out = Decision::default();
         match Ask::decode(input.clone()) {
             Ok(ask) => self.decide(now, ctx.namespace, Asker { holder: ctx.holder, ticket }, ask, &mut out),
-            // No ask of ours: whoever sent it finds no answer in this.
+            // The request is malformed. The sender detects the empty answer.
             Err(_) => out.replies.push((ctx.holder, ticket, Bytes::new())),
         }
         out
@@ -349,7 +352,7 @@ impl Coordinator for Groups {
                 None => break,
                 Some(Timer::Check) => {
                     if self.timers.is_due(&mut self.check, Timer::Check, now.mono_us) {
-                        // By itself: the removal of a group with many offsets takes nearly what a decision may take.
+                        // The scan needs its own decision: removing one large group can nearly fill a decision.
                         if out.notes.is_empty() {
                             self.check_slice(now, &mut out);
                         } else {
@@ -377,7 +380,7 @@ impl Coordinator for Groups {
         if waits_for_time { Some(0) } else { self.timers.next_us() }
     }
 
-    /// Nothing: a member whose connection is gone comes back, or its session ends. What it waited for is answered to nobody.
+    /// Does nothing: a disconnected member reconnects or its session expires. Its pending answers are dropped.
     fn handle_gone(&mut self, _now: Now, _holder: HolderId) -> Decision {
         Decision::default()
     }

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the coordinator remembers, as bytes: keys and values of its notes.
+//! The encoding of the group coordinator's persistent notes.
 //!
-//! Owns: their layout on media. Must not know: what a group does.
+//! Owns: the on-disk layout of keys and values.
+//! Must not know: group behaviour.
 //!
-//! Numbers are big-endian; a `text` is length + 1 as varint, then UTF-8; a `bytes` the same; a list its count + 1 as varint (0 in
-//! place of a text: none), then the elements; every value and element ends with a zero byte (no further fields). Keys:
+//! Numbers are big-endian. A `text` or `bytes` is a varint of length + 1, then the content; 0 means null. A list is a
+//! varint of count + 1, then the elements. Every value and element ends with a zero byte (no tagged fields). Keys:
 //! ```text
 //! group   1 u8 | namespace u64 | group id, to the end
 //! offset  2 u8 | namespace u64 | topic id 16 B | partition i32 | group id, to the end
@@ -12,16 +13,17 @@
 //! ```
 //! Values, version 0:
 //! ```text
-//! group   version i16 | generation i32 | since i64 | protocol type text | protocol name text or none | leader text or none | members:
-//!         { member id text | instance id text or none | client id text | client host text | session timeout i32 |
+//! group   version i16 | generation i32 | since i64 | protocol type text | protocol name text or null |
+//!         leader text or null | members:
+//!         { member id text | instance id text or null | client id text | client host text | session timeout i32 |
 //!           rebalance timeout i32 | metadata bytes | assignment bytes }
 //! offset  version i16 | offset i64 | leader epoch i32 | committed i64 | metadata text
 //! topic   version i16 | name text
 //! ```
-//! `since` and `committed` are wall-clock milliseconds. A member's metadata is what it gave for the chosen protocol. A group without
-//! members is empty since then.
+//! `since` and `committed` are wall-clock milliseconds. For a group without members, `since` is when it became empty. A
+//! member's metadata belongs to the chosen protocol.
 //!
-//! What cannot be read (a later version wrote it) is kept as it is: see `stored.rs`.
+//! `stored.rs` preserves unreadable notes, such as those of a later version.
 
 use crate::wire::{Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -34,17 +36,17 @@ const TOPIC: u8 = 3;
 
 const VERSION: i16 = 0;
 
-/// A frame keeps this much and less beside a note's key and value, see `kernel`'s entry header and its padding.
+/// Upper bound on a note's overhead in a frame: the kernel's entry header and padding.
 const ENTRY_BYTES: usize = 32;
 
-/// A group's name: each namespace has its own.
+/// A group id, qualified by its namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupName {
     pub namespace: NamespaceId,
     pub group: Text,
 }
 
-/// What a note is about.
+/// The decoded key of a note.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key {
     Group(GroupName),
@@ -110,9 +112,9 @@ impl Key {
     }
 
     /// # Errors
-    /// It is no key of ours.
+    /// The key is malformed or of an unknown kind.
     pub fn decode(key: &[u8]) -> Result<Key, Malformed> {
-        // A copy: keys are small, and what they are cut out of may be a frame of megabytes.
+        // Copy the small key: a slice could pin a frame of megabytes.
         let reader = &mut Reader::new(Bytes::copy_from_slice(key));
         match reader.i8()? as u8 {
             GROUP => Ok(Key::Group(GroupName { namespace: namespace(reader)?, group: rest(reader)? })),
@@ -146,7 +148,7 @@ fn format(version: i16) -> Format {
     Format { version, flexible: true }
 }
 
-/// A value's bytes.
+/// Encodes a value with its version.
 pub fn encode<T: Field>(value: &T) -> Bytes {
     let mut writer = Writer::body();
     writer.i16(VERSION);
@@ -155,7 +157,7 @@ pub fn encode<T: Field>(value: &T) -> Bytes {
 }
 
 /// # Errors
-/// It is no such value, or a later version's. Whatever is read is written back as the same bytes.
+/// The value is malformed, has a later version, or would not re-encode to the same bytes.
 pub fn decode<T: Field>(value: Bytes) -> Result<T, Malformed> {
     let reader = &mut Reader::new(value.clone());
     let version = reader.i16()?;
@@ -166,7 +168,7 @@ pub fn decode<T: Field>(value: Bytes) -> Result<T, Malformed> {
     if encode(&note) == value { Ok(note) } else { Err(Malformed::Length) }
 }
 
-/// A note in words.
+/// Describes a note for humans.
 pub fn text(key: &[u8], value: &[u8]) -> Option<String> {
     let value = Bytes::copy_from_slice(value);
     match Key::decode(key).ok()? {
@@ -187,17 +189,17 @@ pub fn text(key: &[u8], value: &[u8]) -> Option<String> {
     }
 }
 
-/// What the note that removes an offset of this group takes in a frame, at most.
+/// Upper bound on the frame space for one offset tombstone of this group.
 pub fn tombstone_bytes(group: &Text) -> usize {
     ENTRY_BYTES + 1 + 8 + 16 + 4 + group.as_str().len()
 }
 
-/// What a note that removes something takes in a frame, at most.
+/// Upper bound on the frame space for a tombstone.
 pub fn removal_bytes(note: &Note) -> usize {
     ENTRY_BYTES + note.key.len()
 }
 
-/// What a note takes in a frame, at most.
+/// Upper bound on the frame space for a note.
 pub fn frame_bytes(key: &Bytes, value: &Bytes) -> usize {
     ENTRY_BYTES + key.len() + value.len()
 }

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Committed offsets: OffsetCommit, OffsetFetch, OffsetDelete, and what expires.
+//! Committed offsets: OffsetCommit, OffsetFetch, OffsetDelete and expiry.
 //!
-//! Owns: who may commit, and for how long it is kept. Must not know: how notes are folded (`stored.rs`).
+//! Owns: the fencing of commits and the retention of offsets.
+//! Must not know: how notes are folded (`stored.rs`).
 //!
 //! Invariants:
-//!   1. Nothing is committed in the name of a generation that is not the group's, or of a member that is not in it.
-//!   2. A commit is one decision: all of its notes are in one frame, or none.
-//!   3. A group can always be forgotten in one decision: no group has more offsets than there is room for their removal.
+//! 1. A commit from a stale generation or an unknown member changes nothing.
+//! 2. A commit is atomic: all its notes are in one frame.
+//! 3. One decision can always delete a group, because the tombstones of all its offsets fit one frame.
 
 use super::group::{Asker, State};
 use super::messages::{
@@ -22,7 +23,7 @@ use model::TopicId;
 use model::planted::{Bug, planted};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the notes of one commit, or of one group's removal, may take: leaves room for other notes of the same decision.
+/// Limit on the notes of one commit or group deletion. Leaves room for the decision's other notes.
 pub const NOTES_BYTES_MAX: usize = DECISION_BYTES_MAX - 2 * 1024 * 1024;
 
 impl Turn<'_> {
@@ -33,7 +34,7 @@ impl Turn<'_> {
             Some(_) if planted(Bug::KnownOutcomeUnknown) => commit_codes(commit, |_, _| ErrorCode::UnknownServerError),
             Some(code) => commit_codes(commit, |_, _| code),
             None => {
-                // In these states a commit is as good as a heartbeat.
+                // In these states a commit counts as a heartbeat.
                 if matches!(self.live.state, State::Stable | State::PreparingRebalance) {
                     self.renew_session(&commit.member_id);
                 }
@@ -46,7 +47,7 @@ impl Turn<'_> {
     fn check_commit(&self, commit: &Commit) -> Result<(), ErrorCode> {
         let is_empty = self.live.state == State::Empty;
         if commit.generation_id < 0 && is_empty {
-            // A client that assigns partitions by itself, or an administrator.
+            // The caller assigns partitions manually or is an admin client.
             return Ok(());
         }
         if commit.generation_id >= 0 || commit.member_id != Text::EMPTY || commit.group_instance_id.is_some() {
@@ -58,7 +59,7 @@ impl Turn<'_> {
             return Err(ErrorCode::UnknownMemberId);
         }
         match self.live.state {
-            // It knows the generation from its join, and not yet what it was assigned.
+            // The member knows the new generation but not yet its assignment.
             State::CompletingRebalance => Err(ErrorCode::RebalanceInProgress),
             State::Empty | State::PreparingRebalance | State::Stable => Ok(()),
         }
@@ -69,7 +70,7 @@ impl Turn<'_> {
         let is_too_long = |metadata: &Text| metadata.as_str().len() > metadata_bytes_max;
         let mut notes = Vec::new();
         let mut frame_bytes = 0;
-        // What each takes from now on: the last one counts where one is named twice.
+        // The new size of each offset. The last entry wins if a partition appears twice.
         let mut put: BTreeMap<(TopicId, i32), usize> = BTreeMap::new();
         let mut named: BTreeSet<TopicId> = BTreeSet::new();
         for topic in &commit.topics {
@@ -94,7 +95,7 @@ impl Turn<'_> {
             }
             self.out.notes.append(&mut notes);
         }
-        // What takes the place of as much is never refused: a group that has no room left goes on with what it has.
+        // Only growth is rejected, so a group at its limit can still update its offsets.
         let known: Vec<&Committed> = put.keys().filter_map(|key| self.offsets.get(key)).collect();
         let new_count = put.len() - known.len();
         let before: usize = known.into_iter().map(Committed::bytes).sum();
@@ -147,10 +148,10 @@ impl Turn<'_> {
         self.out.notes.push(Note { key, value: None });
     }
 
-    /// Removes what has not been needed for long enough; with its last offset goes a group that nobody is in.
+    /// Removes offsets past their retention, and an empty group along with its last offset.
     pub fn expire_offsets(&mut self) {
         let since_ms = match (self.live.state, &self.live.protocol_type) {
-            // Nobody was ever in it: each offset counts from its commit.
+            // The group never had members, so each offset ages from its commit.
             (State::Empty, None) => None,
             (State::Empty, Some(_)) => Some(self.live.since_ms),
             (State::Stable, Some(_)) if self.live.is_consumer() && self.live.knows_subscriptions() => None,
@@ -196,7 +197,7 @@ pub fn commit_codes(commit: &Commit, code: impl Fn(i32, &Text) -> ErrorCode) -> 
     Answer::Committed(CommitDone { topics: commit.topics.iter().map(of_topic).collect() })
 }
 
-/// OffsetFetch. A group that does not exist has committed nothing. Who asks is not looked at: in the classic protocol, anybody may.
+/// OffsetFetch. A missing group has no offsets. The classic protocol does not check the caller's membership.
 pub fn fetch(group: Option<&Group>, fetch: &FetchOffsets) -> Answer {
     let of_partition = |partition: i32, committed: Option<&Committed>| OffsetOfPartition {
         partition,

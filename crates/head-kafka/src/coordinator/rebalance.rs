@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Members come, stay and go: what JoinGroup, SyncGroup, Heartbeat, LeaveGroup and the end of a session do to a group.
+//! Group membership: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and session expiry.
 //!
-//! Owns: the order of a rebalance, as Apache Kafka 4.3 has it for classic groups (with no initial delay). Must not know: how a group
-//! counts (`group.rs`), what becomes of offsets.
+//! Owns: the steps of a rebalance, as for Apache Kafka 4.3's classic groups without the initial delay.
+//! Must not know: a group's bookkeeping (`group.rs`), or offsets.
 //!
 //! Invariants:
-//!   1. A generation is stable only together with its note; the answers to its syncs leave with that note, so after a restart no
-//!      member knows of a generation that the coordinator does not.
-//!   2. Whoever asked is answered: a join or sync that another one of the same member replaces is told to rejoin.
-//!   3. What is refused changes nothing (a member for whom a full group has no room is gone, as in Kafka).
+//! 1. Sync answers leave only when the generation's note is durable, so a restart never forgets an assignment that a
+//!    member received.
+//! 2. Every request gets an answer. A join or sync superseded by the same member is told to rejoin.
+//! 3. A rejected request changes nothing, except that a full group evicts the rejected member, as in Kafka.
 
 use super::group::{Asker, Live, Member, Protocols, Renewed, State, protocol_bytes};
 use super::messages::{
@@ -26,10 +26,10 @@ use model::planted::{Bug, planted};
 use model::{Now, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member that joins for the first time sends no heartbeats until it is answered. It is taken for gone after this (Kafka's value).
+/// Session timeout while a new member awaits its first join response and sends no heartbeats (Kafka's value).
 const NEW_MEMBER_JOIN_MS: u64 = 5 * 60 * 1000;
 
-/// One group's turn: what is decided about it now.
+/// The state borrowed to handle one request or timer for one group.
 pub struct Turn<'a> {
     pub settings: &'a GroupSettings,
     pub now: Now,
@@ -38,16 +38,16 @@ pub struct Turn<'a> {
     pub number: u64,
     pub name: &'a GroupName,
     pub live: &'a mut Live,
-    /// What is remembered of it.
+    /// The group's committed offsets.
     pub offsets: &'a BTreeMap<(TopicId, i32), Committed>,
     pub offset_bytes: usize,
-    /// Of all topics that something is committed for.
+    /// The names of all topics with committed offsets.
     pub topic_names: &'a BTreeMap<TopicId, Text>,
-    /// What all groups together may still take.
+    /// The remaining memory budget of all groups.
     pub room_bytes: usize,
 }
 
-/// A refused join: with which member id, and why.
+/// The member id and error code for a rejected join.
 type Refused = (Text, ErrorCode);
 
 pub fn answer(out: &mut Decision, asker: Asker, answer: &Answer) {
@@ -62,7 +62,7 @@ pub fn refused_sync(code: ErrorCode) -> Answer {
     Answer::Synced(Synced::refused(code))
 }
 
-/// What is kept must not hold on to the request that it came in.
+/// Copies a long-lived string, so that it does not pin the request buffer.
 fn kept(text: &Text) -> Text {
     Text::from(text.as_str())
 }
@@ -71,7 +71,7 @@ fn timeout_ms(value: i32) -> u32 {
     u32::try_from(value).unwrap_or(0)
 }
 
-/// The protocols of a join; where a name stands twice, the first counts.
+/// The protocols of a join. The first entry wins if a name repeats.
 fn distinct(join: &Join) -> Protocols {
     let mut names = BTreeSet::new();
     let first = join.protocols.iter().filter(|protocol| names.insert(&protocol.name));
@@ -108,7 +108,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Counted before anything is copied.
+    /// Checks the size limits before anything is copied.
     fn check_size(&self, join: &Join) -> Result<(), ErrorCode> {
         let texts =
             [&join.fresh_member_id, &join.client_id, &join.client_host].into_iter().chain(&join.group_instance_id);
@@ -128,7 +128,7 @@ impl Turn<'_> {
         }
     }
 
-    /// The member that it is already, under this id or another.
+    /// The joiner's existing member id, found by member id or instance id.
     fn place_of<'b>(&'b self, join: &'b Join) -> Option<&'b Text> {
         match &join.group_instance_id {
             Some(instance_id) if join.member_id == Text::EMPTY => self.live.holder_of(instance_id),
@@ -136,7 +136,7 @@ impl Turn<'_> {
         }
     }
 
-    /// While a rebalance gathers members, those count that have joined: the last to come are left out.
+    /// While a rebalance gathers members, only rejoined members count, so latecomers are excluded.
     fn has_room_for(&self, place: Option<&Text>) -> bool {
         let member = place.and_then(|id| self.live.member(id));
         let members_max = self.settings.members_max as usize;
@@ -152,7 +152,7 @@ impl Turn<'_> {
     fn join_new(&mut self, asker: Asker, join: &Join, protocols: Protocols) -> Result<(), Refused> {
         let id = kept(&join.fresh_member_id);
         if id == Text::EMPTY || self.live.member(&id).is_some() || self.live.pending.contains_key(&id) {
-            // The session's random bits met an id that exists: with the next ones it will work.
+            // The random id collided. The client's retry gets a new id.
             return Err((Text::EMPTY, ErrorCode::CoordinatorNotAvailable));
         }
         let holder = join.group_instance_id.as_ref().and_then(|instance_id| self.live.holder_of(instance_id));
@@ -181,10 +181,10 @@ impl Turn<'_> {
         let is_same = self.live.member(id).is_some_and(|member| member.protocols == protocols);
         match self.live.state {
             State::Empty => return Err((id.clone(), ErrorCode::UnknownMemberId)),
-            // It may not have received the answer to its join.
+            // The member may have missed its join response.
             State::CompletingRebalance if is_same => self.answer(asker, &self.joined(id)),
             State::Stable if is_same && !self.live.is_leader(id) => self.answer(asker, &self.joined(id)),
-            // A leader that joins again wants a rebalance: it knows of something that changes assignments.
+            // A rejoining leader asks for a rebalance, for example because topic metadata changed.
             State::PreparingRebalance | State::CompletingRebalance | State::Stable => {
                 self.update_member(asker, join, id, protocols);
                 self.rebalance();
@@ -240,7 +240,7 @@ impl Turn<'_> {
         }
     }
 
-    /// A static member came back without its id. It gets a new one; the old one is fenced.
+    /// Gives a restarted static member a new id and fences the old id.
     fn replace_static(&mut self, asker: Asker, join: &Join, old: &Text, id: Text, protocols: Protocols) {
         let leader_before = self.live.leader.clone();
         let Some((joining, syncing, mut alarm)) = self.live.rename(old, id.clone()) else { return };
@@ -256,7 +256,7 @@ impl Turn<'_> {
         self.update_member(asker, join, &id, protocols);
         match self.live.state {
             State::Stable if self.live.select_protocol() == self.live.protocol_name => {
-                // Nothing changes for the others: it goes on with what it was assigned, under the new id.
+                // No rebalance is needed: the member keeps its assignment under the new id.
                 self.remember();
                 self.live.take_join(&id);
                 let is_leader = self.live.is_leader(&id);
@@ -264,7 +264,8 @@ impl Turn<'_> {
                     Answer::Joined(joined) if join.can_skip_assignment => {
                         Joined { skip_assignment: is_leader, ..joined }
                     }
-                    // A client that cannot be told to skip must not take itself for the leader: it is shown the old id as such.
+                    // An older client cannot skip the assignment, so report the previous leader id to keep it from
+                    // acting as leader.
                     Answer::Joined(joined) => {
                         Joined { leader: leader_before.unwrap_or_default(), members: Vec::new(), ..joined }
                     }
@@ -279,7 +280,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Begins a rebalance, or goes on with the one under way.
+    /// Starts a rebalance, or advances the current one.
     fn rebalance(&mut self) {
         match self.live.state {
             State::PreparingRebalance => self.complete_join_if_all_joined(),
@@ -316,7 +317,7 @@ impl Turn<'_> {
         }
     }
 
-    /// The next generation: those who joined, and static members whose session has not ended.
+    /// Starts the next generation with the rejoined members and the static members whose sessions are alive.
     fn complete_join(&mut self) {
         self.timers.cancel(&mut self.live.join_alarm, Timer::Join { group: self.number });
         let is_late = |member: &Member| member.join.is_none() && member.instance_id.is_none();
@@ -324,7 +325,7 @@ impl Turn<'_> {
             self.live.members().filter(|(_, member)| is_late(member)).map(|(id, _)| id.clone()).collect();
         late.iter().for_each(|id| self.forget_member(id));
         if !self.live.elect() && self.live.member_count() > 0 {
-            // Only static members, none of them here: until one comes or their sessions end.
+            // Only absent static members remain. Wait until one rejoins or their sessions expire.
             return self.wait_for_joins();
         }
         let before = self.live.generation;
@@ -368,7 +369,7 @@ impl Turn<'_> {
         })
     }
 
-    /// The group as it is now is to be remembered.
+    /// Adds a note with the group's current state to the decision.
     fn remember(&mut self) {
         let (key, value) = (Key::Group(self.name.clone()).encode(), notes::encode(&self.live.note()));
         self.out.notes.push(Note { key, value: Some(value) });
@@ -413,7 +414,7 @@ impl Turn<'_> {
             }
             State::Stable => {
                 self.synced(id);
-                // Its earlier ones may have been refused for want of room: it is heard of only now.
+                // The kernel may have rejected earlier syncs for lack of space, so renew the session now.
                 self.renew_session(id);
                 self.answer(asker, &self.assigned(id));
                 Ok(())
@@ -421,7 +422,7 @@ impl Turn<'_> {
         }
     }
 
-    /// They take the place of those of the generation before.
+    /// Checks the size limits, given that these assignments replace the previous generation's.
     fn check_assignments(&self, assignments: &[Assignment]) -> Result<(), ErrorCode> {
         let bytes: usize = assignments.iter().map(|assigned| assigned.assignment.len()).sum();
         let before: usize = self.live.members().map(|(_, member)| member.assignment.len()).sum();
@@ -438,7 +439,7 @@ impl Turn<'_> {
         }
     }
 
-    /// The leader has assigned.
+    /// Applies the leader's assignments and answers the pending syncs.
     fn stabilize(&mut self, assignments: &[Assignment]) {
         let assigned: BTreeMap<&Text, &Bytes> =
             assignments.iter().map(|assigned| (&assigned.member_id, &assigned.assignment)).collect();
@@ -467,7 +468,7 @@ impl Turn<'_> {
         })
     }
 
-    /// Answers the sync that the member has waiting, if it has one; its session begins anew.
+    /// Answers the member's pending sync, if any, and renews its session.
     fn answer_sync(&mut self, id: &Text, what: &Answer) {
         let asker = self.live.member_mut(id).and_then(|member| member.sync.take());
         if let Some(asker) = asker {
@@ -493,7 +494,7 @@ impl Turn<'_> {
         self.answer(asker, &Answer::HeartbeatDone(Done { error_code: code.number() }));
     }
 
-    /// LeaveGroup: each member by itself, then one rebalance for all.
+    /// LeaveGroup: removes each member separately, then rebalances once.
     pub fn leave(&mut self, asker: Asker, leave: &Leave) {
         let mut members = Vec::with_capacity(leave.members.len());
         let mut one_left = false;
@@ -515,7 +516,7 @@ impl Turn<'_> {
     fn leave_one(&mut self, leaving: &LeavingMember) -> Result<(), ErrorCode> {
         let instance_id = leaving.group_instance_id.as_ref();
         let id = if leaving.member_id == Text::EMPTY {
-            // An administrator removes a static member, whatever its id is.
+            // An admin client removes a static member by instance id.
             let holder = instance_id.and_then(|instance_id| self.live.holder_of(instance_id));
             holder.cloned().ok_or(ErrorCode::UnknownMemberId)?
         } else {
@@ -528,7 +529,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A member, expected or there, is gone. What it waits for is answered: if it is there after all, it joins anew.
+    /// Removes a member or pending member. Its pending requests get UNKNOWN_MEMBER_ID, so a live client rejoins.
     fn forget_member(&mut self, id: &Text) {
         self.forget_pending(id);
         let Some(mut member) = self.live.remove(id) else { return };
@@ -551,7 +552,7 @@ impl Turn<'_> {
         Timer::Session { group: self.number, member: id.clone() }
     }
 
-    /// A member was heard of.
+    /// Restarts a member's session timer.
     pub fn renew_session(&mut self, id: &Text) {
         if let Some(member) = self.live.member(id) {
             self.set_session(id, u64::from(member.session_timeout_ms));
@@ -566,7 +567,7 @@ impl Turn<'_> {
         }
     }
 
-    /// A session may have ended, of a member or of somebody expected.
+    /// Handles the session timer of a member or pending member.
     pub fn expire_session(&mut self, id: &Text) {
         let timer = self.session_timer(id);
         let Some(alarm) = self.live.session_mut(id) else { return };
@@ -574,7 +575,7 @@ impl Turn<'_> {
             return;
         }
         let member = self.live.member(id);
-        // Who waits for the others is not heard of, and is not gone. Who waits for its first answer may be.
+        // A member blocked in a join or sync cannot heartbeat, so keep it. Only a new member can expire while waiting.
         if member.is_some_and(|member| !member.is_new && (member.join.is_some() || member.sync.is_some())) {
             return;
         }
@@ -586,7 +587,7 @@ impl Turn<'_> {
         }
     }
 
-    /// A rebalance may have waited long enough for joins.
+    /// Handles the join timeout.
     pub fn expire_join(&mut self) {
         let timer = Timer::Join { group: self.number };
         if self.timers.is_due(&mut self.live.join_alarm, timer, self.now.mono_us)
@@ -596,7 +597,7 @@ impl Turn<'_> {
         }
     }
 
-    /// A generation may have waited long enough for syncs: who joined and did not ask for its assignment is gone.
+    /// Handles the sync timeout: evicts members that joined but never sent SyncGroup.
     pub fn expire_sync(&mut self) {
         let timer = Timer::Sync { group: self.number };
         let is_due = self.timers.is_due(&mut self.live.sync_alarm, timer, self.now.mono_us);

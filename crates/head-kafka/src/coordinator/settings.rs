@@ -1,40 +1,40 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the group coordinator is told when it is made: Kafka's `group.*` and `offsets.*` broker settings, and bounds of our own.
+//! The group coordinator's settings: Kafka's `group.*` and `offsets.*` configs, and Polylog's own limits.
 //!
-//! Owns: names, defaults, what happens at each bound. Must not know: where the values come from.
+//! Owns: names, defaults and the behaviour at each limit.
+//! Must not know: where the values come from.
 
-/// See the module.
+/// Timeouts and limits for groups. A number in parentheses is the error code for exceeding the limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
-    /// `group.min.session.timeout.ms`, `group.max.session.timeout.ms`: a join that asks for another is refused (26). Kafka's own
-    /// minimum of 6 s only makes tests slow: a client that asks for less knows why.
+    /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms` (26). The default minimum is below Kafka's 6
+    /// s, which only slows tests down.
     pub session_timeout_ms_min: u32,
     pub session_timeout_ms_max: u32,
-    /// `group.max.size`: a member beyond it is refused (81).
+    /// `group.max.size`: members per group (81).
     pub members_max: u32,
-    /// `offsets.retention.minutes`: offsets of a group that has been empty for this long are forgotten.
+    /// `offsets.retention.minutes`: a group's offsets expire after the group has been empty this long.
     pub offsets_retention_ms: u64,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_check_ms: u64,
-    /// `offset.metadata.max.bytes`: a longer one is refused (12).
+    /// `offset.metadata.max.bytes`: metadata per offset (12).
     pub offset_metadata_bytes_max: u32,
-    /// Groups: what would make another is refused (15).
+    /// Number of groups (15).
     pub groups_max: u32,
-    /// Longest group id: others do not exist (24).
+    /// Length of a group id (24).
     pub group_id_bytes_max: u32,
-    /// Partitions with a committed offset in one group: commits that would make more are refused (28). A group with a long id has
-    /// room for fewer, see `offsets.rs`.
+    /// Committed offsets per group (28). A long group id lowers this limit; see `offsets.rs`.
     pub offsets_max: u32,
-    /// What the offsets of one group may take, their metadata included: commits beyond are refused (28).
+    /// Size of a group's offsets, including metadata (28).
     pub offsets_bytes_max: u32,
-    /// Members that were told their id and have not joined yet, in one group: the group takes no more (81).
+    /// Member ids per group that were issued but have not joined yet (81).
     pub pending_members_max: u32,
-    /// What the ids and protocols of one member may take, names and metadata together: a join with more is refused (10).
+    /// Size of one member's ids, protocol names and metadata (10).
     pub member_bytes_max: u32,
-    /// What members and assignments of one group may take: a join beyond it is refused (81), a leader's assignment as well (10). A
-    /// stable generation is one note, so this stays well below `kernel::coordinator::DECISION_BYTES_MAX`.
+    /// Size of a group's members and assignments (join 81, sync 10). A stable generation is one note, so keep this well
+    /// below `kernel::coordinator::DECISION_BYTES_MAX`.
     pub group_bytes_max: u32,
-    /// What members and offsets of all groups may take: a join beyond it is refused (15), a commit as well (28).
+    /// Size of the members and offsets of all groups (join 15, commit 28).
     pub memory_bytes_max: usize,
 }
 

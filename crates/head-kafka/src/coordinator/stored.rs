@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What survives: the last stable generation of each group, committed offsets, and the names of the topics they are of.
+//! The persistent state: each group's last stable generation, committed offsets, and their topics' names.
 //!
-//! Owns: the fold of notes, and its inverse. Must not know: why a note was written; time.
+//! Owns: folding notes into state, and turning state back into notes.
+//! Must not know: why a note was written; time.
 //!
 //! Invariants:
-//!   1. What `snapshot` gives out is what was folded: for every key its latest value, byte for byte. That holds for notes that cannot
-//!      be read as well (a later version's): they are kept as they are.
-//!   2. The end of a topic takes its offsets and its name with it.
+//! 1. `snapshot` emits the latest value of every key, byte for byte, including unreadable notes from a later version.
+//! 2. Deleting a topic deletes its offsets and its name.
 
 use super::group::Live;
 use super::notes::{self, GroupName, GroupNote, Key, OffsetNote, TopicNote};
@@ -17,7 +17,7 @@ use model::TopicId;
 use model::planted::{Bug, planted};
 use std::collections::BTreeMap;
 
-/// What an offset costs in memory beside its metadata.
+/// Memory overhead per offset, besides its metadata.
 const OFFSET_BYTES: usize = 128;
 
 /// A committed offset.
@@ -30,24 +30,24 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// What it takes in memory.
+    /// Approximate memory use.
     pub fn bytes(&self) -> usize {
         OFFSET_BYTES + self.metadata.as_str().len()
     }
 }
 
-/// A group's last note.
+/// A group's latest note.
 #[derive(Clone, Debug)]
 pub struct StoredGroup {
     value: Bytes,
-    /// Empty: none.
+    /// Empty if the group has no protocol type.
     pub protocol_type: Text,
     pub has_members: bool,
 }
 
 impl StoredGroup {
     fn read(value: &Bytes) -> Result<StoredGroup, Malformed> {
-        // A copy: what it is cut out of may be a frame of megabytes.
+        // Copy the value: a slice could pin a frame of megabytes.
         let value = Bytes::copy_from_slice(value);
         let note: GroupNote = notes::decode(value.clone())?;
         Ok(StoredGroup { value, protocol_type: note.protocol_type, has_members: !note.members.is_empty() })
@@ -58,18 +58,18 @@ impl StoredGroup {
     }
 }
 
-/// One group: what is remembered of it, and what it does while somebody is in it.
+/// A group's persistent and volatile state.
 #[derive(Debug)]
 pub struct Group {
     pub name: GroupName,
     pub stored: Option<StoredGroup>,
     pub offsets: BTreeMap<(TopicId, i32), Committed>,
     pub offset_bytes: usize,
-    /// Its last offset was removed. It is there until it is removed itself, or at the next look for what expired.
+    /// The last offset was deleted. The group stays visible until it is deleted or the next expiry scan runs.
     lingers: bool,
-    /// `None`: nobody is in it, or nobody has been heard of since the last start.
+    /// `None` if the group is empty or has not been activated since the restart.
     pub live: Option<Box<Live>>,
-    /// What it takes, as it was counted last.
+    /// This group's share of the total at the last accounting.
     pub counted_bytes: usize,
 }
 
@@ -94,17 +94,17 @@ impl Group {
     }
 }
 
-/// All groups, by the numbers that this life gave them.
+/// All groups, by numbers that are valid until the next restart.
 #[derive(Debug, Default)]
 pub struct Stored {
     groups: BTreeMap<u64, Group>,
     numbers: BTreeMap<GroupName, u64>,
     number_next: u64,
-    /// Of topics that something is committed for.
+    /// The names of topics with committed offsets.
     topic_names: BTreeMap<TopicId, Text>,
-    /// Notes that cannot be read.
+    /// Unreadable notes, preserved verbatim.
     foreign: BTreeMap<Bytes, Bytes>,
-    /// What all of them take.
+    /// Memory use of all groups.
     pub bytes: usize,
 }
 
@@ -125,22 +125,22 @@ impl Stored {
         self.groups.get_mut(&number)
     }
 
-    /// A group to be changed, and the names of topics.
+    /// Borrows a group mutably, together with the topic names.
     pub fn get_with_names(&mut self, number: u64) -> Option<(&mut Group, &BTreeMap<TopicId, Text>)> {
         Some((self.groups.get_mut(&number)?, &self.topic_names))
     }
 
-    /// By number, from this one on.
+    /// Iterates over groups in number order, starting at `number`.
     pub fn from(&self, number: u64) -> impl Iterator<Item = (u64, &Group)> {
         self.groups.range(number..).map(|(number, group)| (*number, group))
     }
 
-    /// By name.
+    /// Iterates over groups in name order.
     pub fn by_name(&self) -> impl Iterator<Item = &Group> {
         self.numbers.values().filter_map(|number| self.groups.get(number))
     }
 
-    /// Its number; a group that does not exist is made.
+    /// Returns a group's number, creating the group if needed.
     pub fn make(&mut self, name: &GroupName) -> u64 {
         if let Some(number) = self.numbers.get(name) {
             return *number;
@@ -162,7 +162,7 @@ impl Stored {
         number
     }
 
-    /// Counts what it takes; a group that is nothing any more goes.
+    /// Updates the memory accounting, and removes a group that has no state left.
     pub fn settle(&mut self, number: u64) {
         let Some(group) = self.groups.get_mut(&number) else { return };
         let bytes = if group.is_nothing() { 0 } else { group.name.group.as_str().len() + group.bytes() };
@@ -175,7 +175,7 @@ impl Stored {
         }
     }
 
-    /// Folds one note. Gives out the number of a group with members that nobody has been heard of.
+    /// Folds one note. Returns the number of a restored group whose session timers must start.
     pub fn apply(&mut self, note: &Note) -> Option<u64> {
         self.foreign.remove(&note.key);
         match (self.put(note), &note.value) {
@@ -188,7 +188,7 @@ impl Stored {
         }
     }
 
-    /// A value that cannot be read replaces what was there all the same.
+    /// An unreadable value still replaces the previous value.
     fn put(&mut self, note: &Note) -> Result<Option<u64>, Malformed> {
         match Key::decode(&note.key)? {
             Key::Group(name) => {
@@ -224,7 +224,7 @@ impl Stored {
         }
     }
 
-    /// Folds the end of a topic.
+    /// Removes a deleted topic's notes and returns their keys.
     pub fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
         let mut keys = Vec::new();
         let numbers: Vec<u64> = self.groups.keys().copied().collect();
@@ -258,7 +258,7 @@ impl Stored {
         keys
     }
 
-    /// What `snapshot` gives out for this key.
+    /// The value that `snapshot` emits for this key.
     pub fn note(&self, key: &Bytes) -> Option<Bytes> {
         let Ok(decoded) = Key::decode(key) else { return self.foreign.get(key).cloned() };
         let known = match decoded {
@@ -277,7 +277,7 @@ impl Stored {
         known.or_else(|| self.foreign.get(key).cloned())
     }
 
-    /// Everything, as notes.
+    /// Emits the whole state as notes.
     pub fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
         for group in self.groups.values() {
             if let Some(stored) = &group.stored {

@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The topics that a member of a consumer group subscribes to, read out of what it gives its leader.
+//! Extracts the subscribed topics from a consumer's member metadata.
 //!
-//! Owns: the one layout of a client-side protocol that the broker looks into, and only so far (protocol type `consumer`):
+//! Owns: the prefix of the `consumer` protocol, the only client-side format that the broker parses:
 //! ```text
-//! version i16 | topics: count i32, { length i16, name } | user data: length i32 (-1: none), bytes | later versions go on
+//! version i16 | topics: count i32, { length i16, name } | user data: length i32 (-1: null), bytes | later fields
 //! ```
-//! Every version begins so. What is not laid out so is not known, which is no error: the metadata belongs to the clients.
+//! Every version starts this way. Unparsable metadata is not an error, because the format belongs to the clients.
 
 use crate::wire::{Field, Format, Malformed, Reader, Text};
 use bytes::Bytes;
 
 const FORMAT: Format = Format { version: 0, flexible: false };
 
-/// The topics, or `None` where they cannot be read.
+/// The subscribed topics, or `None` if the metadata cannot be parsed.
 pub fn topics(metadata: &Bytes) -> Option<Vec<Text>> {
     let reader = &mut Reader::new(metadata.clone());
     let mut read = || -> Result<Vec<Text>, Malformed> {

@@ -1,48 +1,48 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is due when, for all groups together.
+//! The deadline queue for all groups.
 //!
-//! Owns: the order of deadlines. Must not know: what they mean; any clock.
+//! Owns: the order of deadlines.
+//! Must not know: the meaning of a deadline; any clock.
 //!
-//! A deadline belongs to an [`Alarm`], which stands in the queue at most once. One that is put off (every heartbeat puts off its
-//! member's) only writes down the new time: the alarm is found too early, once, and queued again. So a heartbeat touches no tree,
-//! and the queue is as long as there are alarms.
+//! Each [`Alarm`] is queued at most once. Postponing an alarm, as every heartbeat does, only records the new time. The
+//! stale entry fires early once and is requeued. A heartbeat therefore never touches the tree.
 
 use crate::wire::Text;
 use std::collections::BTreeSet;
 
-/// What a deadline is for. Groups by the number that this life gave them.
+/// The purpose of a deadline. Groups are identified by their in-memory number.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A look for offsets that expired.
+    /// The scan for expired offsets.
     Check,
-    /// A rebalance waits no longer for members to join.
+    /// The timeout for members to rejoin.
     Join { group: u64 },
-    /// It waits no longer for them to fetch what they were assigned.
+    /// The timeout for members to send SyncGroup.
     Sync { group: u64 },
-    /// A member, or somebody who was told an id, was not heard of.
+    /// The session timeout of a member or pending member.
     Session { group: u64, member: Text },
 }
 
-/// A deadline that can be put off.
+/// A deadline that is cheap to postpone.
 #[derive(Debug, Default)]
 pub struct Alarm {
     due_us: Option<u64>,
     queued_us: Option<u64>,
 }
 
-/// See the module.
+/// Queued timers, earliest first.
 #[derive(Debug, Default)]
 pub struct Timers {
     queue: BTreeSet<(u64, Timer)>,
 }
 
 impl Timers {
-    /// When the next is due, or earlier.
+    /// A lower bound on the next deadline.
     pub fn next_us(&self) -> Option<u64> {
         self.queue.first().map(|(at_us, _)| *at_us)
     }
 
-    /// Takes out the first that may be due. Ask [`Timers::is_due`].
+    /// Pops the first timer that may be due. Confirm with [`Timers::is_due`].
     pub fn take(&mut self, now_us: u64) -> Option<Timer> {
         match self.queue.first() {
             Some((at_us, _)) if *at_us <= now_us => self.queue.pop_first().map(|(_, timer)| timer),
@@ -50,7 +50,7 @@ impl Timers {
         }
     }
 
-    /// An alarm was taken out of the queue: is it really due? If not, it stands there again.
+    /// Whether a popped alarm is really due. Requeues a postponed alarm.
     pub fn is_due(&mut self, alarm: &mut Alarm, timer: Timer, now_us: u64) -> bool {
         alarm.queued_us = None;
         match alarm.due_us {
@@ -66,7 +66,7 @@ impl Timers {
         }
     }
 
-    /// Sets it, or puts it off.
+    /// Sets or moves a deadline.
     pub fn set(&mut self, alarm: &mut Alarm, timer: Timer, due_us: u64) {
         alarm.due_us = Some(due_us);
         match alarm.queued_us {

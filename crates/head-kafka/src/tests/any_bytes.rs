@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Any bytes: no panic, no more memory than a bound, and a session that answers or closes.
+//! Property tests with arbitrary input: no panic, bounded memory, and either a response or a close.
 
 use super::client::{Client, batch_of, produce_request};
 use crate::verbs::Request;

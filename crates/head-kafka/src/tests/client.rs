@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A client for tests: speaks through the other implementation of the protocol, drives the session and the plain kernel.
+//! A test client that encodes with the `kafka-protocol` crate and drives a session against a kernel.
 
 use super::plain_kernel::{PlainKernel, who};
 use crate::Settings;
@@ -14,18 +14,18 @@ use model::batch::{self, NewRecord, Numbering};
 use model::{Now, ShardId, Ticket};
 use std::sync::Arc;
 
-/// The wall clock of tests; record times lie near it.
+/// The tests' wall-clock time. Record timestamps lie near it.
 pub const WALL_MS: u64 = 1_700_000_000_000;
 
-/// Where the clients of tests are.
+/// The address of test clients.
 pub const CLIENT_HOST: &str = "/127.0.0.1";
 
-/// What a session is driven against: the plain model, or real shards.
+/// The backend of a test session: the model kernel or real shards.
 pub trait Kernel {
     fn catalog(&self) -> Catalog;
     fn submit(&mut self, now: Now, shard: ShardId, ticket: Ticket, command: Command);
     fn next_event(&mut self, now: Now) -> Option<Event>;
-    /// As whom the client is known.
+    /// The client's identity.
     fn who(&self) -> Ctx {
         who()
     }
@@ -42,7 +42,7 @@ pub struct Client<K = PlainKernel> {
     pub now: Now,
     pub input: BytesMut,
     pub output: BytesMut,
-    /// How many pieces the output came in.
+    /// The output, piece by piece.
     pub pieces: Vec<Bytes>,
     pub closed: Option<String>,
     correlation_id: i32,
@@ -79,7 +79,7 @@ impl<K: Kernel> Client<K> {
         }
     }
 
-    /// Another connection to the same kernel.
+    /// Opens a new connection to the same kernel.
     pub fn reconnect(&mut self) {
         self.session = Session::new(Arc::new(Settings::default()), self.kernel.who(), CLIENT_HOST.into(), 43, self.now);
         self.input.clear();
@@ -107,7 +107,7 @@ impl<K: Kernel> Client<K> {
         assert_eq!(response.topics[0].error_code, 0, "{response:?}");
     }
 
-    /// Puts a request into the input, laid out as `version`, its header saying `announced`.
+    /// Appends a request encoded as `version`, with `announced` in its header.
     pub fn write<R: Request>(&mut self, version: i16, announced: i16, request: &R) -> i32 {
         self.correlation_id += 1;
         let header = RequestHeader::default()
@@ -129,7 +129,7 @@ impl<K: Kernel> Client<K> {
         correlation_id
     }
 
-    /// Lets everything happen that can without time passing.
+    /// Runs until idle, without advancing the clock.
     pub fn run(&mut self) {
         loop {
             let before = self.input.len();
@@ -162,7 +162,7 @@ impl<K: Kernel> Client<K> {
         }
     }
 
-    /// Lets time pass, with every time-out on its way.
+    /// Advances the clock and fires every timeout on the way.
     pub fn advance_ms(&mut self, ms: u64) {
         let until = self.now.mono_us + ms * 1000;
         while let Some(due) = self.session.poll_timeout().filter(|due| *due <= until) {
@@ -179,7 +179,7 @@ impl<K: Kernel> Client<K> {
         self.now.wall_ms += us / 1000;
     }
 
-    /// The next response that came, if any.
+    /// Decodes the next response, if any.
     pub fn receive<R: Request>(&mut self, version: i16) -> Option<(i32, R::Response)> {
         let length = self.output.first_chunk::<4>()?;
         let length = i32::from_be_bytes(*length) as usize;
@@ -193,7 +193,7 @@ impl<K: Kernel> Client<K> {
         Some((header.correlation_id, response))
     }
 
-    /// As [`Client::call`], with messages of our own: for versions that the other implementation does not know.
+    /// Like [`Client::call`], but with this crate's codec, for versions that `kafka-protocol` lacks.
     pub fn call_own<Q: Field, A: Field>(&mut self, key: ApiKey, version: i16, request: &Q) -> A {
         self.correlation_id += 1;
         let format = Format { version, flexible: key.is_flexible(version) };
@@ -221,7 +221,7 @@ impl<K: Kernel> Client<K> {
         answer
     }
 
-    /// Sends a request and gives its response, which must come without time passing.
+    /// Sends a request and returns its response, which must be immediate.
     pub fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         let correlation_id = self.send(version, request);
         let (answered, response) = self.receive::<R>(version).expect("an answer at once");

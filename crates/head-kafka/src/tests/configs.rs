@@ -190,7 +190,7 @@ fn the_older_request_leaves_only_what_it_names() {
             .with_configs(vec![config]);
         let request = AlterConfigsRequest::default().with_resources(vec![resource]);
         let answer = client.call(version, &request.clone().with_validate_only(true));
-        // No segment lives for no time at all.
+        // `segment.ms=0` is invalid.
         let expected = if version == 0 { 40 } else { 0 };
         assert_eq!(answer.responses[0].error_code, expected);
         assert_eq!(client.call(version, &request).responses[0].error_code, expected);
@@ -342,7 +342,7 @@ fn the_brokers_settings_are_listed_changed_and_kept() {
     }
 }
 
-/// The error of a batch that is larger than 70 bytes.
+/// Produces a batch over 70 bytes and returns the error code.
 fn large(client: &mut Client<Shards>, topic: &str) -> i16 {
     let request = produce_request(topic, 0, -1, Some(batch_of(&["0123456789"])));
     client.call(9, &request).responses[0].partition_responses[0].error_code
@@ -377,11 +377,11 @@ fn a_default_given_to_the_broker_acts_upon_every_topic_without_a_value_of_its_ow
         act(&mut client);
         restart(&mut client);
         act(&mut client);
-        // What changes something else of a topic leaves the default.
+        // Altering another topic config keeps the inherited default.
         assert_eq!(change(&mut client, TOPIC, "t0", &[("segment.ms", SET, Some("5"))]), 0);
         assert_eq!(change(&mut client, TOPIC, "own", &[("max.message.bytes", DELETE, None)]), 0);
         assert_eq!((large(&mut client, "t0"), large(&mut client, "own")), (10, 10));
-        // This broker's value is stronger than all brokers'.
+        // A per-broker value overrides the cluster default.
         assert_eq!(change(&mut client, BROKER, "0", &[("message.max.bytes", SET, Some("500"))]), 0);
         assert_eq!((large(&mut client, "t0"), large(&mut client, "own")), (0, 0));
         let row = describe(&mut client, TOPIC, "t0", Some(&["max.message.bytes"])).configs[0].clone();
@@ -391,7 +391,7 @@ fn a_default_given_to_the_broker_acts_upon_every_topic_without_a_value_of_its_ow
         assert_eq!(synonyms(&row), [names(name, 2), names(name, 3), names(name, 5)]);
         assert_eq!(change(&mut client, BROKER, "0", &[("message.max.bytes", DELETE, None)]), 0);
         assert_eq!(large(&mut client, "t149"), 10);
-        // The older request, which names nothing, takes all back.
+        // An empty AlterConfigs request removes all overrides.
         let resource = alter::AlterConfigsResource::default().with_resource_type(BROKER).with_resource_name(text(""));
         let answer = client.call(2, &AlterConfigsRequest::default().with_resources(vec![resource]));
         assert_eq!(answer.responses[0].error_code, 0);

@@ -1,8 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Whole conversations as bytes, in `testdata/`: what a client sends and what it gets, in hex, drawn as the protocol lays it out.
+//! Replays the hex transcripts in `testdata/`.
 //!
-//! A file is lines: `> hex` the client sends, `< hex` the broker must answer, `... ms` time passes, `x words` the broker closes
-//! with a reason that holds these words, `# words`. `_` in a `<` line stands for any digit (topic ids, which are random).
+//! ```text
+//! > hex      the client sends
+//! < hex      the broker must answer; `_` matches any digit, for random topic ids
+//! ... ms     time passes
+//! x words    the broker closes with a reason that contains these words
+//! # words    a comment
+//! ```
 
 use super::client::Client;
 

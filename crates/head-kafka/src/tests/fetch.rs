@@ -25,7 +25,7 @@ fn topic(name: &str, wants: Wants<'_>) -> FetchTopic {
     FetchTopic::default().with_topic(text(name).into()).with_partitions(wants.iter().map(partition).collect())
 }
 
-/// Of topic `t`, without waiting.
+/// A fetch of topic `t` that does not wait.
 fn fetch(wants: Wants<'_>) -> FetchRequest {
     let topics = if wants.is_empty() { vec![] } else { vec![topic("t", wants)] };
     FetchRequest::default()
@@ -37,7 +37,7 @@ fn fetch(wants: Wants<'_>) -> FetchRequest {
         .with_topics(topics)
 }
 
-/// In version 7: the first with sessions and names.
+/// A session fetch for version 7, the first version with sessions.
 fn session(id: i32, epoch: i32, wants: Wants<'_>) -> FetchRequest {
     fetch(wants).with_session_id(id).with_session_epoch(epoch)
 }
@@ -62,7 +62,7 @@ fn values(data: &PartitionData) -> Vec<String> {
     values
 }
 
-/// (partition, error, values) of the whole answer.
+/// The (partition, error, values) rows of a response.
 fn rows(answer: &FetchResponse) -> Vec<(i32, i16, Vec<String>)> {
     let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|data| (data.partition_index, data.error_code, values(data))).collect()
@@ -215,7 +215,7 @@ fn a_waiting_fetch_is_answered_when_something_comes() {
     assert_eq!(rows(&answer), [row(0, &[]), row(1, &["a"])]);
 }
 
-/// Appends past the session, as another connection would.
+/// Appends directly to the kernel, as another connection would.
 fn append(client: &mut Client, index: usize, value: &str) {
     let batch = model::batch::Batch::check(batch_of(&[value]), 1 << 20).unwrap();
     let partition = client.kernel.topic("t").unwrap().partitions[index].partition;
@@ -269,7 +269,7 @@ fn a_caught_up_partition_is_not_asked_again_until_something_comes() {
     append(&mut client, 0, "b");
     assert_eq!(rows(&client.call(7, &fetch(&[(0, 1)]))), [row(0, &["b"])]);
     assert_eq!(reads(&client), 2);
-    // From elsewhere it is asked all the same.
+    // A fetch from another offset still reads.
     assert_eq!(rows(&client.call(7, &fetch(&[(0, 0)]))), [row(0, &["a", "b"])]);
 }
 
@@ -280,7 +280,7 @@ fn a_watch_that_fires_while_its_read_is_under_way_is_not_lost() {
     assert_eq!(reads(&client), 1);
     client.kernel.holding = true;
     append(&mut client, 0, "a");
-    // The second read is held; meanwhile its watch fires: more may have come after it was answered.
+    // The watch fires while the second read's reply is held, so that reply may be stale.
     let id = client.kernel.topic("t").unwrap().partitions[0].partition;
     client.kernel.events.push_back(super::client::Event::Wake(id.0));
     client.run();
@@ -288,7 +288,7 @@ fn a_watch_that_fires_while_its_read_is_under_way_is_not_lost() {
     client.run();
     let (_, answer) = client.receive::<FetchRequest>(7).unwrap();
     assert_eq!(rows(&answer), [row(0, &["a"])]);
-    // Not remembered as caught up: the next fetch asks.
+    // The partition is not marked as caught up, so the next fetch reads it.
     let before = reads(&client);
     client.call(7, &fetch(&[(0, 1)]));
     assert_eq!(reads(&client), before + 1);
@@ -388,7 +388,7 @@ fn a_session_answers_only_what_is_new() {
     let answer = client.call(7, &session(id, 2, &[]));
     assert_eq!(rows(&answer), [row(2, &["b"])]);
     assert_eq!(answer.responses[0].partitions[0].high_watermark, 1);
-    // Not taken by the client yet, so it comes again.
+    // The client has not advanced its offset, so the record comes again.
     let answer = client.call(7, &session(id, 3, &[]));
     assert_eq!(rows(&answer), [row(2, &["b"])]);
     let answer = client.call(7, &session(id, 4, &[(2, 1)]));
@@ -437,7 +437,7 @@ fn partitions_join_and_leave_a_session() {
     append(&mut client, 0, "nobody asks");
     append(&mut client, 2, "a");
     assert_eq!(rows(&client.call(7, &session(id, 2, &[]))), [row(2, &["a"])]);
-    // When nothing is left, neither is the session.
+    // Removing the last partition ends the session.
     let answer = client.call(7, &forget(session(id, 3, &[]), &[1, 2]));
     assert_eq!((answer.error_code, answer.session_id), (0, 0));
     assert_eq!(client.call(7, &session(id, 4, &[])).error_code, 70);
@@ -453,7 +453,7 @@ fn a_session_is_guarded_by_its_id_and_epoch() {
     assert_eq!(client.call(7, &session(id, 1, &[])).error_code, 71, "a repeat is refused");
     assert_eq!(client.call(7, &session(id ^ 1, 2, &[])).error_code, 70);
     assert_eq!(client.call(7, &session(0, 2, &[])).error_code, 70);
-    // Topics by id in a session of names.
+    // A session created with topic names rejects topic ids.
     assert_eq!(client.call(13, &session(id, 2, &[])).error_code, 106);
     assert_eq!(client.call(7, &session(id, 2, &[])).error_code, 0);
     client.reconnect();

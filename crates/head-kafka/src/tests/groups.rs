@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Groups, from the bytes of their clients to real shards with the group coordinator beside them: what each version is answered,
-//! what a restart keeps, and what becomes of requests that make no sense.
+//! End-to-end group tests against real shards: responses in each version, state across restarts, and invalid requests.
 
 use super::client::{CLIENT_HOST, Client, Kernel, text};
 use super::plain_kernel::who;
@@ -41,7 +40,7 @@ struct Line {
     fetch: i16,
 }
 
-/// The lowest, three clients that exist, the highest that the other implementation knows.
+/// The oldest versions, those of three real clients, and the newest that `kafka-protocol` knows.
 const LINES: [Line; 5] = [
     Line { join: 0, sync: 0, heartbeat: 0, leave: 0, commit: 2, fetch: 1 },
     Line { join: 2, sync: 0, heartbeat: 0, leave: 2, commit: 3, fetch: 2 },
@@ -72,7 +71,7 @@ fn join(line: Line, group: &str, member_id: &str) -> JoinGroupRequest {
         .with_protocols(vec![protocol("range"), protocol("roundrobin")])
 }
 
-/// Joins as clients do: where the version wants the id to be known first, with a second request. `None`: the group waits.
+/// Joins like a client, retrying after MEMBER_ID_REQUIRED. `None` if the group waits for other members.
 fn enter(member: &mut Member, line: Line, group: &str) -> Option<JoinGroupResponse> {
     let mut request = join(line, group, "");
     if line.join >= 4 {
@@ -111,7 +110,7 @@ fn heartbeat(member: &mut Member, line: Line, group: &str, generation_id: i32, m
     member.call(line.heartbeat, &request).error_code
 }
 
-/// Commits one offset for each partition named, and gives their errors.
+/// Commits one offset per partition and returns the error codes.
 fn commit(
     member: &mut Member,
     line: Line,
@@ -136,7 +135,8 @@ fn commit(
     answer.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code).collect()
 }
 
-/// (error of the group, then partition, offset and error of each partition); `topics`: `None` for everything.
+/// Returns the group's error and a (topic, partition, offset, error) row per partition. `topics: None` fetches
+/// everything.
 fn fetch(
     member: &mut Member,
     version: i16,
@@ -182,7 +182,7 @@ fn row(topic: &str, index: i32, offset: i64, error: i16) -> (String, i32, i64, i
     (topic.to_owned(), index, offset, error)
 }
 
-/// Two members in a group of generation 2, `first` its leader.
+/// Brings two members into generation 2, with `first` as leader.
 fn settle(first: &mut Member, second: &mut Member, line: Line, group: &str) -> [JoinGroupResponse; 2] {
     let alone = enter(first, line, group).expect("nobody to wait for");
     assert_eq!((alone.error_code, alone.generation_id), (0, 1));
@@ -241,7 +241,7 @@ fn two_members_share_a_group_commit_and_leave_in_every_line_of_versions_and_over
         assert_eq!(fetch(&mut b, line.fetch, "g", Some(&both)), committed);
         assert_eq!(commit(&mut b, line, "g", (2, &b_id), &[("t", 1, 11)]), [0]);
 
-        // Whoever is of another generation, or of none, changes nothing.
+        // A stale generation or an unknown member changes nothing.
         assert_eq!(heartbeat(&mut a, line, "g", 1, &a_id), 22);
         assert_eq!(heartbeat(&mut a, line, "g", 2, "nobody"), 25);
         assert_eq!(commit(&mut a, line, "g", (1, &a_id), &[("t", 0, 99)]), [22]);
@@ -351,7 +351,7 @@ fn what_is_not_there_is_refused_by_itself_and_the_rest_is_committed() {
         assert_eq!(fetch(&mut a, version, "g", Some(&some)), (0, expected), "version {version}");
         assert_eq!(fetch(&mut a, version, "other", Some(&[("t", 0)])), (0, vec![row("t", 0, -1, 0)]));
     }
-    // A topic takes what was committed for it along, and another of its name begins anew.
+    // Deleting a topic deletes its offsets, so a recreated topic has none.
     let delete = DeleteTopicsRequest::default().with_topic_names(vec![text("t").into()]);
     assert_eq!(a.call(5, &delete).responses[0].error_code, 0);
     a.make_topic("t", 2);
@@ -370,7 +370,7 @@ fn an_empty_group_id_is_refused_where_apache_kafka_refuses_it() {
         assert_eq!(a.call(line.sync, &sync(line, "", &refused, &[])).error_code, 24);
         assert_eq!(heartbeat(&mut a, line, "", 1, "m"), 24);
         assert_eq!(a.call(line.leave, &LeaveGroupRequest::default()).error_code, 24);
-        // Offsets may be kept under no name, but not deleted.
+        // The empty group id can commit offsets but not delete them.
         assert_eq!(commit(&mut a, line, "", (-1, ""), &[("t", 0, 4)]), [0]);
         assert_eq!(fetch(&mut a, line.fetch, "", Some(&[("t", 0)])), (0, vec![row("t", 0, 4, 0)]));
         assert_eq!(a.call(0, &OffsetDeleteRequest::default()).error_code, 24);
@@ -380,7 +380,7 @@ fn an_empty_group_id_is_refused_where_apache_kafka_refuses_it() {
 #[test]
 fn names_without_end_are_no_names_and_large_joins_are_refused() {
     let [mut a, _] = members(1);
-    // The longest that a string of the protocol can be.
+    // The longest string that the protocol allows.
     let long = "g".repeat(32_767);
     assert_eq!(a.call(9, &join(NEWEST, &long, "")).error_code, 24);
     assert_eq!(commit(&mut a, NEWEST, &long, (-1, ""), &[("t", 0, 4)]), [24]);
@@ -396,10 +396,10 @@ fn names_without_end_are_no_names_and_large_joins_are_refused() {
         let request = join(NEWEST, "g", "").with_session_timeout_ms(session_timeout_ms);
         assert_eq!(a.call(9, &request).error_code, 26, "{session_timeout_ms} ms");
     }
-    // Nothing has come of all that but a group of nobody, in which one was told its id.
+    // Only an empty group with one pending member remains.
     let groups = a.call(5, &ListGroupsRequest::default()).groups;
     assert_eq!((groups.len(), groups[0].group_state.as_str(), groups[0].protocol_type.as_str()), (1, "Empty", ""));
-    // Many protocols are no more than that, as in Apache Kafka.
+    // A long protocol list is legal, as in Apache Kafka.
     let many = (0..10_000).map(|number| protocol(format!("p{number}"), 0)).collect();
     let joined = a.call(9, &join(NEWEST, "g", &client_id).with_protocols(many));
     assert_eq!((joined.error_code, joined.generation_id), (0, 1));
@@ -455,7 +455,7 @@ fn who_waits_for_its_group_is_not_idle_and_what_it_asks_behind_waits_too() {
     assert!(b.session.waits_for_others() && b.output.is_empty());
     b.advance_ms(700_000);
     assert!(b.closed.is_none());
-    // The first has been silent for longer than its session may be, so the second is alone now.
+    // The first member's session has expired, so the second is alone.
     b.run();
     let joined = joined(&mut b, NEWEST).expect("nobody is left to wait for");
     assert_eq!((joined.error_code, joined.members.len()), (0, 1));
@@ -601,7 +601,7 @@ fn what_the_coordinator_cannot_do_is_said_where_each_version_says_it() {
     }
 }
 
-/// The client, whose next command is answered with that.
+/// Makes the client's next command fail with `error`.
 fn instead<'a>(client: &'a mut Client, error: &CoordinatorError) -> &'a mut Client {
     client.kernel.instead.push_back(Reply::Coordinated(Err(error.clone())));
     client

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Every message in every version, both ways, against the other implementation: what is written here is read there and written
-//! again to the same bytes, and what is read back here is what was written.
+//! Checks every message in every version against the `kafka-protocol` crate. The crate must re-encode our bytes
+//! identically, and our codec must round-trip.
 
 use crate::wire::messages::{
     self, api_versions, create_topics, delete_topics, fetch, find_coordinator, init_producer_id, list_offsets,
@@ -32,7 +32,7 @@ fn read<M: Field>(bytes: Bytes, format: Format) -> Result<M, Malformed> {
     Ok(message)
 }
 
-/// One version of it. The crate's newest version stands for newer ones of ours of the same layout.
+/// Checks one version. The crate's newest version stands in for later versions with the same layout.
 fn agrees_in<M: Field + PartialEq + std::fmt::Debug, O: Encodable + Decodable + protocol::Message>(
     key: ApiKey,
     version: i16,
@@ -49,13 +49,13 @@ fn agrees_in<M: Field + PartialEq + std::fmt::Debug, O: Encodable + Decodable + 
     assert_eq!(again.freeze(), bytes, "{key:?} {version}");
     let back: M = read(bytes.clone(), format).unwrap();
     assert_eq!(written(&back, format), bytes, "{key:?} {version}");
-    // Cut anywhere, it is refused.
+    // Every truncation is rejected.
     for length in 0..bytes.len() {
         assert!(read::<M>(bytes.slice(..length), format).is_err(), "{key:?} {version} cut at {length}");
     }
 }
 
-/// Every version of it.
+/// Checks every version.
 fn agrees<M: Field + PartialEq + std::fmt::Debug, O: Encodable + Decodable + protocol::Message>(
     key: ApiKey,
     message: &M,
@@ -63,7 +63,7 @@ fn agrees<M: Field + PartialEq + std::fmt::Debug, O: Encodable + Decodable + pro
     for version in key.taken() {
         agrees_in::<M, O>(key, version, message);
     }
-    // In the newest version nothing is left out.
+    // The newest version carries every field.
     let newest = *key.taken().end();
     let format = Format { version: newest, flexible: key.is_flexible(newest) };
     let names_are_ids = matches!(key, ApiKey::Produce | ApiKey::Fetch);
@@ -73,8 +73,8 @@ fn agrees<M: Field + PartialEq + std::fmt::Debug, O: Encodable + Decodable + pro
     }
 }
 
-/// As [`agrees`], with a message that holds two of everything and, in the newest version, one that holds nothing. The
-/// versions that the crate does not know have their bytes below.
+/// Like [`agrees`], with a full sample message and, in the newest version, an empty one. Fixed bytes below cover
+/// versions that the crate lacks.
 fn agrees_in_all<M, O>(key: ApiKey)
 where
     M: Field + Sample + PartialEq + std::fmt::Debug,
@@ -291,7 +291,7 @@ fn api_versions_agrees() {
 fn metadata_agrees() {
     let topic = metadata::MetadataRequestTopic { topic_id: [7; 16], name: Some(text("t")) };
     for topics in [None, Some(vec![]), Some(vec![topic])] {
-        // A null list came with version 1 and is read in any.
+        // Version 1 introduced the null list, but every version accepts it.
         let request = metadata::MetadataRequest {
             topics,
             allow_auto_topic_creation: true,

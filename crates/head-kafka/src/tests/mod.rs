@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The head's tests: a client that encodes and decodes with an independent implementation of the protocol (`client.rs`) talks to
-//! a session, whose commands are answered by a plain model of the kernel (`plain_kernel.rs`) or by real shards (`shards.rs`).
+//! The head's tests. A client built on an independent codec (`client.rs`) talks to a session. A model kernel
+//! (`plain_kernel.rs`) or real shards (`shards.rs`) answer the commands.
 
 mod any_bytes;
 mod client;

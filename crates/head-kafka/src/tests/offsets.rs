@@ -26,7 +26,7 @@ fn ask(client: &mut Client, version: i16, request: &ListOffsetsRequest) -> ListO
     client.call(version, request).topics[0].partitions[0].clone()
 }
 
-/// A partition of offsets 2 to 5, of which 4 is not decided yet, one record a second.
+/// A partition with start 2, last stable offset 4 and high watermark 5.
 fn client() -> Client {
     let mut client = Client::with_topic("t", 1);
     client.kernel.partition("t", 0).start = 2;
@@ -60,7 +60,7 @@ fn each_special_time_has_a_first_version() {
     let mut client = client();
     for (timestamp, first) in [(-3, 7), (-4, 8), (-5, 9), (-6, 11), (-7, 99), (i64::MIN, 99)] {
         for version in 1..=11 {
-            // Version 11 is laid out as version 10.
+            // Versions 10 and 11 share a layout.
             client.write(version.min(10), version, &request(timestamp));
             client.run();
             let (_, response) = client.receive::<ListOffsetsRequest>(version.min(10)).unwrap();

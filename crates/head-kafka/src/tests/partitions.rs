@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! CreatePartitions, DeleteRecords, OffsetForLeaderEpoch, and what describes partitions, the log directory, producers and the cluster.
+//! CreatePartitions, DeleteRecords, OffsetForLeaderEpoch, and the APIs that describe partitions, log directories,
+//! producers and the cluster.
 
 use super::client::{Client, batch_of, produce_request, text};
 use super::shards::{Shards, clients};

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A model of the kernel for tests: topics and batches in plain maps, everything durable at once, no errors but those a test
-//! asks for.
+//! A model kernel for tests: topics and batches live in maps, writes are durable at once, and tests inject failures.
 
 use super::client::{Event, Kernel};
 use crate::coordinator::{CONFIGS, Configs, GROUPS, GroupSettings, Groups};
@@ -20,7 +19,7 @@ use model::{
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Every shard is in this epoch, and every partition's leader epoch is the same.
+/// The epoch of every shard and the leader epoch of every partition.
 pub const EPOCH: i32 = 3;
 
 #[derive(Default)]
@@ -41,9 +40,9 @@ pub struct PlainKernel {
     pub catalog: Catalog,
     pub partitions: BTreeMap<PartitionId, Partition>,
     pub events: VecDeque<Event>,
-    /// The next commands are answered with these instead.
+    /// Canned replies for the next commands.
     pub instead: VecDeque<Reply>,
-    /// Replies are kept back while this is set.
+    /// Withholds replies while set.
     pub holding: bool,
     held: VecDeque<Event>,
     watches: BTreeSet<(PartitionId, u64)>,
@@ -51,7 +50,7 @@ pub struct PlainKernel {
     next_partition: u64,
     next_producer: i64,
     groups: Groups,
-    /// Every command there was, for tests that look at how they were asked.
+    /// Every command received, for assertions.
     pub asked: Vec<Command>,
 }
 
@@ -70,7 +69,7 @@ impl Kernel for PlainKernel {
                 let decision = self.groups.handle(now, &who(), ticket, &input);
                 self.decided(decision);
             }
-            // Nothing was given to the broker.
+            // The broker has no dynamic configs.
             Command::Coordinator { which: CONFIGS, input } => {
                 for (_, ticket, answer) in Configs::new().handle(now, &who(), ticket, &input).replies {
                     self.reply(ticket, Reply::Coordinated(Ok(answer)));
@@ -116,7 +115,7 @@ impl PlainKernel {
         self.partitions.get_mut(&id).unwrap()
     }
 
-    /// Lets what was kept back go.
+    /// Releases the withheld replies.
     pub fn release(&mut self) {
         self.holding = false;
         self.events.append(&mut self.held);
@@ -127,7 +126,7 @@ impl PlainKernel {
         queue.push_back(Event::Reply(ticket, reply));
     }
 
-    /// What a coordinator decided is durable at once.
+    /// Applies a coordinator's decision as if instantly durable.
     fn decided(&mut self, decision: Decision) {
         decision.notes.iter().for_each(|note| self.groups.apply(note));
         for (_, ticket, answer) in decision.replies {
@@ -135,7 +134,7 @@ impl PlainKernel {
         }
     }
 
-    /// Takes a command, from the session or past it.
+    /// Executes a command from the session or directly from a test.
     pub fn take(&mut self, ticket: Ticket, command: Command) {
         self.asked.push(command.clone());
         if let Some(reply) = self.instead.pop_front() {

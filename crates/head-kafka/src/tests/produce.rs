@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Produce: every refusal has its number, every batch its offset, in every version.
+//! Produce: error codes and offsets in every version.
 
 use super::client::{Client, WALL_MS, batch_of, produce_request, text};
 use bytes::Bytes;
@@ -28,7 +28,7 @@ fn refused(client: &mut Client, records: Option<Bytes>) -> i16 {
     answer.error_code
 }
 
-/// A batch with one place changed and its checksum mended.
+/// A batch with some bytes replaced and its checksum recomputed.
 fn changed(at: usize, bytes: &[u8]) -> Option<Bytes> {
     let mut batch = batch_of(&["a", "b"]).to_vec();
     batch[at..at + bytes.len()].copy_from_slice(bytes);
@@ -69,7 +69,7 @@ fn topics_are_named_by_id_from_version_13_on() {
     assert_eq!(only(client.call(13, &request([0; 16]))).error_code, 100);
 }
 
-/// An id as the other implementation wants it.
+/// Converts an id to the UUID type of `kafka-protocol`.
 pub fn kafka_uuid<T: FromStr<Err: Debug>>(id: [u8; 16]) -> T {
     let digits: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
     digits.parse().unwrap()
@@ -128,7 +128,7 @@ fn message_sets_of_old_clients_are_refused_as_invalid_records() {
 #[test]
 fn zstd_needs_version_7() {
     let mut client = Client::with_topic("t", 1);
-    // The records need not be zstd: they are not opened.
+    // The payload need not be valid zstd, because the broker does not decompress it.
     let batch = changed(21, &[0, 4]);
     assert_eq!(only(client.call(6, &produce_request("t", 0, 1, batch.clone()))).error_code, 76);
     assert_eq!(only(client.call(7, &produce_request("t", 0, 1, batch))).error_code, 0);

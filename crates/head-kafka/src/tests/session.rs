@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Framing, bounds, time-outs, figures.
+//! Framing, limits, timeouts and metrics.
 
 use super::client::{Client, batch_of, produce_request};
 use crate::Settings;
@@ -84,7 +84,7 @@ fn requests_are_answered_in_their_order() {
     let mut client = Client::with_topic("t", 1);
     client.kernel.holding = true;
     let first = client.write(9, 9, &produce_request("t", 0, -1, Some(batch_of(&["a"]))));
-    // Known at once, but not its turn.
+    // This response is ready at once but must wait for the first.
     let second = client.write(9, 9, &produce_request("nothing", 0, -1, Some(batch_of(&["a"]))));
     let third = client.write(4, 4, &MetadataRequest::default().with_topics(None));
     client.run();
@@ -128,7 +128,7 @@ fn bytes_under_way_are_bounded_in_both_directions() {
     assert!(client.session.wants_input());
     client.output.clear();
 
-    // An answer that is not taken counts as well.
+    // Unsent responses count toward the limit too.
     let catalog = client.kernel.catalog.clone();
     client.write(4, 4, &MetadataRequest::default().with_topics(None));
     for _ in 0..20 {
@@ -169,7 +169,7 @@ fn a_request_that_does_not_arrive_ends_the_connection() {
     client.advance_ms(1);
     assert!(client.closed.unwrap().contains("does not arrive"), "8 bytes are worth 80 ms");
 
-    // One byte a second is too slow; the pace itself is not.
+    // One byte per second is too slow; the minimum rate is enough.
     let mut client = Client::with(settings.clone());
     client.input.extend_from_slice(&head(5000, 0, 9));
     let mut seconds = 0;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `docs/user/kafka-settings.md` is made of the tables of `config/`: this test holds it to them. `UPDATE_EXPECT=1` writes it anew.
+//! Checks that `docs/user/kafka-settings.md` matches the tables in `config/`. `UPDATE_EXPECT=1` regenerates the page.
 
 use crate::config::broker::{self, Mode};
 use crate::config::topic::Defaults;

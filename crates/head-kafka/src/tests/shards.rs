@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The head on real shards over media that keep everything in maps: what it promises holds with the kernel it is made for.
+//! Tests the head against real shards on in-memory media.
 
 use super::client::{Client, Event, Kernel, batch_of, produce_request, text};
 use super::plain_kernel::who;
@@ -84,7 +84,7 @@ impl Blobs for MapBlobs {
     }
 }
 
-/// Shards whose log is durable as soon as it is asked.
+/// Shards whose WAL appends are durable at once.
 pub struct Shards {
     members: Vec<Member>,
     catalog: Catalog,
@@ -138,7 +138,7 @@ impl Shards {
         shards
     }
 
-    /// The same media, another life.
+    /// Reopens the shards on the same media.
     pub fn restart(self, now: Now) -> Shards {
         let count = self.members.len() as u32;
         let reopen = |(shard, member): (usize, Member)| {
@@ -224,7 +224,7 @@ impl Kernel for Shards {
     }
 }
 
-/// Several clients at the same shards, each a holder of its own.
+/// One client's handle to shards that several clients share.
 #[derive(Clone)]
 pub struct Seat {
     shards: Rc<RefCell<Shards>>,
@@ -232,20 +232,20 @@ pub struct Seat {
 }
 
 impl Seat {
-    /// So many clients at one new set of shards.
+    /// Connects `clients` clients to a new set of shards.
     pub fn clients(shard_count: u32, clients: u64) -> Vec<Client<Seat>> {
         let shards = Rc::new(RefCell::new(Shards::new(shard_count)));
         let seat = |holder| Seat { shards: shards.clone(), holder: HolderId(holder) };
         (1..=clients).map(|holder| Client::of(Settings::default(), seat(holder))).collect()
     }
 
-    /// All shards end and are opened from what is at rest. Every client has to connect again.
+    /// Reopens all shards from their media. Every client must reconnect.
     pub fn restart(&self, now: Now) {
         let ended = self.shards.replace(Shards::of(Vec::new(), now));
         self.shards.replace(ended.restart(now));
     }
 
-    /// The client's connection is gone.
+    /// Tells the shards that the client has disconnected.
     pub fn leave(&self, now: Now) {
         let mut shards = self.shards.borrow_mut();
         for member in &mut shards.members {
@@ -276,7 +276,7 @@ impl Kernel for Seat {
     }
 }
 
-/// A client of one shard, and one of two.
+/// Two clients: one with a single shard and one with two shards.
 pub fn clients() -> impl Iterator<Item = Client<Shards>> {
     [1, 2].into_iter().map(|count| Client::of(Settings::default(), Shards::new(count)))
 }
@@ -395,7 +395,7 @@ fn a_waiting_session_is_woken_by_what_another_connection_writes() {
     }
 }
 
-/// Sends a record of the time at which tests begin. Error and offset.
+/// Sends an idempotent record stamped with the tests' start time. Returns the error code and offset.
 fn send_numbered(client: &mut Client<Shards>, producer: &InitProducerIdResponse, base_sequence: i32) -> (i16, i64) {
     let record = NewRecord {
         timestamp_ms: super::client::WALL_MS as i64,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AlterConfigs: a resource's settings are those of the request and no others.
+//! AlterConfigs: replaces all of a resource's overrides.
 
 use super::config_changes::{self, Result, Running, Wanted};
 use super::{Cx, Outcome};

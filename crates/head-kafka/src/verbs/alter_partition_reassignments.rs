@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AlterPartitionReassignments: every partition is on this broker, and that is where it can be put.
+//! AlterPartitionReassignments: accepts only this broker, which already hosts every partition.
 
 use super::{Cx, Outcome, first_error};
 use crate::map::{self, Refusal};
@@ -50,7 +50,7 @@ fn decide(cx: &Cx<'_>, replicas: Option<&Vec<i32>>, may_change_count: bool) -> R
     };
     match replicas.as_slice() {
         [only] if *only == cx.settings.node_id => Ok(()),
-        // Who there is comes before how many there should be.
+        // An unknown broker is reported before a wrong replica count.
         others if others.is_empty() || others.iter().any(|broker| *broker != cx.settings.node_id) => Err(Refusal::new(
             ErrorCode::InvalidReplicaAssignment,
             format!("Every partition has one replica, on broker {}.", cx.settings.node_id),

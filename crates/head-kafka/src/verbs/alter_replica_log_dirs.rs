@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AlterReplicaLogDirs: there is one directory, and what is to be moved there is there.
+//! AlterReplicaLogDirs: accepts only the single log directory, which already holds every partition.
 
 use super::{Cx, Outcome, first_error};
 use crate::map;

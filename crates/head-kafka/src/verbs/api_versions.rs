@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! ApiVersions: the kinds of request spoken here, and their versions.
+//! ApiVersions: the supported APIs and their versions.
 //!
-//! Features are not announced: `transaction.version` and the group features come with what they promise. Clients that miss them
-//! use no more than what the versions say.
+//! No features are announced, because `transaction.version` and the group features would promise missing functionality.
+//! Without features, clients rely on the version ranges alone.
 
 use super::{Cx, Outcome};
 use crate::wire::messages::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::{ApiKey, ErrorCode, Format};
 
-/// `request`: `None` when it came in a version above those known here. It is answered in the layout of version 0, which every
-/// client can read, and the client asks again on the same connection.
+/// `request` is `None` if its version is too new. The response then uses version 0, which every client can read, and
+/// the client retries on the same connection.
 pub fn answer(cx: &mut Cx<'_>, request: Option<ApiVersionsRequest>) -> Outcome {
     let (format, error) = match request {
         None => (Format { version: 0, flexible: false }, ErrorCode::UnsupportedVersion),
@@ -33,7 +33,7 @@ pub fn answer(cx: &mut Cx<'_>, request: Option<ApiVersionsRequest>) -> Outcome {
     cx.answer_as(format, &response, error.number())
 }
 
-/// Letters and digits, and between them dots and dashes.
+/// Alphanumeric at both ends, with dots and dashes allowed in between.
 fn is_software_name(name: &str) -> bool {
     let outer = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = name.as_bytes();

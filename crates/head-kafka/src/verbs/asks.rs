@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Asking the group coordinator about several groups in one request.
+//! Fans a request about several groups out to the coordinator.
 //!
-//! Bounds: a request may name as many groups as fit into it, so the asks go out a few at a time, and what comes back is counted:
-//! beyond [`ANSWER_BYTES_MAX`] the groups that are left are refused with POLICY_VIOLATION instead of asked. One group's answer is
-//! bounded by the coordinator's own settings.
+//! Bounds: only a few coordinator requests are in flight at once. After the answers exceed [`ANSWER_BYTES_MAX`], the
+//! remaining groups fail with POLICY_VIOLATION. The coordinator's settings bound each single answer.
 
 use super::Cx;
 use crate::coordinator::messages::{Answer, Ask};
@@ -12,38 +11,38 @@ use crate::{errors, map};
 use kernel::error::CoordinatorError;
 use std::collections::VecDeque;
 
-/// Asks of one request that are under way at once.
+/// Coordinator requests in flight per client request.
 const UNDER_WAY_MAX: usize = 8;
-/// What the answers for one request may hold together, but for those under way when it is passed.
+/// Limit on the answers for one request. Answers already in flight may exceed it.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What the coordinator answered, and how many bytes that took.
+/// The coordinator's answer and its encoded size.
 pub struct Coordinated {
     pub answer: Result<Answer, CoordinatorError>,
     pub bytes: usize,
 }
 
-/// See the module.
+/// A window over one client request's coordinator requests.
 pub struct Asks {
-    /// With the number of the group within the request.
+    /// Unsent requests, with each group's index in the client's request.
     waiting: VecDeque<(u32, Ask)>,
     under_way: usize,
     bytes: usize,
 }
 
-/// What becomes of one group of the request.
+/// The result for one group.
 pub enum Told {
     Answer(Answer),
     Refused(ErrorCode),
 }
 
 impl Asks {
-    /// Asks that are not sent yet: one for each group, in the order of the request.
+    /// Queues one coordinator request per group, in order.
     pub fn new(asks: impl IntoIterator<Item = Ask>) -> Asks {
         Asks { waiting: (0..).zip(asks).collect(), under_way: 0, bytes: 0 }
     }
 
-    /// Sends what may be sent. What no longer may comes out, refused.
+    /// Fills the window. Returns the groups rejected because the answers grew too large.
     pub fn send(&mut self, cx: &mut Cx<'_>) -> Vec<(u32, ErrorCode)> {
         if self.bytes > ANSWER_BYTES_MAX {
             return self.waiting.drain(..).map(|(part, _)| (part, ErrorCode::PolicyViolation)).collect();
@@ -57,7 +56,7 @@ impl Asks {
         Vec::new()
     }
 
-    /// Takes in an answer.
+    /// Accounts for an answer and unwraps it.
     pub fn take(&mut self, coordinated: Coordinated) -> Told {
         self.under_way = self.under_way.saturating_sub(1);
         self.bytes = self.bytes.saturating_add(coordinated.bytes);
@@ -67,7 +66,7 @@ impl Asks {
         }
     }
 
-    /// All were sent and answered.
+    /// Whether every group has a result.
     pub fn are_done(&self) -> bool {
         self.waiting.is_empty() && self.under_way == 0
     }

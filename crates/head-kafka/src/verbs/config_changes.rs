@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What AlterConfigs and IncrementalAlterConfigs have in common: each resource by itself, all of its changes or none.
+//! The shared logic of AlterConfigs and IncrementalAlterConfigs. Each resource changes atomically and independently.
 //!
-//! A topic's settings are part of the catalog: the change is planned from what is seen there and planned anew when somebody else was
-//! faster, `TRIES_MAX` times. All else is decided by the coordinator of `coordinator/configs.rs`.
+//! Topic configs live in the catalog. A topic change is a compare-and-swap, attempted up to `TRIES_MAX` times.
+//! `coordinator/configs.rs` handles all other resources.
 
 use super::{Cx, Outcome, first_error, topic_defaults};
 use crate::config::change::{self, Change, Operation, Wrong};
@@ -20,9 +20,9 @@ use kernel::{Command, Reply};
 use model::{ShardId, TopicId};
 use std::collections::BTreeMap;
 
-/// How often a change of a topic is planned; then it is answered as one that did not come through in time.
+/// Attempts at a contended topic change before it fails with REQUEST_TIMED_OUT.
 const TRIES_MAX: u8 = 10;
-/// Topics that follow a default at once.
+/// Concurrent topic updates after a default changes.
 const SPREAD_WINDOW: usize = 64;
 
 pub const TOPIC: i8 = 2;
@@ -36,7 +36,7 @@ pub struct Wanted {
     pub operations: Vec<AlterOperation>,
 }
 
-/// What became of it.
+/// The result for one resource.
 pub struct Result {
     pub error_code: i16,
     pub error_message: Option<Text>,
@@ -44,11 +44,11 @@ pub struct Result {
     pub resource_name: Text,
 }
 
-/// See the module.
+/// A config change in flight.
 pub struct Running {
     resources: Vec<(Wanted, u8)>,
     results: Vec<Result>,
-    /// Of topics' settings; known when a topic is to be changed.
+    /// The topic defaults, fetched before any topic is altered.
     defaults: Defaults,
     spread: Spread,
     throttle_time_ms: i32,
@@ -58,7 +58,7 @@ pub struct Running {
     answer: fn(&Cx<'_>, i32, Vec<Result>) -> Outcome,
 }
 
-/// `is_complete`: what is not named goes back to its default. `answer` writes the response of the request's kind.
+/// With `is_complete`, omitted configs revert to their defaults. `answer` encodes the response for the calling API.
 pub fn start(
     cx: &mut Cx<'_>,
     wanted: Vec<Wanted>,
@@ -67,7 +67,7 @@ pub fn start(
     answer: fn(&Cx<'_>, i32, Vec<Result>) -> Outcome,
 ) -> std::result::Result<Running, Outcome> {
     let result = |wanted: &Wanted| Result {
-        // Stands until the reply takes its place.
+        // A placeholder until the reply arrives.
         error_code: ErrorCode::RequestTimedOut.number(),
         error_message: None,
         resource_type: wanted.resource_type,
@@ -105,15 +105,15 @@ impl Result {
     }
 }
 
-/// A default of topics has changed: every topic that was given no value of its own follows, a few at a time.
+/// Progress of applying a changed default to every topic without an override.
 #[derive(Default)]
 struct Spread {
-    /// The resources of the request that changed it.
+    /// The indexes of the resources that changed a default.
     causes: Vec<usize>,
     is_running: bool,
-    /// Topics up to this name have been looked at.
+    /// The name of the last topic visited.
     behind: String,
-    /// For each command sent: the topic, and how often it may still be planned.
+    /// The topic and remaining attempts of each command.
     sent: Vec<(TopicId, u8)>,
     under_way: usize,
 }
@@ -231,7 +231,7 @@ impl Running {
         self.finished(cx)
     }
 
-    /// `None`: it is asked again.
+    /// Returns `None` if the change is being retried.
     fn topic_altered(
         &mut self,
         cx: &mut Cx<'_>,
@@ -306,7 +306,7 @@ impl Running {
         Some((self.answer)(cx, self.throttle_time_ms, std::mem::take(&mut self.results)))
     }
 
-    /// Lets topics follow the defaults that have changed.
+    /// Applies the changed defaults to the next topics.
     fn spread(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
         while self.spread.under_way < SPREAD_WINDOW {
             let Some(topic) = cx.catalog.topics_after(cx.who, &self.spread.behind).next() else { break };
@@ -333,7 +333,7 @@ impl Running {
         let (id, may_try) = (*id, *tries_left > 0);
         self.spread.under_way = self.spread.under_way.saturating_sub(1);
         match result {
-            // A topic that is gone follows nothing.
+            // A deleted topic needs no update.
             Ok(_) | Err(AlterError::NotFound) => {}
             Err(AlterError::Changed) if may_try => {
                 let topic = cx.catalog.by_id(cx.who, id);
@@ -350,7 +350,7 @@ impl Running {
         self.spread(cx)
     }
 
-    /// The value is kept, and not every topic follows it: the client is told, and may ask again.
+    /// Reports that the default is stored but has not reached every topic. The client may retry.
     fn not_followed(&mut self, code: ErrorCode) {
         for at in &self.spread.causes {
             self.results[*at].set((code, "The value is kept. Not every topic follows it yet.".to_owned()));
@@ -362,13 +362,13 @@ fn names(wanted: &Wanted) -> impl Iterator<Item = &str> {
     wanted.operations.iter().map(|operation| operation.name.as_str())
 }
 
-/// The name of a broker's resource: this broker's id, or empty for all brokers.
+/// Checks that a broker resource names this broker, or is empty for the cluster default.
 pub fn is_this_broker(cx: &Cx<'_>, name: &str) -> std::result::Result<(), Wrong> {
     if name.is_empty() {
         return Ok(());
     }
     match name.parse::<i32>() {
-        // Only as it is written everywhere: under `01` it would be kept apart, and never found.
+        // Require the canonical spelling: values stored under `01` would never be found.
         Ok(id) if id == cx.settings.node_id && name == id.to_string() => Ok(()),
         Ok(_) => refuse(
             ErrorCode::InvalidRequest,
@@ -378,7 +378,7 @@ pub fn is_this_broker(cx: &Cx<'_>, name: &str) -> std::result::Result<(), Wrong>
     }
 }
 
-/// The first error of these, for the figures.
+/// The first error code, for metrics.
 pub fn first(results: &[Result]) -> i16 {
     first_error(results.iter().map(|result| result.error_code))
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! CreatePartitions: topics get more partitions, each topic by itself.
+//! CreatePartitions: adds partitions to each topic independently.
 //!
-//! `timeout_ms` is not looked at: the answer comes when the new partitions can be used.
+//! `timeout_ms` is ignored: the response leaves when the new partitions are usable.
 
 use super::{Cx, Outcome, first_error};
 use crate::errors;
@@ -16,10 +16,10 @@ use kernel::reply::Altered;
 use model::ShardId;
 use std::collections::BTreeMap;
 
-/// How often a change is planned; then it is answered as one that did not come through in time.
+/// Attempts at a contended change before it fails with REQUEST_TIMED_OUT.
 const TRIES_MAX: u8 = 10;
 
-/// See the module.
+/// A CreatePartitions request in flight.
 pub struct Running {
     request: CreatePartitionsRequest,
     response: CreatePartitionsResponse,
@@ -32,7 +32,7 @@ pub fn start(cx: &mut Cx<'_>, request: CreatePartitionsRequest) -> Result<Runnin
     for topic in &request.topics {
         *times.entry(topic.name.clone()).or_default() += 1;
     }
-    // A name that comes more than once is answered once.
+    // A duplicated name gets one result.
     let mut topics = Vec::new();
     let mut results = Vec::new();
     let mut sent = 0;
@@ -49,7 +49,7 @@ pub fn start(cx: &mut Cx<'_>, request: CreatePartitionsRequest) -> Result<Runnin
             Ok(command) => {
                 cx.send(topics.len() as u32, command);
                 sent += 1;
-                // Stands until the reply takes its place.
+                // A placeholder until the reply arrives.
                 result(&topic.name, ErrorCode::RequestTimedOut, None)
             }
             Err(refusal) => result(&topic.name, refusal.code, Some(refusal.message)),

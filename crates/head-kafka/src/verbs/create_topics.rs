@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! CreateTopics: each topic of the request by itself; one that is refused does not keep the others from being made.
+//! CreateTopics: creates each topic independently of the others.
 //!
-//! `timeout_ms` is not looked at: a topic that was made is made, and the answer comes when it is durable.
+//! `timeout_ms` is ignored: the response leaves when the topics are durable.
 
 use super::{Cx, Outcome, first_error, topic_defaults};
 use crate::config::TopicConfig;
@@ -16,14 +16,14 @@ use kernel::error::{CoordinatorError, DeclareError};
 use kernel::reply::Declared;
 use std::collections::BTreeMap;
 
-/// Topics of one request: the answer repeats every setting of each, so a request beyond this is refused whole (Apache Kafka's bound
-/// is 10,000 partitions a request).
+/// Topics per request; a larger request fails entirely, because the response lists every config of every topic. Apache
+/// Kafka allows 10,000 partitions per request.
 const TOPICS_MAX: usize = 10_000;
 
-/// See the module.
+/// A CreateTopics request in flight.
 pub struct Running {
     response: CreateTopicsResponse,
-    /// For each command to be sent: the topic in the response, how many partitions, and its settings.
+    /// The response index, partition count and config of each topic to create.
     sent: Vec<(u32, u32, TopicConfig)>,
     validate_only: bool,
     replies_left: usize,
@@ -48,7 +48,7 @@ pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Result<Running, O
     }
     for topic in &request.topics {
         let plan = match times.get(&topic.name) {
-            // A name that comes more than once is answered once.
+            // A duplicated name gets one result.
             None => continue,
             Some(1) => plan(cx, topic),
             Some(_) => {
@@ -59,7 +59,7 @@ pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Result<Running, O
         match plan {
             Ok((partition_count, config)) => {
                 running.sent.push((running.response.topics.len() as u32, partition_count, config));
-                // Stands until the reply takes its place.
+                // A placeholder until the reply arrives.
                 running.response.topics.push(refused(&topic.name, ErrorCode::RequestTimedOut, None));
             }
             Err(Refusal { code, message, .. }) => {
@@ -77,8 +77,7 @@ pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Result<Running, O
     }
 }
 
-/// How many partitions and which settings; or what is wrong with the topic, name and existence first, as the broker of
-/// reference does.
+/// Validates a topic in Apache Kafka's order, name and existence first. Returns its partition count and config.
 fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refusal> {
     let name = topic.name.as_str();
     if !map::is_topic_name(name) {
@@ -118,7 +117,8 @@ fn is_replication_factor(cx: &Cx<'_>, factor: i16) -> bool {
     matches!(factor, -1 | 1) || (cx.settings.accept_any_replication_factor && factor > 0)
 }
 
-/// The partitions of a manual assignment: numbered from 0, each on this broker alone.
+/// Validates a manual assignment and returns its partition count. Indexes must start at 0, with this broker as the only
+/// replica.
 fn assigned(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<u32, Refusal> {
     if topic.num_partitions != -1 || topic.replication_factor != -1 {
         return Err(Refusal::new(
@@ -159,7 +159,7 @@ fn refused(name: &Text, code: ErrorCode, message: Option<String>) -> CreatableTo
 }
 
 impl Running {
-    /// The defaults of what was not given have come: now the topics are made.
+    /// Creates the topics once the broker's defaults have arrived.
     pub fn defaults(&mut self, cx: &mut Cx<'_>, result: Result<Bytes, CoordinatorError>) -> Option<Outcome> {
         let defaults = topic_defaults::read(result);
         for (part, (topic_at, partition_count, config)) in self.sent.iter_mut().enumerate() {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DeleteGroups: groups without members go, with all that they committed.
+//! DeleteGroups: deletes empty groups and their offsets.
 
 use super::asks::{Asks, Coordinated, Told};
 use super::{Cx, Outcome, first_error, mixed_up};
@@ -8,7 +8,7 @@ use crate::wire::Text;
 use crate::wire::messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 use std::collections::BTreeSet;
 
-/// See the module.
+/// A DeleteGroups request in flight.
 pub struct Running {
     response: DeleteGroupsResponse,
     asks: Asks,

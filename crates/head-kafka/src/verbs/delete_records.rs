@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DeleteRecords: a partition's records before an offset are removed.
+//! DeleteRecords: removes a partition's records before an offset.
 //!
-//! `timeout_ms` is not looked at: a start that has moved has moved, and the answer comes when that is durable.
+//! `timeout_ms` is ignored: the response leaves when the new start offset is durable.
 
 use super::sent::Sent;
 use super::{Cx, Outcome, first_error};
@@ -15,10 +15,10 @@ use kernel::error::TrimError;
 use kernel::reply::Trimmed;
 use std::collections::BTreeSet;
 
-/// See the module.
+/// A DeleteRecords request in flight.
 pub struct Running {
     response: DeleteRecordsResponse,
-    /// For each command sent: topic and partition in the response.
+    /// The topic and partition index in the response for each command.
     sent: Sent<(u32, u32)>,
 }
 

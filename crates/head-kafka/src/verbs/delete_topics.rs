@@ -10,10 +10,10 @@ use crate::wire::{ErrorCode, Text, Uuid};
 use kernel::error::DeleteError;
 use std::collections::BTreeSet;
 
-/// See the module.
+/// A DeleteTopics request in flight.
 pub struct Running {
     response: DeleteTopicsResponse,
-    /// For each command sent: the topic in the response.
+    /// The topic index in the response for each command.
     sent: Sent<u32>,
 }
 
@@ -29,7 +29,7 @@ pub fn start(cx: &mut Cx<'_>, request: DeleteTopicsRequest) -> Result<Running, O
         let found = match (&name, id) {
             (Some(name), NO_ID) => map::topic_named(cx.catalog, cx.who, name.as_str()),
             (None, id) if id != NO_ID => map::topic_with_id(cx.catalog, cx.who, id),
-            // Neither or both.
+            // Exactly one of name and id must be set.
             (_, _) => Err(ErrorCode::InvalidRequest),
         };
         let result = match found {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeCluster: this one broker.
+//! DescribeCluster: reports this broker as the whole cluster.
 
 use super::{Cx, Outcome};
 use crate::map;

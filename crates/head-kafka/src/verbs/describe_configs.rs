@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeConfigs: the settings of topics, of the broker, of groups: their values, where each comes from, and what it would be
-//! otherwise.
+//! DescribeConfigs: the values, sources and synonyms of topic, broker and group configs.
 //!
-//! What was given while the broker runs is asked of `coordinator/configs.rs`, once for all resources of the request.
+//! One request to `coordinator/configs.rs` fetches the dynamic values for all resources.
 
 use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC, is_this_broker};
 use super::{Cx, Outcome, first_error};
@@ -21,11 +20,11 @@ use kernel::auth::Action;
 use kernel::error::CoordinatorError;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Settings told in one answer: all those of ten thousand topics. Resources beyond are refused (44). Each time that the broker is
-/// asked about, all of its settings count, told or not: they have to be looked at.
+/// Configs per response, enough for 10,000 topics. Further resources fail with POLICY_VIOLATION. Each broker resource
+/// counts in full, because filtering scans the whole table.
 const ROWS_MAX: usize = 350_000;
 
-/// Where a value of any resource comes from, by the protocol's numbers.
+/// The source of a value, with the protocol's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
     Topic = 1,
@@ -36,16 +35,16 @@ enum Source {
     Group = 8,
 }
 
-/// See the module.
+/// A DescribeConfigs request in flight.
 pub struct Running {
     request: DescribeConfigsRequest,
-    /// Of which resources the coordinator was asked: this broker, all brokers, then groups.
+    /// The groups in the coordinator request, which follow this broker and the cluster default.
     groups: Vec<Text>,
 }
 
 type Values = BTreeMap<String, Text>;
 
-/// What was given while the broker runs.
+/// The dynamic values from the coordinator.
 #[derive(Default)]
 struct Given {
     broker: Values,
@@ -150,7 +149,7 @@ impl Running {
                     true => Ok(writer.broker(cx, given)),
                 }
             }
-            // There are no loggers whose level could be looked at here.
+            // Polylog has no per-logger levels.
             BROKER_LOGGER if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Broker id must not be empty."),
             BROKER_LOGGER => is_this_broker(cx, name).map(|()| Vec::new()),
             GROUP if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Group name must not be empty."),
@@ -172,10 +171,10 @@ fn refused(resource: &DescribeConfigsResource, (code, message): Wrong) -> Descri
     }
 }
 
-/// Makes the rows that were asked for.
+/// Builds the rows for the requested keys.
 struct Rows<'a> {
     running: &'a Running,
-    /// `None`: all.
+    /// `None` selects all keys.
     keys: Option<BTreeSet<&'a str>>,
 }
 
@@ -224,7 +223,7 @@ impl Rows<'_> {
         rows
     }
 
-    /// Only what was given.
+    /// The cluster default lists only explicit values.
     fn all_brokers(&self, given: &Given) -> Vec<DescribeConfigsResourceResult> {
         let wanted = given.all_brokers.iter().filter(|(name, _)| self.wants(name));
         let row = |(name, value): (&String, &Text)| match broker::find(name) {
@@ -249,7 +248,7 @@ impl Rows<'_> {
         wanted.map(row).collect()
     }
 
-    /// `values`: strongest first; the setting's is the first of them, or its default.
+    /// `values` is in order of precedence. The first entry, or else the default, is the effective value.
     fn row(
         &self,
         definition: &Definition,
@@ -281,15 +280,14 @@ impl Rows<'_> {
     }
 }
 
-/// A default that is the value of a setting of the broker's, under its name there. As in Apache Kafka, a default that is not has no
-/// place among the synonyms.
+/// The synonym for a default inherited from a broker config. As in Apache Kafka, other defaults have no synonym.
 fn default_of(definition: &Definition, broker_name: Option<&'static str>) -> Option<(&'static str, Text, Source)> {
     let (broker, _) = broker::find(broker_name?)?;
     broker.default?;
     Some((broker.name, Text::from(definition.default?), Source::Default))
 }
 
-/// A setting that no table knows: its value is not shown, for it might be a secret.
+/// The row for an unknown config. The value is hidden, because it might be a secret.
 fn as_it_came(name: &str, source: Source) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult {
         name: Text::from(name),

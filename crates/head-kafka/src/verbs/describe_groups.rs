@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeGroups. A group that does not exist is `Dead` without an error up to version 5, GROUP_ID_NOT_FOUND from then on.
+//! DescribeGroups. A group that does not exist is `Dead` without an error up to version 5, GROUP_ID_NOT_FOUND from then
+//! on.
 
 use super::asks::{Asks, Coordinated, Told};
 use super::{Cx, Outcome, first_error, mixed_up};
@@ -10,7 +11,7 @@ use crate::wire::messages::describe_groups::{
 };
 use crate::wire::{ErrorCode, Text};
 
-/// See the module.
+/// A DescribeGroups request in flight.
 pub struct Running {
     response: DescribeGroupsResponse,
     include_authorized_operations: bool,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeLogDirs: the one directory, and how much of it each partition takes.
+//! DescribeLogDirs: the single log directory and the size of each partition.
 //!
-//! A partition's size is that of its records as they are stored, wherever they rest by now (memory and log, or segments).
+//! A partition's size covers its stored records in both the memory tail and segments.
 
 use super::partition_walk::Walk;
 use super::{Cx, Outcome};
@@ -17,7 +17,7 @@ use kernel::error::DescribeError;
 use kernel::reply::Described;
 use std::sync::atomic::Ordering;
 
-/// See the module.
+/// A DescribeLogDirs request in flight.
 pub struct Running {
     walk: Walk,
 }
@@ -25,7 +25,7 @@ pub struct Running {
 pub fn start(cx: &mut Cx<'_>, request: DescribeLogDirsRequest) -> Result<Running, Outcome> {
     if !map::may(cx.who, Action::Describe) {
         let code = ErrorCode::ClusterAuthorizationFailed.number();
-        // Before version 3 an empty answer says it.
+        // Before version 3, the empty result signals the error.
         return Err(
             cx.answer(&DescribeLogDirsResponse { throttle_time_ms: 0, error_code: code, results: Vec::new() }, code)
         );
@@ -47,7 +47,7 @@ impl Running {
         self.walk.reply(cx, part, result, errors::describe).then(|| self.answer(cx))
     }
 
-    /// Partitions that are not here are not told.
+    /// Omits unknown partitions.
     fn answer(&mut self, cx: &Cx<'_>) -> Outcome {
         let mut topics = Vec::new();
         for visited in std::mem::take(&mut self.walk.topics) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeProducers: which numbered producers a partition knows.
+//! DescribeProducers: the idempotent producers of each partition.
 
 use super::partition_walk::Walk;
 use super::{Cx, Outcome, first_error};
@@ -12,10 +12,10 @@ use crate::wire::messages::describe_producers::{
 use kernel::error::DescribeError;
 use kernel::reply::Described;
 
-/// Producers told in one answer, spread over the partitions asked for: the first of each, by id.
+/// Producers per response, split evenly over the partitions. Each partition lists its lowest ids.
 const PRODUCERS_MAX: usize = 200_000;
 
-/// See the module.
+/// A DescribeProducers request in flight.
 pub struct Running {
     walk: Walk,
 }

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeQuorum: who votes about the cluster's metadata. That is this node alone, and there is no log of its own to tell positions
-//! of: they are 0.
+//! DescribeQuorum: reports this node as the only voter. All offsets are 0, because no metadata log exists.
 
 use super::{Cx, Outcome, first_error};
 use crate::map;

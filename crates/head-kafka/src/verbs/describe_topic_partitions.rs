@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeTopicPartitions: topics by name, a page of partitions at a time; the cursor says where the next page begins.
+//! DescribeTopicPartitions: pages through partitions in topic-name order, with a cursor.
 
 use super::{Cx, Outcome, first_error};
 use crate::map;
@@ -11,7 +11,7 @@ use crate::wire::{ErrorCode, Nullable, Text};
 use kernel::catalog::Topic;
 use std::collections::BTreeSet;
 
-/// Most partitions of a page (the default of `max.request.partition.size.limit`).
+/// Partitions per page (the default of `max.request.partition.size.limit`).
 const PARTITIONS_MAX: usize = 2_000;
 
 pub fn answer(cx: &Cx<'_>, request: DescribeTopicPartitionsRequest) -> Outcome {
@@ -58,7 +58,7 @@ pub fn answer(cx: &Cx<'_>, request: DescribeTopicPartitionsRequest) -> Outcome {
     cx.answer(&response, first_error(response.topics.iter().map(|topic| topic.error_code)))
 }
 
-/// As many names as a page can need, and one for the cursor.
+/// Enough topic names to fill a page, plus one for the next cursor.
 fn all_from(cx: &Cx<'_>, from: Option<&Cursor>, partitions_max: usize) -> BTreeSet<Text> {
     let name = from.map_or("", |cursor| cursor.topic_name.as_str());
     let at = map::topic_named(cx.catalog, cx.who, name).ok();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! ElectLeaders: every partition has its leader, this broker; no election is needed.
+//! ElectLeaders: this broker leads every partition, so no election is ever needed.
 
 use super::{Cx, Outcome, first_error};
 use crate::map;
@@ -16,7 +16,7 @@ pub fn answer(cx: &Cx<'_>, request: ElectLeadersRequest) -> Outcome {
         _ => ErrorCode::InvalidRequest,
     };
     let mut results = Vec::new();
-    // Of all partitions only those are told that an election changed: none.
+    // A request for all partitions lists only changed leaders, so its response is empty.
     for topic in request.topic_partitions.into_iter().flatten() {
         let found = map::topic_named(cx.catalog, cx.who, topic.topic.as_str());
         let partition = |partition_id: i32| {

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Fetch: reads in waves, waits for more by watches, answers with slices.
+//! Fetch: reads partitions in waves, long-polls with watches, and responds with zero-copy slices.
 //!
-//! A fetch asks the partitions whose turn it is, in waves that together stay within the bytes the answer may have; partitions
-//! known to be read to their end are not asked (`fetch_session.rs`). With enough bytes (`min_bytes`), an error, or no time left
-//! (`max_wait_ms`) it answers; else it waits until a watch fires, and asks that partition again.
+//! The reads of one wave together stay within the response's byte limit. Caught-up partitions are skipped
+//! (`fetch_session.rs`). The fetch completes at `min_bytes`, on an error, or after `max_wait_ms`. Until then, each
+//! fired watch triggers another read of its partition.
 //!
-//! The first batch of an answer is whole even when it is larger than every limit, so that no consumer is stuck; a later
-//! partition's first batch that would not fit is left for the next fetch. Partitions that had no room come first next time.
+//! The first batch of a response may exceed every limit, so a consumer always makes progress. A later partition that
+//! does not fit is deferred and goes first in the next fetch.
 //!
-//! Only one fetch of a connection runs at a time (`session.rs`), so it owns the fetch session while it runs.
+//! A connection runs one fetch at a time (`session.rs`), so the running fetch owns the fetch session.
 
 use super::{Cx, Outcome};
 use crate::errors;
@@ -25,7 +25,7 @@ use model::PartitionId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// See the module.
+/// A Fetch request in flight.
 pub struct Running {
     session: FetchSession,
     kind: Kind,
@@ -33,13 +33,13 @@ pub struct Running {
     min_bytes: usize,
     bytes_max: usize,
     deadline_us: u64,
-    /// Partitions still to be asked, in the order of their turn.
+    /// Partitions still to read, in order.
     turns: VecDeque<Slot>,
     reads: BTreeMap<u32, Reading>,
     next_part: u32,
     results: BTreeMap<Slot, PartResult>,
     bytes: usize,
-    /// What the reads under way may bring.
+    /// The summed byte limits of the reads in flight.
     bytes_reserved: usize,
     failed: bool,
     expired: bool,
@@ -47,11 +47,11 @@ pub struct Running {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// No session: every partition is answered, nothing is remembered.
+    /// Responds for every partition and keeps no session.
     Sessionless,
-    /// Every partition is answered, and a session is made of them.
+    /// Responds for every partition and creates a session.
     Full,
-    /// Only what changed is answered.
+    /// Responds only for changed partitions.
     Incremental,
 }
 
@@ -60,22 +60,22 @@ struct Reading {
     partition: PartitionId,
     want: Want,
     bytes_reserved: usize,
-    /// The watch fired meanwhile: the end that this read will report may not be the end any more.
+    /// The watch fired during this read, so the reported end may be stale.
     woken: bool,
 }
 
 enum PartResult {
     Found(Found),
-    /// There is nothing new.
+    /// The partition has no new records.
     Nothing(Watermarks),
     Failed(ErrorCode),
 }
 
 /// The session id that means none.
 const NO_SESSION: i32 = 0;
-/// The epoch of a request that makes a session.
+/// The request epoch that creates a session.
 const INITIAL_EPOCH: i32 = 0;
-/// The epoch of a request that wants none, or no more.
+/// The request epoch that closes or declines a session.
 const FINAL_EPOCH: i32 = -1;
 
 pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Result<Running, Outcome> {
@@ -107,12 +107,12 @@ pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Result<Running, Outcome>
     }
 }
 
-/// The list of partitions this fetch is about, and what becomes of it.
+/// Creates or updates the request's partition list, and classifies the fetch.
 fn session_for(cx: &mut Cx<'_>, request: &FetchRequest) -> Result<(FetchSession, Kind), ErrorCode> {
     let by_id = cx.format.version >= 13;
     let held = cx.fetches.session.take();
     if matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH) {
-        // A full fetch ends the session that it names; making a new one replaces any other.
+        // A full fetch closes the session that it names. A new session replaces any other.
         if request.session_epoch == FINAL_EPOCH {
             cx.fetches.session = held.filter(|held| held.id != request.session_id);
         }
@@ -149,11 +149,11 @@ fn session_for(cx: &mut Cx<'_>, request: &FetchRequest) -> Result<(FetchSession,
     }
     want(&mut session, request);
     if session.is_empty() {
-        // Nothing is left to remember.
+        // An empty session ends.
         return Ok((session, Kind::Sessionless));
     }
     if session.len() > cx.settings.fetch_session_partitions_max {
-        // It has outgrown what is remembered: the client starts again, and is served without a session.
+        // The session has outgrown the limit. The client falls back to sessionless full fetches.
         return Err(ErrorCode::FetchSessionIdNotFound);
     }
     session.epoch = next_epoch(session.epoch);
@@ -193,21 +193,21 @@ impl Running {
         };
         let rank_of =
             |slot: &Slot| place(slot).and_then(|place| rank.get(&place.partition)).copied().unwrap_or(usize::MAX);
-        // The sort keeps the request's order among those that did not wait.
+        // The stable sort keeps the other partitions in request order.
         self.turns.make_contiguous().sort_by_cached_key(rank_of);
     }
 
-    /// When this fetch answers at the latest (monotonic microseconds). `None`: as soon as its reads are answered.
+    /// The long-poll deadline, in monotonic microseconds. `None` if the fetch waits only for its reads.
     pub fn deadline_us(&self) -> Option<u64> {
         (!self.expired).then_some(self.deadline_us)
     }
 
-    /// What it holds of records.
+    /// Bytes of records buffered for the response.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// It answers with what it has, as soon as its reads are answered.
+    /// Ends the long poll. The fetch completes as soon as its reads do.
     pub fn answer_early(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
         self.expired = true;
         self.advance(cx)
@@ -220,7 +220,7 @@ impl Running {
         self.advance(cx)
     }
 
-    /// A watch fired.
+    /// Rereads a partition whose watch fired.
     pub fn wake(&mut self, cx: &mut Cx<'_>, partition: PartitionId) -> Option<Outcome> {
         let mut being_read = false;
         for reading in self.reads.values_mut().filter(|reading| reading.partition == partition) {
@@ -252,7 +252,7 @@ impl Running {
         self.advance(cx)
     }
 
-    /// Forgets what an earlier read of the partition brought: the new one begins at the same offset.
+    /// Drops a partition's earlier result, because the new read starts at the same offset.
     fn take_out(&mut self, slot: Slot) {
         if let Some(PartResult::Found(found)) = self.results.remove(&slot) {
             self.bytes -= found.bytes;
@@ -263,7 +263,7 @@ impl Running {
         let from = reading.want.fetch_offset;
         let found = map::found(u64::try_from(from).unwrap_or(0), self.sight, reply);
         if reading.woken {
-            // The watch fired while this was under way: whether before or after the read, nobody knows.
+            // The watch may have fired before or after this read, so the partition cannot count as caught up.
             if found.bytes == 0 {
                 self.turns.push_back(reading.slot);
             }
@@ -276,14 +276,14 @@ impl Running {
             };
             cx.fetches.set_caught_up(reading.partition, caught_up, cx.settings.fetch_session_partitions_max);
         } else if found.bytes == 0 {
-            // Nothing came though there is more: ask next time.
+            // The read was empty although more data exists. Retry in the next fetch.
             self.session.ask_again(reading.slot);
         }
         if found.bytes == 0 {
             return PartResult::Nothing(found.watermarks);
         }
         if self.bytes > 0 && self.bytes + found.bytes > self.bytes_max {
-            // Larger than the room left, and not the first: next time.
+            // The data does not fit and is not the first batch. Defer it to the next fetch.
             self.session.ask_again(reading.slot);
             if self.kind == Kind::Sessionless {
                 cx.fetches.unserved.push(reading.partition);
@@ -294,7 +294,7 @@ impl Running {
         PartResult::Found(found)
     }
 
-    /// Asks what can be asked, and answers when there is no more to wait for.
+    /// Issues the next reads, and responds once nothing is left to wait for.
     fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
         while let Some(slot) = self.turns.front().copied() {
             if self.bytes > 0 && self.bytes >= self.bytes_max {
@@ -313,7 +313,7 @@ impl Running {
         done.then(|| self.answer(cx))
     }
 
-    /// Asks one partition. False: not in this wave.
+    /// Reads one partition. Returns false if the read must wait for the next wave.
     fn ask(&mut self, cx: &mut Cx<'_>, slot: Slot) -> bool {
         let Some(wanted) = self.session.get(slot) else { return true };
         let want = wanted.want;
@@ -368,7 +368,7 @@ impl Running {
             let Some(wanted) = session.get_mut(slot) else { continue };
             let data = match result {
                 Some(PartResult::Failed(code)) => {
-                    // Told again each time, until the client does something about it.
+                    // Every response repeats the error until the client resolves it.
                     wanted.told = None;
                     if first_error == ErrorCode::None {
                         first_error = code;
@@ -386,7 +386,7 @@ impl Running {
                 Some(PartResult::Found(found)) => {
                     wanted.told = Some((found.watermarks.high_watermark, found.watermarks.log_start_offset));
                     let data = map::partition_data(wanted.index, found);
-                    // Until the client asks from further on, it has not got this.
+                    // Resend these records until the client advances its offset.
                     session.ask_again(slot);
                     data
                 }
@@ -422,7 +422,7 @@ impl Running {
         cx.answer(&response, first_error.number())
     }
 
-    /// What is remembered of this fetch; gives the id of the session in the answer.
+    /// Saves the state for the next fetch, and returns the response's session id.
     fn keep(&mut self, cx: &mut Cx<'_>, mut session: FetchSession) -> i32 {
         let turns = std::mem::take(&mut self.turns);
         match self.kind {

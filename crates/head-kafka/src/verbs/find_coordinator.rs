@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! FindCoordinator: which node coordinates a group, a transactional id or a share partition. There is one node, so it is this one.
+//! FindCoordinator: always returns this node.
 //!
-//! Transactional ids and share partitions are told the same, though they are not spoken yet: a client that wants one is told where
-//! to go, and fails at once on the request that is really missing, instead of looking for a coordinator for ever.
+//! Transactional ids and share partitions get the same answer, although both are unsupported. The client then fails
+//! fast on the missing API instead of searching for a coordinator forever.
 
 use super::{Cx, Outcome};
 use crate::wire::messages::find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};

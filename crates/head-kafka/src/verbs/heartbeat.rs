@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Heartbeat: a member says that it lives, and hears when it must join again.
+//! Heartbeat: renews a member's session, and tells the member when to rejoin.
 
 use super::asks::Coordinated;
 use super::{Cx, Outcome, mixed_up};

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! IncrementalAlterConfigs: a resource's settings are changed one by one; those that are not named stay.
+//! IncrementalAlterConfigs: changes the named configs and keeps the rest.
 
 use super::config_changes::{self, Result, Running, Wanted};
 use super::{Cx, Outcome};

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! InitProducerId, for idempotent producers: always a new id with epoch 0, whatever id the producer had before (the protocol
-//! bumps epochs for transactional ids only).
+//! InitProducerId for idempotent producers. Always returns a new id with epoch 0, because Kafka bumps epochs only for
+//! transactional ids.
 //!
-//! A transactional id is refused with UNSUPPORTED_VERSION: no client retries it, and its text is the truth (this broker does not
-//! speak that part).
+//! A transactional id fails with UNSUPPORTED_VERSION, which describes the situation and which no client retries.
 
 use super::{Cx, Outcome};
 use crate::errors;
@@ -19,7 +18,7 @@ pub fn start(cx: &mut Cx<'_>, request: InitProducerIdRequest) -> Result<(), Outc
         Some(_) => return Err(refuse(cx, ErrorCode::UnsupportedVersion)),
         None => {}
     }
-    // An id without an epoch, or the other way round.
+    // Id and epoch must be both set or both unset.
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         return Err(refuse(cx, ErrorCode::InvalidRequest));
     }

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! JoinGroup: a member enters a group, or comes back to it in another generation. Answered when all members have come, which may
-//! take as long as their rebalance time-out.
+//! JoinGroup: a member joins or rejoins a group. The response waits for all members, up to the rebalance timeout.
 
 use super::asks::Coordinated;
 use super::{Cx, Outcome, mixed_up};
@@ -11,13 +10,13 @@ use crate::wire::messages::join_group::{
 };
 use crate::wire::{ErrorCode, Text};
 
-/// What is known while the coordinator is asked.
+/// A JoinGroup request in flight.
 pub struct Running {
-    /// A copy: this may wait for minutes, and a slice would keep the whole request.
+    /// Copied, because a slice would pin the whole request for minutes.
     member_id: Text,
 }
 
-/// Made into a member's id, whose rest is random: the instance's id or the client's, cut here.
+/// Longest prefix of a generated member id, taken from the instance id or client id.
 const ID_PREFIX_BYTES_MAX: usize = 255;
 
 pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: JoinGroupRequest) -> Result<Running, Outcome> {
@@ -58,7 +57,7 @@ impl Running {
 }
 
 fn answer(cx: &Cx<'_>, joined: Joined) -> Outcome {
-    // Null came with version 7.
+    // The protocol name is nullable only from version 7.
     let null = (cx.format.version < 7).then_some(Text::EMPTY);
     let members = joined.members.into_iter().map(|member| JoinGroupResponseMember {
         member_id: member.member_id,

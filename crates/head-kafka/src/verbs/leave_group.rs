@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! LeaveGroup: one member (up to version 2) or several go. Who goes may be named by its instance id alone, which is how admin
-//! tools remove static members.
+//! LeaveGroup: removes one member, or several from version 3. Admin tools remove static members by instance id alone.
 
 use super::asks::Coordinated;
 use super::{Cx, Outcome, first_error, mixed_up};
@@ -48,7 +47,7 @@ fn answer(cx: &Cx<'_>, left: Left) -> Outcome {
     };
     let response = LeaveGroupResponse {
         throttle_time_ms: 0,
-        // The one member's error has no other place in old versions.
+        // Old versions have no per-member error field.
         error_code: if cx.format.version <= 2 { first } else { left.error_code },
         members: left.members.into_iter().map(member).collect(),
     };

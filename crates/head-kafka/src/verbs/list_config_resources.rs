@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! ListConfigResources: what there is that has settings. Groups are listed when settings were given to them.
+//! ListConfigResources: lists the resources that have configs. A group appears only if it has overrides.
 
 use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC};
 use super::{Cx, Outcome};
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use kernel::auth::Action;
 use kernel::error::CoordinatorError;
 
-/// See the module.
+/// A ListConfigResources request in flight.
 pub struct Running {
     resources: Vec<ConfigResource>,
 }
@@ -23,7 +23,7 @@ const KNOWN: [i8; 5] = [GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];
 
 pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Result<Running, Outcome> {
     let types = match (cx.format.version, request.resource_types) {
-        // The first version knows of nothing else.
+        // Version 0 covers only client metrics.
         (0, _) => vec![CLIENT_METRICS],
         (_, types) if types.is_empty() => KNOWN.to_vec(),
         (_, types) => types,
@@ -42,7 +42,7 @@ pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Result<Run
                 resources.extend(topics.map(|topic| resource(Text::from(&*topic.name), TOPIC)));
             }
             BROKER | BROKER_LOGGER => resources.push(resource(Text::from(cx.settings.node_id.to_string()), kind)),
-            // Groups come with the reply. Of clients' metrics there are none.
+            // The coordinator supplies the groups. No client metrics resources exist.
             _ => {}
         }
     }

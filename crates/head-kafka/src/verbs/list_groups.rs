@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! ListGroups: all groups, or those of some states (from version 4 on) and types (5). A list of more than 64 MiB, which takes a
-//! hundred thousand groups with long names, is refused: its filters can make it shorter.
+//! ListGroups: lists groups, filtered by state (from version 4) and type (from version 5). A list over 64 MiB fails,
+//! and the client must narrow its filters.
 
 use super::asks::Coordinated;
 use super::{Cx, Outcome, mixed_up};

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! ListOffsets: where a partition starts and ends, and what stands at a time.
+//! ListOffsets: looks up a partition's start, its end, or the offset for a timestamp.
 
 use super::sent::Sent;
 use super::{Cx, Outcome, first_error};
@@ -14,10 +14,10 @@ use kernel::error::LocateError;
 use kernel::reply::Located;
 use std::collections::BTreeSet;
 
-/// See the module.
+/// A ListOffsets request in flight.
 pub struct Running {
     response: ListOffsetsResponse,
-    /// For each command sent: topic and partition in the response.
+    /// The topic and partition index in the response for each command.
     sent: Sent<(u32, u32)>,
 }
 

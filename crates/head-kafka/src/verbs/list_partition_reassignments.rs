@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! ListPartitionReassignments: nothing is ever being moved.
+//! ListPartitionReassignments: always empty, because partitions never move.
 
 use super::{Cx, Outcome};
 use crate::map;

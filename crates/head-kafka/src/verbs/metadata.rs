@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Metadata: this one broker, and the topics asked for. A topic that does not exist is made when the client allows it, and
-//! answered when it is there and can be used; Apache Kafka would answer LEADER_NOT_AVAILABLE and be asked again.
+//! Metadata: this broker and the requested topics.
+//!
+//! If the client allows it, a missing topic is created, and the response waits until the topic is usable. Apache Kafka
+//! instead returns LEADER_NOT_AVAILABLE and lets the client retry.
 
 use super::{Cx, Outcome, first_error, topic_defaults};
 use crate::config::TopicConfig;
@@ -17,12 +19,12 @@ use kernel::error::{CoordinatorError, DeclareError};
 use kernel::reply::Declared;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module.
+/// A Metadata request that is creating topics.
 pub struct Running {
     wanted: Wanted,
     include_cluster_operations: bool,
     include_topic_operations: bool,
-    /// The names of the topics being made, by the number of the command.
+    /// The topics being created, indexed by `part`.
     making: Vec<Text>,
     failed: BTreeMap<Text, ErrorCode>,
     replies_left: usize,
@@ -34,7 +36,7 @@ enum Wanted {
 }
 
 const NO_ID: Uuid = [0; 16];
-/// Topics made for one request. Those beyond are answered as unknown; clients ask again, and get the next ones.
+/// Topics created per request. The rest are reported as unknown and created when the client retries.
 const CREATIONS_MAX: usize = 1_000;
 
 pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outcome> {
@@ -52,7 +54,7 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
         replies_left: 0,
     };
     if let Wanted::These(topics) = &mut running.wanted {
-        // Ids came into the layout two versions before they got a meaning.
+        // The layout has topic ids from version 10, but they are valid only from version 12.
         let by_id_too_early = |topic: &MetadataRequestTopic| topic.name.is_none() || topic.topic_id != NO_ID;
         if cx.format.version < 12 && topics.iter().any(by_id_too_early) {
             let refuse = |topic: &MetadataRequestTopic| {
@@ -99,12 +101,12 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
         cache.keep(cx.catalog, asked, &answer);
         answer
     });
-    // No topic that is there is answered with an error.
+    // A list of existing topics contains no errors.
     Err(cx.answer_written(answer, 0))
 }
 
 impl Running {
-    /// The defaults of their settings have come: now the topics are made.
+    /// Creates the topics once the broker's defaults have arrived.
     pub fn defaults(&mut self, cx: &mut Cx<'_>, result: Result<Bytes, CoordinatorError>) -> Option<Outcome> {
         let Ok(defaults) = topic_defaults::read(result) else {
             let failed = self.making.iter().map(|name| (name.clone(), ErrorCode::LeaderNotAvailable));
@@ -124,7 +126,7 @@ impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<Declared, DeclareError>) -> Option<Outcome> {
         let name = self.making.get(part as usize)?;
         match result {
-            // Another connection was faster, or the topic was there in other words.
+            // Another connection may have created the topic first.
             Ok(_) | Err(DeclareError::Exists) => {}
             Err(error) => {
                 self.failed.insert(name.clone(), errors::auto_create(&error));
@@ -138,7 +140,7 @@ impl Running {
         Some(self.answer(cx, topics))
     }
 
-    /// What is known now of the topics asked for.
+    /// Describes the requested topics from the current catalog.
     fn topics(&self, cx: &Cx<'_>) -> Vec<MetadataTopic> {
         let making: BTreeSet<&Text> = self.making.iter().collect();
         match &self.wanted {
@@ -160,7 +162,7 @@ impl Running {
             Err(unknown) => {
                 let code = match self.failed.get(name) {
                     Some(code) => *code,
-                    // Made a moment ago and not to be seen: the client should ask again.
+                    // The new topic is not visible yet, so the client should retry.
                     None if making.contains(name) => ErrorCode::LeaderNotAvailable,
                     None if !map::is_topic_name(name.as_str()) => ErrorCode::InvalidTopicException,
                     None => unknown,

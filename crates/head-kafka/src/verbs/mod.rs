@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The requests, one kind a file.
+//! Request handlers ("verbs"), one API per file.
 //!
-//! A verb is started with its decoded request and either has its outcome at once or is *running*: it has sent commands, and gets
-//! their replies by the number it gave each (`part`). Only Fetch also waits for time and for watches.
+//! A verb either finishes at once or sends commands and is *running*. Each reply carries the `part` number that the
+//! verb gave its command. Only Fetch also waits for timeouts and watches.
 
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
@@ -60,18 +60,18 @@ use model::random::Random;
 use model::{Now, ShardId, Ticket};
 use std::collections::VecDeque;
 
-/// What a verb sees of the session.
+/// The session state that a verb borrows.
 pub struct Cx<'a> {
     pub now: Now,
     pub catalog: &'a Catalog,
     pub settings: &'a Settings,
     pub who: &'a Ctx,
-    /// Where the client is.
+    /// The client's address.
     pub client_host: &'a str,
     pub random: &'a mut Random,
     pub fetches: &'a mut FetchMemory,
     pub commands: &'a mut VecDeque<(ShardId, Ticket, Command)>,
-    /// Of the request, within the connection.
+    /// The request's sequence number on this connection.
     pub sequence: u32,
     pub correlation_id: i32,
     pub key: ApiKey,
@@ -80,11 +80,11 @@ pub struct Cx<'a> {
 
 /// How a request ends.
 pub enum Outcome {
-    /// With a response frame, in pieces; and the first error number in it, for the figures.
+    /// Send a response frame. `error_code` is its first error, for metrics.
     Answer { pieces: Vec<Bytes>, error_code: i16 },
-    /// Without: the client wants none.
+    /// Send nothing (`acks=0`).
     Silent,
-    /// With the connection.
+    /// Close the connection.
     Close(String),
 }
 
@@ -95,7 +95,7 @@ impl Cx<'_> {
         self.commands.push_back((shard, ticket, command));
     }
 
-    /// Asks the group coordinator; its answer is the only reply to this request.
+    /// Sends this request's only command to the group coordinator.
     pub fn ask(&mut self, ask: &Ask) {
         self.send(0, map::ask(self.catalog, self.who, ask));
     }
@@ -104,7 +104,7 @@ impl Cx<'_> {
         self.answer_as(self.format, body, error_code)
     }
 
-    /// An answer whose body is written already.
+    /// Responds with an already encoded body.
     pub fn answer_written(&self, body: Bytes, error_code: i16) -> Outcome {
         let mut writer =
             Writer::response(self.correlation_id, self.key.has_flexible_response_header(self.format.version));
@@ -112,7 +112,7 @@ impl Cx<'_> {
         Outcome::Answer { pieces: writer.finish(), error_code }
     }
 
-    /// An answer in another layout than the request's.
+    /// Responds in a version other than the request's.
     pub fn answer_as(&self, format: Format, body: &impl Field, error_code: i16) -> Outcome {
         let mut writer = Writer::response(self.correlation_id, self.key.has_flexible_response_header(format.version));
         body.write(&mut writer, format);
@@ -160,17 +160,17 @@ pub enum Request {
 }
 
 impl Request {
-    /// Decodes `body`; says also how many bytes of memory that took beside the body itself.
+    /// Decodes `body`. Also returns the memory allocated for decoded arrays.
     ///
-    /// Bytes left over are passed over, as Apache Kafka does: librdkafka 2.16 asks for all topics (Metadata 9 and later) with
-    /// three bytes too many. They stand in the request's own frame, so they cannot be taken for anything else.
+    /// Trailing bytes are ignored, as in Apache Kafka: librdkafka 2.16 appends three to an all-topics Metadata request
+    /// (version 9 and later). The frame's length contains them, so framing is safe.
     ///
     /// # Errors
-    /// It is not such a request.
+    /// The body is malformed.
     pub fn read(key: ApiKey, format: Format, body: Bytes) -> Result<(Request, usize), Malformed> {
         let reader = &mut Reader::new(body);
         let request = match key {
-            // Its body is of a layout unknown here; the answer does not depend on it.
+            // The body's layout is unknown, and the response does not depend on it.
             ApiKey::ApiVersions if !key.taken().contains(&format.version) => {
                 return Ok((Request::ApiVersions(None), 0));
             }
@@ -214,7 +214,7 @@ impl Request {
     }
 }
 
-/// A request whose outcome is not known yet.
+/// A request that awaits replies.
 pub enum Running {
     ConfigChanges(config_changes::Running),
     CreatePartitions(create_partitions::Running),
@@ -243,10 +243,10 @@ pub enum Running {
     SyncGroup,
 }
 
-/// Starts a request of a client that calls itself `client_id`.
+/// Starts a request.
 ///
 /// # Errors
-/// Not an error: its outcome, when that is known at once.
+/// `Err` is not a failure: it carries an outcome that is known at once.
 pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Running, Outcome> {
     request.names_at_most()?;
     match request {
@@ -298,7 +298,7 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Runn
 }
 
 impl Running {
-    /// Takes the reply to the command sent with that `part`.
+    /// Handles the reply to the command numbered `part`.
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, reply: Reply) -> Option<Outcome> {
         match (self, reply) {
             (Running::CreateTopics(running), Reply::Declared(result)) => running.reply(cx, part, result),
@@ -323,7 +323,7 @@ impl Running {
         }
     }
 
-    /// Takes an answer of the group coordinator.
+    /// Handles an answer from the group coordinator.
     fn coordinated(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<Bytes, CoordinatorError>) -> Option<Outcome> {
         let bytes = result.as_ref().map_or(0, Bytes::len);
         let answer = match result.map(Answer::decode) {
@@ -347,23 +347,23 @@ impl Running {
         }
     }
 
-    /// Nothing behind it may start until it is answered.
+    /// Whether this request blocks even a following Produce.
     pub fn holds_back(&self) -> bool {
         matches!(self, Running::Produce(running) if running.holds_back())
     }
 
-    /// It is answered when other members of a group do something: nobody can say when.
+    /// Whether the response depends on other group members, and so has no fixed deadline.
     pub fn waits_for_others(&self) -> bool {
         matches!(self, Running::JoinGroup(_) | Running::SyncGroup)
     }
 }
 
-/// The end of a connection whose driver mixed up its tickets: an answer made of such a reply would be a lie.
+/// Closes the connection after a reply of the wrong type, which means that the driver confused its tickets.
 fn mixed_up() -> Outcome {
     Outcome::Close("a reply came for a command of another kind".to_owned())
 }
 
-/// The first error among these numbers.
+/// The first non-zero error code.
 pub fn first_error(codes: impl IntoIterator<Item = i16>) -> i16 {
     codes.into_iter().find(|code| *code != 0).unwrap_or(ErrorCode::None.number())
 }

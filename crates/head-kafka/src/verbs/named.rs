@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! How much a request names: partitions, topics, groups, members, settings. Each costs work in one go, and often more room in the
-//! answer than in the request, where it may be four bytes.
+//! Limits the items in a request: partitions, topics, groups, members and configs. A four-byte item costs uninterrupted
+//! work, and often much more space in the response.
 //!
-//! No client has a use for more than [`NAMED_MAX`]. One that names more is disconnected, as is one whose lists are too long to be
-//! read at all (`wire/reader.rs`).
+//! No real client needs more than [`NAMED_MAX`] items. A larger request closes the connection, as does one too large to
+//! decode (`wire/reader.rs`).
 
 use super::{Outcome, Request};
 
-/// See the module.
+/// Items per request.
 const NAMED_MAX: usize = 200_000;
 
-/// An element of a list that has a list of its own counts itself and what is in it.
+/// Counts the elements of a list plus their nested items.
 fn with<T>(elements: &[T], inner: impl Fn(&T) -> usize) -> usize {
     elements.iter().map(|element| 1 + inner(element)).sum()
 }
 
 impl Request {
     /// # Errors
-    /// Not an error: the end of a request that names too much.
+    /// The outcome that closes the connection, if the request has too many items.
     pub fn names_at_most(&self) -> Result<(), Outcome> {
         let count = self.named();
         if count > NAMED_MAX {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! OffsetCommit. Partitions that do not exist are refused one by one; the others are committed, all of them or none.
+//! OffsetCommit. Unknown partitions fail individually; the rest commit atomically.
 
 use super::asks::Coordinated;
 use super::{Cx, Outcome, first_error, mixed_up};
@@ -12,10 +12,10 @@ use crate::wire::messages::offset_commit::{
 use crate::{errors, map};
 use kernel::catalog::Topic;
 
-/// See the module.
+/// An OffsetCommit request in flight.
 pub struct Running {
     response: OffsetCommitResponse,
-    /// For each partition that was asked, in order: topic and partition in the response.
+    /// The topic and partition index in the response for each partition sent to the coordinator.
     asked: Vec<(u32, u32)>,
 }
 
@@ -43,7 +43,7 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Result<Running, O
     Ok(running)
 }
 
-/// A topic of the request, if its offsets may be committed.
+/// Resolves a topic and checks the client's read permission.
 fn find<'a>(cx: &Cx<'a>, topic: &OffsetCommitRequestTopic) -> Result<&'a Topic, ErrorCode> {
     let found = if cx.format.version >= 10 {
         map::topic_with_id(cx.catalog, cx.who, topic.topic_id)
@@ -54,7 +54,7 @@ fn find<'a>(cx: &Cx<'a>, topic: &OffsetCommitRequestTopic) -> Result<&'a Topic, 
 }
 
 impl Running {
-    /// Puts a topic into the response and gives out what is to be asked about it.
+    /// Adds a topic to the response, and returns its valid partitions for the coordinator.
     fn add(&mut self, cx: &Cx<'_>, topic: OffsetCommitRequestTopic) -> Option<CommitTopic> {
         let found = find(cx, &topic);
         let mut asked = Vec::new();
@@ -93,7 +93,7 @@ impl Running {
         self.answer(cx)
     }
 
-    /// The codes of what was asked, in order.
+    /// Copies the coordinator's codes into the response, in order.
     fn set(&mut self, codes: impl Iterator<Item = i16>) {
         for ((topic_at, partition_at), code) in self.asked.iter().zip(codes) {
             let topic = self.response.topics.get_mut(*topic_at as usize);
@@ -118,7 +118,7 @@ fn committed(partition: OffsetCommitRequestPartition) -> CommitPartition {
     }
 }
 
-/// A member of a group that does not exist (any more) heard ILLEGAL_GENERATION before version 9 gave that a number of its own.
+/// Before version 9, a missing group is reported as ILLEGAL_GENERATION.
 fn code_in(version: i16, code: i16) -> i16 {
     if version < 9 && code == ErrorCode::GroupIdNotFound.number() {
         return ErrorCode::IllegalGeneration.number();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! OffsetDelete: a group forgets what it committed for some partitions. Those of topics that a member subscribes to stay.
+//! OffsetDelete: deletes committed offsets, except for topics that a member subscribes to.
 
 use super::asks::Coordinated;
 use super::{Cx, Outcome, first_error, mixed_up};
@@ -10,10 +10,10 @@ use crate::wire::messages::offset_delete::{
 };
 use crate::{errors, map};
 
-/// See the module.
+/// An OffsetDelete request in flight.
 pub struct Running {
     response: OffsetDeleteResponse,
-    /// For each partition that was asked, in order: topic and partition in the response.
+    /// The topic and partition index in the response for each partition sent to the coordinator.
     asked: Vec<(u32, u32)>,
 }
 
@@ -76,7 +76,7 @@ impl Running {
     }
 }
 
-/// What is wrong with the group is said once.
+/// Responds with a group-level error.
 fn refuse(cx: &Cx<'_>, error_code: i16) -> Outcome {
     let response = OffsetDeleteResponse { error_code, throttle_time_ms: 0, topics: Vec::new() };
     cx.answer(&response, error_code)

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! OffsetFetch: what groups have committed. One group up to version 7, several from then on.
+//! OffsetFetch: returns committed offsets for one group, or for several from version 8.
 //!
-//! What was never committed, or belongs to a topic or partition that does not exist, is offset -1 without an error; an id that
-//! names no topic is UNKNOWN_TOPIC_ID. `require_stable` is not looked at: there are no transactions whose commits could be open.
+//! A missing commit, topic or partition yields offset -1 without an error. An unknown topic id yields UNKNOWN_TOPIC_ID.
+//! `require_stable` is ignored, because no transactional commits exist.
 
 use super::asks::{Asks, Coordinated, Told};
 use super::{Cx, Outcome, first_error, mixed_up};
@@ -17,13 +17,13 @@ use crate::wire::{ErrorCode, Text, Uuid};
 use model::TopicId;
 use std::collections::VecDeque;
 
-/// See the module.
+/// An OffsetFetch request in flight.
 pub struct Running {
     groups: Vec<Group>,
     asks: Asks,
 }
 
-/// One group of the request and, in the end, of the response.
+/// One group's request and result.
 struct Group {
     id: Text,
     wanted: Wanted,
@@ -39,7 +39,7 @@ enum Wanted {
 struct WantedTopic {
     name: Text,
     topic_id: Uuid,
-    /// It is there, so the coordinator was asked about it. Else the error of all its partitions.
+    /// `Ok` if the topic exists and went to the coordinator; otherwise the code for all its partitions.
     found: Result<(), i16>,
     partitions: Vec<i32>,
 }
@@ -145,7 +145,7 @@ impl Running {
             response.groups = groups.into_iter().map(group).collect();
         } else if let Some(mut group) = groups.into_iter().next() {
             if version < 2 && group.error_code != 0 {
-                // There is no other place for it yet.
+                // Version 1 has no top-level error field.
                 group.topics = group.nowhere(group.error_code);
             }
             response.error_code = group.error_code;
@@ -169,12 +169,12 @@ impl Group {
         first_error([self.error_code].into_iter().chain(partitions.map(|partition| partition.error_code)))
     }
 
-    /// Takes in what is committed.
+    /// Fills in the coordinator's offsets.
     fn fill(&mut self, cx: &Cx<'_>, fetched: FetchedOffsets) {
         match &self.wanted {
             Wanted::All => {
                 let topics = fetched.topics.into_iter().filter_map(|topic| {
-                    // A topic that is gone takes its offsets along; this answer was made before.
+                    // Skip a topic that was deleted after the coordinator answered.
                     let found = cx.catalog.by_id(cx.who, TopicId(topic.topic_id))?;
                     Some(OffsetFetchResponseTopics {
                         name: Text::from(&*found.name),
@@ -199,7 +199,7 @@ impl Group {
         }
     }
 
-    /// All that was asked for, with one error.
+    /// Every requested partition, with no offset and the same error.
     fn nowhere(&self, error_code: i16) -> Vec<OffsetFetchResponseTopics> {
         let Wanted::These(wanted) = &self.wanted else { return Vec::new() };
         let topic = |topic: &WantedTopic| OffsetFetchResponseTopics {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! OffsetForLeaderEpoch: where the records of a leader epoch end, so that a consumer sees whether what it read is still there.
+//! OffsetForLeaderEpoch: returns a leader epoch's end offset, which lets a consumer detect truncation.
 
 use super::sent::Sent;
 use super::{Cx, Outcome, first_error};
@@ -13,10 +13,10 @@ use kernel::error::LocateError;
 use kernel::reply::Located;
 use std::collections::BTreeSet;
 
-/// See the module.
+/// An OffsetForLeaderEpoch request in flight.
 pub struct Running {
     response: OffsetForLeaderEpochResponse,
-    /// For each command sent: topic and partition in the response.
+    /// The topic and partition index in the response for each command.
     sent: Sent<(u32, u32)>,
 }
 
@@ -35,7 +35,7 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetForLeaderEpochRequest) -> Result<Ru
                 place.map(|place| map::epoch_end(&place, partition.leader_epoch, partition.current_leader_epoch));
             let code = match command {
                 _ if !seen.insert(partition.partition) => ErrorCode::InvalidRequest,
-                // An epoch below 0 is none.
+                // A negative epoch has no end offset.
                 Ok(None) => ErrorCode::None,
                 Ok(Some(command)) => {
                     let at = (running.response.topics.len() as u32, partitions.len() as u32);

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What DescribeLogDirs and DescribeProducers have in common: each of many partitions is described by its shard, a window of them at a
-//! time, so that a request about every partition of the system has few commands under way.
+//! Describes many partitions for DescribeLogDirs and DescribeProducers, with a bounded number of commands in flight.
 
 use super::Cx;
 use crate::map;
@@ -9,22 +8,22 @@ use kernel::error::DescribeError;
 use kernel::reply::Described;
 use std::sync::Arc;
 
-/// Commands under way at once.
+/// Commands in flight at once.
 const WINDOW: usize = 1_000;
 
-/// A topic of the walk, found or not, and what of it is asked.
+/// A requested topic and the results for its partitions.
 pub struct Visited {
     pub name: Text,
     topic: Option<Arc<kernel::catalog::Topic>>,
     pub partitions: Vec<(i32, Result<Described, ErrorCode>)>,
 }
 
-/// See the module.
+/// The partitions to describe, and the progress so far.
 pub struct Walk {
     pub topics: Vec<Visited>,
-    /// Where the next command comes from.
+    /// The topic and partition index for the next command.
     next: (usize, usize),
-    /// For each command sent: topic and partition.
+    /// The topic and partition index for each command sent.
     sent: Vec<(u32, u32)>,
     under_way: usize,
     producers_max: u32,
@@ -44,7 +43,7 @@ impl Walk {
         self.producers_max = producers_max;
     }
 
-    /// All partitions of all topics.
+    /// Adds all partitions of all topics.
     pub fn add_all(&mut self, cx: &Cx<'_>) {
         for topic in map::topics(cx.catalog, cx.who) {
             let indexes = 0..topic.partitions.len() as i32;
@@ -53,14 +52,14 @@ impl Walk {
         }
     }
 
-    /// Some partitions of a topic.
+    /// Adds some partitions of a topic.
     pub fn add(&mut self, cx: &Cx<'_>, name: Text, indexes: &[i32]) {
         let topic = map::topic_named(cx.catalog, cx.who, name.as_str()).ok().cloned();
         let partitions = indexes.iter().map(|index| (*index, Err(ErrorCode::UnknownTopicOrPartition))).collect();
         self.topics.push(Visited { name, topic, partitions });
     }
 
-    /// Sends what the window has room for. True when everything is visited.
+    /// Fills the window. Returns true when every partition has a result.
     pub fn advance(&mut self, cx: &mut Cx<'_>) -> bool {
         while self.under_way < WINDOW {
             let (topic_at, partition_at) = self.next;
@@ -80,7 +79,7 @@ impl Walk {
         self.under_way == 0
     }
 
-    /// Takes a reply; `code` is the number for an error. True when everything is visited.
+    /// Handles a reply, mapping errors with `code`. Returns true when every partition has a result.
     pub fn reply(
         &mut self,
         cx: &mut Cx<'_>,

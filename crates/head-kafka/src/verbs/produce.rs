@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Produce: one batch a partition, each answered when it is durable.
+//! Produce: appends one batch per partition, and responds once the batches are durable.
 //!
-//! acks 1 and -1 mean the same: synced. acks 0 is as durable, only nobody is told; since nobody can be told of a failure either,
-//! the connection is closed on one, as Apache Kafka does, so that the client looks again.
-//! `timeout_ms` is not looked at: it bounds the wait for other replicas, of which there are none, and a batch that was handed to
-//! the log cannot be taken back by a clock.
+//! `acks=1` and `acks=-1` both wait for fsync. `acks=0` is equally durable but gets no response. A failure then closes
+//! the connection, as in Apache Kafka, so the client refreshes its metadata.
+//!
+//! `timeout_ms` is ignored: it bounds replication, and a timeout cannot undo an append to the WAL.
 
 use super::sent::Sent;
 use super::{Cx, Outcome, first_error};
@@ -18,19 +18,19 @@ use kernel::command::Condition;
 use kernel::error::PublishError;
 use kernel::reply::Published;
 
-/// See the module.
+/// A Produce request in flight.
 pub struct Running {
     acks: i16,
     response: ProduceResponse,
     sent: Sent<Place>,
-    /// Of `map::INFLATED_HERE_MAX`.
+    /// The remaining decompression budget, out of `map::INFLATED_HERE_MAX`.
     inflated_left: usize,
     holds_back: bool,
 }
 
-/// What a command was sent for.
+/// The context for one partition's reply.
 struct Place {
-    /// In the response.
+    /// Indexes into the response.
     topic_at: u32,
     partition_at: u32,
     log_append_time_ms: i64,
@@ -62,7 +62,7 @@ pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Result<Running, Outcom
 }
 
 impl Running {
-    /// A batch is still being looked into: what the client sent after it must not come before it.
+    /// Whether a key check was offloaded. Later batches must wait, or they could overtake this batch.
     pub fn holds_back(&self) -> bool {
         self.holds_back
     }
@@ -91,7 +91,7 @@ impl Running {
                     self.holds_back |= matches!(command, Command::PublishIf { condition: Condition::Keyed, .. });
                     let at = Place { topic_at, partition_at: responses.len() as u32, log_append_time_ms, refusal };
                     self.sent.send(cx, at, (place.shard, command));
-                    // Stands until the reply takes its place.
+                    // A placeholder until the reply arrives.
                     let unknown = Refusal::new(ErrorCode::RequestTimedOut, "");
                     responses.push(map::unpublished(partition.index, unknown));
                 }

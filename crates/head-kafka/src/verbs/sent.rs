@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The commands of one request that stand for places in its response: where each reply belongs, and whether all have come.
+//! Matches a request's commands to positions in its response.
 //!
-//! A verb whose request names many things fills its response with what is known at once, sends a command for each of the rest, and
-//! puts every reply into the place that it was sent for. `P` is that place, and what else is needed when the reply comes.
+//! A verb fills in the results that it knows at once, and sends one command for each other result. `P` holds the
+//! result's position and any other context for the reply.
 
 use super::Cx;
 use kernel::Command;
 use model::ShardId;
 
-/// See the module.
+/// The commands of one request, and the count of missing replies.
 pub struct Sent<P> {
     places: Vec<P>,
     replies_left: usize,
@@ -26,14 +26,14 @@ impl<P> Sent<P> {
         self.replies_left += 1;
     }
 
-    /// Takes in that the command of this `part` is replied to: its place. `None`: there is no such command.
+    /// Counts the reply for `part` and returns its position. `None` if `part` is unknown.
     pub fn take(&mut self, part: u32) -> Option<&P> {
         let place = self.places.get(part as usize)?;
         self.replies_left = self.replies_left.saturating_sub(1);
         Some(place)
     }
 
-    /// Every command is replied to, or none was sent.
+    /// Whether no reply is outstanding.
     pub fn all_replied(&self) -> bool {
         self.replies_left == 0
     }

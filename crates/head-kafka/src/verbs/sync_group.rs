@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! SyncGroup: the leader brings the assignments of a generation, each member takes its own. Answered when they are there.
+//! SyncGroup: the leader submits the assignments, and each member receives its own. The response waits for the leader.
 
 use super::asks::Coordinated;
 use super::{Cx, Outcome, mixed_up};
@@ -12,7 +12,7 @@ pub fn start(cx: &mut Cx<'_>, request: SyncGroupRequest) -> Result<(), Outcome> 
     if request.group_id.is_empty() {
         return Err(answer(cx, Synced::refused(ErrorCode::InvalidGroupId)));
     }
-    // From version 5 on both must be said.
+    // Both fields are required from version 5.
     if cx.format.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
         return Err(answer(cx, Synced::refused(ErrorCode::InconsistentGroupProtocol)));
     }

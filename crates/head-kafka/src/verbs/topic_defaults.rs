@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The broker's settings that are the defaults of topics': asked for before a topic is made or changed, because what the kernel acts
-//! upon of a topic is settled then.
+//! Fetches the broker configs that topics inherit. The kernel stores resolved settings, so creating or altering a topic
+//! needs these defaults first.
 //!
-//! A default that changes reaches the topics that are there one by one (`config_changes.rs`). A topic that is being made at that very
-//! moment may still get the one before; it follows with its next change.
+//! A changed default reaches existing topics one by one (`config_changes.rs`). A topic created concurrently may keep
+//! the old default until its next change.
 
 use super::Cx;
 use crate::config::topic::Defaults;
@@ -14,10 +14,10 @@ use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use kernel::error::CoordinatorError;
 
-/// The part of a request that this question is.
+/// The `part` number of this lookup.
 pub const PART: u32 = u32::MAX;
 
-/// Asks for them.
+/// Requests the defaults from the config coordinator.
 pub fn ask(cx: &mut Cx<'_>) {
     cx.send(PART, map::configs(cx.catalog, cx.who, &question(cx.settings.node_id)));
 }
@@ -28,7 +28,7 @@ pub fn question(node_id: i32) -> Ask {
     Ask::Get(Get { resources: vec![named(&node_id.to_string()), named("")] })
 }
 
-/// Takes the answer.
+/// Decodes the coordinator's answer.
 pub fn read(result: Result<Bytes, CoordinatorError>) -> Result<Defaults, ErrorCode> {
     match result.map(Answer::decode) {
         Ok(Ok(Answer::Got(got))) => {

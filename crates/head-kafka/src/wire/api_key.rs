@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The kinds of request whose messages are known here, their versions, and which of them are spoken. What is not in
-//! [`ApiKey::ALL`] is neither announced nor taken, though its messages may be there already.
+//! API keys and their versions. Only the keys in [`ApiKey::ALL`] are announced and accepted.
 
 use std::ops::RangeInclusive;
 
 macro_rules! api_keys {
     ($($name:ident = $number:literal, $announced:expr, $flexible:literal;)*) => {
-        /// A kind of request, by its number.
+        /// A Kafka API, with its key as the discriminant.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -21,7 +20,7 @@ macro_rules! api_keys {
                 }
             }
 
-            /// The protocol's name for it.
+            /// The API's name in the protocol.
             pub fn name(self) -> &'static str {
                 match self {
                     $(ApiKey::$name => stringify!($name),)*
@@ -39,7 +38,7 @@ macro_rules! api_keys {
 
 // Number, versions as Apache Kafka 4.3.1 announces them, first "flexible" version (`i16::MAX` where there is none).
 api_keys! {
-    // librdkafka reads the lower end and stops compressing when it is not 0; see `taken`.
+    // librdkafka disables compression unless the range starts at 0; see `taken`.
     Produce = 0, 0..=13, 9;
     Fetch = 1, 4..=18, 12;
     ListOffsets = 2, 1..=11, 6;
@@ -78,7 +77,7 @@ api_keys! {
 }
 
 impl ApiKey {
-    /// All that are answered here, by number.
+    /// All supported APIs, in key order.
     pub const ALL: &'static [ApiKey] = &[
         ApiKey::Produce,
         ApiKey::Fetch,
@@ -117,17 +116,17 @@ impl ApiKey {
         ApiKey::DescribeTopicPartitions,
     ];
 
-    /// The kind of that number, if it is spoken here.
+    /// Looks up a supported API by key.
     pub fn from_number(number: i16) -> Option<ApiKey> {
         ApiKey::ALL.iter().copied().find(|key| key.number() == number)
     }
 
-    /// Its number.
+    /// The key on the wire.
     pub fn number(self) -> i16 {
         self as i16
     }
 
-    /// The versions that are really taken: Produce 0 to 2 are announced and refused, as Apache Kafka 4 does.
+    /// The accepted versions. Produce 0 to 2 are announced but rejected, as in Apache Kafka 4.
     pub fn taken(self) -> RangeInclusive<i16> {
         match self {
             ApiKey::Produce => 3..=13,
@@ -135,13 +134,13 @@ impl ApiKey {
         }
     }
 
-    /// From this version on, requests and responses are "flexible".
+    /// Whether this version uses the flexible encoding.
     pub fn is_flexible(self, version: i16) -> bool {
         version >= self.flexible_from()
     }
 
-    /// Whether the response header has tagged fields. That of ApiVersions never has: a client that asks in a version unknown
-    /// here must be able to read the answer.
+    /// Whether the response header has tagged fields. ApiVersions never has them, so a client of any version can read
+    /// the response.
     pub fn has_flexible_response_header(self, version: i16) -> bool {
         self != ApiKey::ApiVersions && self.is_flexible(version)
     }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The protocol's error numbers, those that are answered here, under the protocol's own names.
+//! The Kafka error codes that this head returns, under Kafka's names.
 
 macro_rules! error_codes {
     ($($name:ident = $number:literal,)*) => {
-        /// An error number.
+        /// A Kafka error code.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -11,7 +11,7 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// All of them, by number.
+            /// All codes, in numeric order.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$name,)*];
         }
     };
@@ -83,12 +83,12 @@ error_codes! {
 }
 
 impl ErrorCode {
-    /// Its number.
+    /// The code on the wire.
     pub fn number(self) -> i16 {
         self as i16
     }
 
-    /// The error of that number, if it is one that is answered here.
+    /// Looks up a code that this head returns.
     pub fn from_number(number: i16) -> Option<ErrorCode> {
         ErrorCode::ALL.iter().copied().find(|code| code.number() == number)
     }

@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The types that messages are made of, and the macro that makes a message out of its table of fields.
+//! Field types, and the macro that generates a message's codec from its field list.
 
 use super::{Format, Malformed, Reader, Text, Writer};
 use bytes::Bytes;
 
-/// Something with a layout.
+/// A type with a wire encoding.
 pub trait Field: Sized {
     /// # Errors
-    /// [`Malformed`]: the bytes are not laid out so.
+    /// [`Malformed`]: the encoding is invalid.
     fn read(reader: &mut Reader, format: Format) -> Result<Self, Malformed>;
     fn write(&self, writer: &mut Writer, format: Format);
 }
 
-/// 16 bytes, the zero id meaning "none".
+/// A 16-byte id. All zeros means "none".
 pub type Uuid = [u8; 16];
 
-/// Record batches back to back: a byte string in pieces, never null when written.
+/// Consecutive record batches, encoded as one byte string that is never null.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Records(pub Vec<Bytes>);
 
@@ -143,7 +143,7 @@ impl<T: Field> Field for Vec<T> {
     }
 }
 
-/// A struct that may be null: a byte says so, negative for null.
+/// A nullable struct, prefixed with a byte that is negative for null.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Nullable<T>(pub Option<T>);
 
@@ -164,8 +164,8 @@ impl<T: Field> Field for Nullable<T> {
     }
 }
 
-/// Declares structs as the protocol's tables do: fields in order, each with the versions that have it and what it is in the
-/// others: `name: Type [versions => otherwise],`. Every struct of a flexible version ends with its tagged fields.
+/// Declares message structs with their fields in wire order. `name: Type [versions => default],` declares a field that
+/// only some versions have. In flexible versions, every struct ends with tagged fields.
 macro_rules! messages {
     ($(
         $(#[$doc:meta])*

@@ -1,29 +1,32 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Framing and request headers.
 //!
-//! Layout: `length i32 (of what follows) | api_key i16 | api_version i16 | correlation_id i32 | client_id nullable string |
-//! [tagged fields, flexible versions] | body`. The client id is a plain string even in flexible versions.
-//! A response: `length i32 | correlation_id i32 | [tagged fields, flexible versions] | body`.
+//! ```text
+//! request    length i32 | api_key i16 | api_version i16 | correlation_id i32 | client_id | [tagged fields] | body
+//! response   length i32 | correlation_id i32 | [tagged fields] | body
+//! ```
+//! `length` excludes itself. Only flexible versions have tagged fields. `client_id` is a nullable, non-compact string
+//! in every version.
 
 use super::{ApiKey, Format, Malformed, Reader, Text};
 use bytes::{Bytes, BytesMut};
 use model::planted::{Bug, planted};
 use std::fmt;
 
-/// A whole request, its body unread.
+/// A complete request with an undecoded body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub key: ApiKey,
     pub version: i16,
     pub correlation_id: i32,
-    /// As the client calls itself; empty where it does not say.
+    /// Empty if the client sent null.
     pub client_id: Text,
     pub body: Bytes,
-    /// Of the whole frame.
+    /// Size of the whole frame.
     pub bytes: usize,
 }
 
-/// Why nothing that comes from this peer can be understood any more.
+/// A framing error, which closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
     /// The length is negative or shorter than any request.
@@ -57,8 +60,8 @@ impl fmt::Display for FrameError {
 /// `api_key`, `api_version`, `correlation_id`.
 const REQUEST_BYTES_MIN: i32 = 8;
 
-/// Takes the next whole request out of `input`. `None`: it has not arrived yet. Kind and version are looked at as soon as they
-/// are there, so that a stranger's large request is not gathered first.
+/// Removes the next request from `input`, or returns `None` if the request is incomplete. Rejects an unknown key or
+/// version before buffering the body.
 pub fn next(input: &mut BytesMut, bytes_max: u32) -> Result<Option<Frame>, FrameError> {
     let Some(length) = input.first_chunk::<4>() else { return Ok(None) };
     let length = i32::from_be_bytes(*length);
@@ -75,7 +78,7 @@ pub fn next(input: &mut BytesMut, bytes_max: u32) -> Result<Option<Frame>, Frame
     let number = i16::from_be_bytes([head[0], head[1]]);
     let version = i16::from_be_bytes([head[2], head[3]]);
     let key = ApiKey::from_number(number).ok_or(FrameError::UnknownKey(number))?;
-    // ApiVersions of any version is answered: that is how a client finds out what is spoken.
+    // ApiVersions must work in any newer version, because clients negotiate versions with it.
     let answered = key.taken().contains(&version) || (key == ApiKey::ApiVersions && version > *key.taken().end());
     if !answered {
         return Err(FrameError::UnsupportedVersion { key, version });
@@ -98,7 +101,7 @@ fn parts_of(rest: Bytes, key: ApiKey, version: i16) -> Result<(Text, Bytes), Mal
     Ok((client_id, reader.rest()))
 }
 
-/// The correlation id of a response (without its length) and a reader of its body, for whoever asked in that version.
+/// For clients: parses a response without its length prefix into the correlation id and a body reader.
 pub fn response(rest: Bytes, key: ApiKey, version: i16) -> Result<(i32, Reader), Malformed> {
     let mut reader = Reader::new(rest);
     let correlation_id = reader.i32()?;

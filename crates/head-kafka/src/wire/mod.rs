@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The codec: bytes to messages and back.
 //!
-//! Owns: framing, headers, the primitive types in their plain and compact forms, the messages, the error numbers.
-//! Must not know: the kernel, sessions, what any message is for.
+//! Owns: framing, headers, primitive types in plain and compact form, messages, error codes.
+//! Must not know: the kernel, sessions, the meaning of any message.
 //!
-//! Every message is written by hand from the protocol's published tables (one file each in `messages/`), because a request is
-//! outside input: reading one copies no record, allocates nothing on an announced count, and stops at a bound on what it may
-//! allocate at all (`reader.rs`). The tests read and write every version against an independent implementation.
+//! The layouts in `messages/` are handwritten from the published protocol, because requests are untrusted. Decoding
+//! copies no record, never preallocates from a count, and has a memory budget (`reader.rs`). Tests check every version
+//! against an independent implementation.
 
 pub mod api_key;
 pub mod error_code;
@@ -26,7 +26,7 @@ pub use reader::{Malformed, Reader};
 pub use text::Text;
 pub use writer::Writer;
 
-/// How a message is laid out: its version, and whether that version is a "flexible" one (compact lengths, tagged fields).
+/// A message's version, and whether that version is flexible (compact lengths, tagged fields).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Format {
     pub version: i16,

@@ -1,34 +1,33 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads the primitive types of the protocol. Total: any bytes give a value or [`Malformed`].
-//!
-//! Bounds: a count must not exceed the bytes that are left (every element takes at least one), arrays grow as elements are
-//! really read, and all arrays of one message together stop at [`DECODED_BYTES_MAX`]. A string has at most [`STRING_BYTES_MAX`].
-//! Strings and byte strings are slices of the
+//! Decodes the primitive types. Any input yields a value or [`Malformed`]. Strings and byte strings are slices of the
 //! request.
+//!
+//! Bounds: a count cannot exceed the remaining bytes, since every element takes at least one. Arrays grow only as
+//! elements are decoded, up to [`DECODED_BYTES_MAX`] per message. A string has at most [`STRING_BYTES_MAX`].
 
 use super::Format;
 use bytes::{Buf, Bytes};
 use model::planted::{Bug, planted};
 use std::fmt;
 
-/// What the arrays of one message may take in memory, all together.
+/// Memory budget for all arrays of one message.
 pub const DECODED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// A string of the protocol, in plain or in compact form.
+/// Longest string, plain or compact.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
-/// The bytes are not such a message.
+/// A decoding error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// They end too early.
+    /// The input is truncated.
     Short,
-    /// A length or count is negative, or larger than what is there.
+    /// A length or count is negative or exceeds the remaining input.
     Length,
     /// A string is not UTF-8.
     Utf8,
-    /// A field that must be there is null.
+    /// A non-nullable field is null.
     Null,
-    /// More elements than anybody needs.
+    /// The arrays exceed the memory budget.
     TooMany,
 }
 
@@ -46,7 +45,7 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
-/// See the module.
+/// A decoding cursor with a memory budget.
 pub struct Reader {
     bytes: Bytes,
     memory_left: usize,
@@ -58,17 +57,17 @@ impl Reader {
         Reader { bytes, memory_left: DECODED_BYTES_MAX }
     }
 
-    /// Reads what this program wrote itself: its size is bounded where it was made.
+    /// Reads a trusted internal message without a memory budget. The sender bounds its size.
     pub fn own(bytes: Bytes) -> Reader {
         Reader { bytes, memory_left: usize::MAX }
     }
 
-    /// What the arrays read so far take in memory.
+    /// Memory used by the arrays decoded so far.
     pub fn decoded_bytes(&self) -> usize {
         DECODED_BYTES_MAX.saturating_sub(self.memory_left)
     }
 
-    /// What has not been read.
+    /// The unread bytes.
     pub fn rest(self) -> Bytes {
         self.bytes
     }
@@ -111,7 +110,7 @@ impl Reader {
         Ok(self.bytes.split_to(length))
     }
 
-    /// A length: -1 (or 0 in compact form, where it is counted from 1) is null.
+    /// Converts a length, where -1 is null. The caller first subtracts 1 from a compact length.
     fn length_from(value: i64) -> Result<Option<usize>, Malformed> {
         match value {
             -1 => Ok(None),
@@ -123,7 +122,7 @@ impl Reader {
     pub fn string(&mut self, format: Format) -> Result<Option<Bytes>, Malformed> {
         let length = if format.flexible { i64::from(self.varint()?) - 1 } else { i64::from(self.i16()?) };
         match Reader::length_from(length)? {
-            // The compact form could say more; no string of the protocol is longer.
+            // The compact form can encode more, but the protocol forbids longer strings.
             Some(length) if length > STRING_BYTES_MAX => Err(Malformed::Length),
             length => length.map(|length| self.take(length)).transpose(),
         }
@@ -144,13 +143,13 @@ impl Reader {
         }
     }
 
-    /// Called before an array grows by an element of that size.
+    /// Charges one array element to the memory budget.
     pub fn grow(&mut self, element_bytes: usize) -> Result<(), Malformed> {
         self.memory_left = self.memory_left.checked_sub(element_bytes).ok_or(Malformed::TooMany)?;
         Ok(())
     }
 
-    /// Passes over the tagged fields that end every struct of a flexible version. None that a client sends matters here.
+    /// Skips the tagged fields that end every flexible struct. No client tag matters to this head.
     pub fn skip_tags(&mut self, format: Format) -> Result<(), Malformed> {
         if format.flexible {
             for _ in 0..self.varint()? {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tests only: messages filled with values that differ from each other, so that a field left out, swapped or of another width
-//! shows.
+//! Test support: fills messages with distinct values, to expose a missing, swapped or wrongly sized field.
 
 use super::{Nullable, Records, Text, Uuid};
 use bytes::Bytes;
 
-/// Counts the fields made so far. `bare`: null and empty wherever that can be said, else two of everything.
+/// A generator of distinct values. With `bare`, fields are null or empty where possible; otherwise lists have two
+/// elements.
 pub struct Sampler {
     pub bare: bool,
     made: u8,
@@ -22,7 +22,7 @@ impl Sampler {
     }
 }
 
-/// Something that can be made for a test.
+/// A type that tests can generate.
 pub trait Sample: Sized {
     fn sample(sampler: &mut Sampler) -> Self;
 }
@@ -83,7 +83,7 @@ impl<T: Sample> Sample for Nullable<T> {
 
 impl<T: Sample> Sample for Vec<T> {
     fn sample(sampler: &mut Sampler) -> Vec<T> {
-        // One element even in a bare message: what is in it is to be seen bare, too.
+        // A bare list keeps one element, so that nested fields are tested bare too.
         let count = if sampler.bare { 1 } else { 2 };
         (0..count).map(|_| T::sample(sampler)).collect()
     }

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A string of a message: a slice of the request, known to be UTF-8.
+//! The string type of messages.
 
 use super::Malformed;
 use bytes::Bytes;
 use std::fmt;
 
-/// See the module.
+/// Validated UTF-8, usually a slice of the request buffer.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text(Bytes);
 
 impl Text {
-    /// No letters.
+    /// The empty string.
     pub const EMPTY: Text = Text(Bytes::new());
 
     /// # Errors
@@ -20,7 +20,7 @@ impl Text {
         Ok(Text(bytes))
     }
 
-    /// Looked at again on every call, which for a name costs less than an allocation would have.
+    /// Revalidates on every call, which for a short name is cheaper than allocating a `String`.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()
     }

@@ -1,24 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Writes one frame, as a rule a response. Records are not copied into it: the frame comes out as pieces, some written here, some
-//! slices of the batches they were read from.
+//! Encodes one frame, usually a response. Large records are not copied: the frame is a list of encoded pieces and batch
+//! slices.
 
 use super::reader::STRING_BYTES_MAX;
 use super::{ApiKey, Format};
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Records up to this size are copied into the frame: cheaper than a piece of their own.
+/// Records up to this size are copied, which is cheaper than sending another piece.
 const COPIED_BYTES_MAX: usize = 512;
 
-/// See the module.
+/// An encoding buffer with spliced-in slices.
 pub struct Writer {
     written: BytesMut,
-    /// Slices to be put in, each list at a position of `written`.
+    /// The slices to splice in, by position in `written`.
     inserts: Vec<(usize, Vec<Bytes>)>,
     insert_bytes: usize,
 }
 
 impl Writer {
-    /// Starts the response to the request of that number. `tagged_header`: its header ends with (no) tagged fields.
+    /// Starts a response. With `tagged_header`, the header ends with an empty tag list.
     pub fn response(correlation_id: i32, tagged_header: bool) -> Writer {
         let mut written = BytesMut::with_capacity(128);
         written.put_i32(0);
@@ -29,7 +29,7 @@ impl Writer {
         Writer { written, inserts: Vec::new(), insert_bytes: 0 }
     }
 
-    /// Starts a request: the other side of this protocol, for our own command line.
+    /// Starts a request, for Polylog's command-line client.
     pub fn request(key: ApiKey, version: i16, correlation_id: i32, client_id: &str) -> Writer {
         let mut written = BytesMut::with_capacity(128);
         written.put_i32(0);
@@ -37,24 +37,24 @@ impl Writer {
         written.put_i16(version);
         written.put_i32(correlation_id);
         let mut writer = Writer { written, inserts: Vec::new(), insert_bytes: 0 };
-        // A plain string in flexible versions, too.
+        // The client id is a non-compact string even in flexible versions.
         writer.string(Format { version, flexible: false }, Some(client_id));
         writer.no_tags(Format { version, flexible: key.is_flexible(version) });
         writer
     }
 
-    /// Starts a message that is in no frame.
+    /// Starts an unframed message.
     pub fn body() -> Writer {
         Writer { written: BytesMut::with_capacity(128), inserts: Vec::new(), insert_bytes: 0 }
     }
 
-    /// Puts in a message that is written already, as it is.
+    /// Splices in an already encoded message.
     pub fn written(&mut self, message: Bytes) {
         self.insert_bytes += message.len();
         self.inserts.push((self.written.len(), vec![message]));
     }
 
-    /// A message that is in no frame, in one piece.
+    /// Finishes an unframed message as one contiguous buffer.
     pub fn into_bytes(mut self) -> Bytes {
         if self.inserts.is_empty() {
             return self.written.freeze();
@@ -70,10 +70,10 @@ impl Writer {
         whole.freeze()
     }
 
-    /// Fills in the frame's length and gives out its pieces, in order.
+    /// Fills in the frame's length and returns its pieces in order.
     pub fn finish(mut self) -> Vec<Bytes> {
         let length = self.written.len() - 4 + self.insert_bytes;
-        // A response is bounded far below this by what one request may ask for; a frame that lied would be worse.
+        // Request limits keep responses far below 2 GiB. Saturate rather than wrap, just in case.
         let length = i32::try_from(length).unwrap_or(i32::MAX);
         self.written[..4].copy_from_slice(&length.to_be_bytes());
         let mut written = self.written.freeze();
@@ -124,7 +124,7 @@ impl Writer {
         self.written.put_slice(bytes);
     }
 
-    /// A string or null. Cut at what the layout can say (32 KiB): only messages for people can be that long.
+    /// Writes a nullable string, truncated to the protocol's 32 KiB. Only error messages can be that long.
     pub fn string(&mut self, format: Format, value: Option<&str>) {
         match (value, format.flexible) {
             (None, false) => self.i16(-1),
@@ -141,7 +141,7 @@ impl Writer {
         }
     }
 
-    /// The count of an array, or null.
+    /// Writes an array's count, or null.
     pub fn count(&mut self, format: Format, count: Option<usize>) {
         match (count, format.flexible) {
             (None, false) => self.i32(-1),
@@ -151,7 +151,7 @@ impl Writer {
         }
     }
 
-    /// A byte string given as slices.
+    /// Writes the concatenation of `slices` as one byte string.
     pub fn slices(&mut self, format: Format, slices: &[Bytes]) {
         let bytes: usize = slices.iter().map(Bytes::len).sum();
         self.count(format, Some(bytes));
@@ -165,7 +165,7 @@ impl Writer {
         }
     }
 
-    /// Ends a struct of a flexible version: no tagged fields.
+    /// Ends a flexible struct with an empty tag list.
     pub fn no_tags(&mut self, format: Format) {
         if format.flexible {
             self.written.put_u8(0);

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Who there is, and what each may do: part of the catalog that heads see.
+//! Namespaces, users and permissions: the access part of the catalog that heads see.
 //!
-//! Owns: namespaces by name, users by name, what is granted to whom, the rights that follow from it. Must not know: how it is changed
-//! (`registry.rs`), how it is kept (`facts.rs`).
+//! Owns: namespaces and users by name, their grants, and the rights compiled from the grants.
+//! Must not know: how changes are decided (`registry.rs`) or stored (`facts.rs`).
 //!
-//! A persistent map, like the rest of the catalog: a clone costs nothing, and a change reaches whoever is connected with its next command.
+//! The tables are persistent maps, like the rest of the catalog, so a clone is O(1). A change applies to a connected
+//! client from its next command.
 
 use super::cells::Cells;
 use super::facts::{Account, Fact, FactKey, Grant, Namespace};
@@ -13,10 +14,10 @@ use model::NamespaceId;
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
-/// Who has this tag may do everything to the node itself, users included.
+/// A user with this tag may do anything to the node, including managing users.
 pub const ADMINISTRATOR: &str = "administrator";
 
-/// See the module.
+/// A snapshot of all namespaces, users and grants.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     namespaces: RedBlackTreeMapSync<Arc<str>, Arc<Namespace>>,
@@ -26,7 +27,7 @@ pub struct Access {
     namespace_next: u64,
 }
 
-/// A grant, and what follows from it.
+/// A grant and the rights compiled from it.
 #[derive(Debug)]
 pub struct Granted {
     pub grant: Grant,
@@ -34,7 +35,7 @@ pub struct Granted {
 }
 
 impl Access {
-    /// Nobody has ever set anything up.
+    /// True if no namespace and no user exists.
     pub fn is_empty(&self) -> bool {
         self.namespaces.is_empty() && self.users.is_empty()
     }
@@ -43,7 +44,7 @@ impl Access {
         self.namespaces.get(name)
     }
 
-    /// By name.
+    /// All namespaces, sorted by name.
     pub fn namespaces(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Namespace>)> {
         self.namespaces.iter()
     }
@@ -57,7 +58,7 @@ impl Access {
         self.users.get(name)
     }
 
-    /// By name.
+    /// All users, sorted by name.
     pub fn users(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Account>)> {
         self.users.iter()
     }
@@ -66,12 +67,12 @@ impl Access {
         self.grants.get(&(namespace, Arc::from(user))).map(|granted| &granted.grant)
     }
 
-    /// By namespace, then user.
+    /// All grants, sorted by namespace, then by user.
     pub fn grants(&self) -> impl Iterator<Item = (NamespaceId, &Arc<str>, &Grant)> {
         self.grants.iter().map(|((namespace, user), granted)| (*namespace, user, &granted.grant))
     }
 
-    /// The user as it may act in this namespace. `None`: it does not exist, or may not come in.
+    /// The user with its rights in this namespace. `None` if the user does not exist or has no access.
     pub fn principal(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
         let (name, account) = self.users.get_key_value(name)?;
         let granted = self.grants.get(&(namespace, name.clone()))?;
@@ -87,7 +88,7 @@ impl Access {
         Some(Principal::User(Arc::new(User { name: name.clone(), rights })))
     }
 
-    /// Takes a fact, or that there is none any more. Total: what cannot be a fact changes nothing.
+    /// Stores or removes a fact. Never fails: a fact that does not match its key is ignored.
     pub(super) fn apply(&mut self, key: FactKey, fact: Option<Fact>) {
         match (key, fact) {
             (FactKey::Namespace(name), Some(Fact::Namespace(namespace))) => {
@@ -98,7 +99,7 @@ impl Access {
                 self.users.insert_mut(name, Arc::new(account));
             }
             (FactKey::Grant(namespace, user), Some(Fact::Grant(grant))) => {
-                // It was looked at before it was decided; one that a newer version has let through grants nothing.
+                // The registry validated the grant. A pattern that only a newer version accepts grants nothing.
                 let rights = Arc::new(rights(&user, &grant).unwrap_or_default());
                 self.grants.insert_mut((namespace, user), Arc::new(Granted { grant, rights }));
             }
@@ -115,12 +116,11 @@ impl Access {
         }
     }
 
-    /// The first id of a namespace that was never given out.
+    /// The lowest namespace id that was never assigned.
     pub(super) fn namespace_next(&self) -> u64 {
         self.namespace_next.max(NamespaceId::DEFAULT.0 + 1)
     }
 
-    /// The fact of this key.
     pub fn fact(&self, key: &FactKey) -> Option<Fact> {
         match key {
             FactKey::NamespaceNext => (self.namespace_next > 0).then_some(Fact::NamespaceNext(self.namespace_next)),
@@ -141,10 +141,10 @@ fn rule(kinds: Kinds, which: Pattern, actions: Actions) -> Rule {
     Rule { kinds, which, actions, verdict: Verdict::Allow }
 }
 
-/// What follows from a grant.
+/// Compiles a grant into rights.
 ///
 /// # Errors
-/// An expression that is none.
+/// The grant contains an invalid regular expression.
 pub(super) fn rights(user: &str, grant: &Grant) -> Result<Rights, PatternError> {
     const CHANGE: Actions = Actions::of(&[Action::Create, Action::Alter, Action::Delete]);
     let mut rights = Rights::default();
@@ -169,7 +169,7 @@ pub(super) fn rights(user: &str, grant: &Grant) -> Result<Rights, PatternError> 
     Ok(rights)
 }
 
-/// A user's name means itself in an expression.
+/// Escapes a user name so that it matches literally in a regular expression.
 fn escaped(name: &str) -> String {
     regex::escape(name)
 }

@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is kept about who may do what: one fact a namespace, a user, and a user in a namespace.
+//! Durable access-control state: one fact per namespace, per user, and per grant of a user in a namespace.
 //!
-//! Owns: the facts and their layout as notes. Must not know: how they are asked for or looked up (`access.rs`, `registry.rs`), how a credential is checked
-//! (opaque text here, as are settings).
+//! Owns: the facts and their layout as notes.
+//! Must not know: how facts are changed or looked up (`registry.rs`, `access.rs`), or how a credential is checked.
+//! Credentials and settings are opaque text here.
 //!
-//! A note (little-endian; text = length as a varint, then UTF-8; a list = its count as a varint, then its items):
+//! Layout of a note (little-endian; text = varint length, then UTF-8; list = varint count, then the items):
 //! ```text
 //! key                                          value
-//! 0                                            first namespace id that was never given out, u64
+//! 0                                            first namespace id that was never assigned, u64
 //! 1 | name text                                namespace: id u64, shard u32, settings list { name text, value text }
 //! 2 | name text                                user: credentials list { text }, tags list { text }, settings as above
-//! 3 | namespace id u64 BE | user text          grant: 0, or 1 and 4 texts { change, write, read, nameless topic },
+//! 3 | namespace id u64 BE | user text          grant: 0, or 1 and 4 texts { change, write, read, default topic },
 //!                                              keys list { topic text, write text, read text }
 //! ```
 
@@ -25,10 +26,10 @@ const NAMESPACE: u8 = 1;
 const USER: u8 = 2;
 const GRANT: u8 = 3;
 
-/// Values by name, as whoever set them writes them.
+/// Opaque setting values by name.
 pub type Settings = BTreeMap<Arc<str>, Arc<str>>;
 
-/// A place for names of its own.
+/// An isolated set of topic and queue names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespace {
     pub id: NamespaceId,
@@ -37,35 +38,35 @@ pub struct Namespace {
     pub settings: Settings,
 }
 
-/// Somebody who can prove who it is.
+/// A user account.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Account {
-    /// Any of them will do. None: it cannot.
+    /// Any one credential authenticates the user. A user without credentials cannot log in.
     pub credentials: Vec<Arc<str>>,
     pub tags: Vec<Arc<str>>,
     pub settings: Settings,
 }
 
-/// What a user may do in a namespace, as regular expressions over names.
+/// A user's permissions in one namespace, as regular expressions over names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grant {
-    /// `None`: it may not even come in.
+    /// `None` denies access to the namespace altogether.
     pub names: Option<NameGrant>,
-    /// By topic, each once.
+    /// Sorted by topic, one entry per topic.
     pub keys: Vec<KeyGrant>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NameGrant {
-    /// Make, alter and remove.
+    /// Covers create, alter and delete.
     pub change: Arc<str>,
     pub write: Arc<str>,
     pub read: Arc<str>,
-    /// The three expressions match the topic without a name as if the topic had this name.
+    /// The name under which the three expressions match the default (unnamed) topic.
     pub nameless_topic: Arc<str>,
 }
 
-/// Which keys of a topic. `{username}` in an expression is the user's name.
+/// Permitted routing keys of one topic. `{username}` in an expression expands to the user's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyGrant {
     pub topic: Arc<str>,
@@ -73,10 +74,10 @@ pub struct KeyGrant {
     pub read: Arc<str>,
 }
 
-/// What a fact is about.
+/// Identifies a fact.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FactKey {
-    /// Nobody's to change.
+    /// The namespace id counter. Only the registry changes it.
     NamespaceNext,
     Namespace(Arc<str>),
     User(Arc<str>),
@@ -113,7 +114,7 @@ impl FactKey {
         out.into()
     }
 
-    /// `None`: not well formed.
+    /// Returns `None` if the key is malformed.
     pub fn decode(key: &[u8]) -> Option<FactKey> {
         let mut fields = Fields::of(key);
         let key = match fields.u8() {
@@ -158,7 +159,7 @@ impl Fact {
         out.into()
     }
 
-    /// The fact that goes with this key. `None`: not well formed.
+    /// Decodes the value stored under `key`. Returns `None` if the value is malformed.
     pub fn decode(key: &FactKey, value: &[u8]) -> Option<Fact> {
         let mut fields = Fields::of(value);
         let fact = match key {

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One decision function, called on every path that touches data or names.
+//! Authorization: one decision function, called on every path that touches data or names.
 //!
-//! Owns: principals and the decision. Must not know: how a principal proved itself (that is the head's and the node's).
-//! Nobody who is anonymous may do everything in the namespace of the connection: whether such a client may connect at all is the listener's
-//! rule. A user may do what its rights say (`rights.rs`), and they travel with each command, so that a decision needs no table.
+//! Owns: principals and the decision.
+//! Must not know: how a principal authenticated, which is the job of the head and the node.
+//!
+//! An anonymous client may do anything in its connection's namespace. The listener decides whether anonymous clients
+//! may connect. A user's rights (`rights.rs`) travel with each command, so a decision needs no lookup.
 
 pub mod access;
 pub mod cells;
@@ -22,37 +24,37 @@ use std::sync::Arc;
 /// The coordinator number of the access registry, as stored on media. Heads use lower numbers.
 pub const ACCESS: u8 = 128;
 
-/// Who acts.
+/// The identity behind a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {
-    /// Nobody proved to be anybody.
+    /// An unauthenticated client.
     Anonymous,
-    /// The system itself: retention, recovery.
+    /// The broker itself, for example retention or recovery.
     System,
-    /// A proven identity.
+    /// An authenticated user.
     User(Arc<User>),
 }
 
-/// A user, and what it may do in the namespace that it is connected to.
+/// A user and its rights in the namespace of its connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     pub name: Arc<str>,
     pub rights: Arc<Rights>,
 }
 
-/// What is acted upon.
+/// The object of an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
     Topic {
         namespace: NamespaceId,
-        /// Empty: the topic without a name.
+        /// Empty for the default topic.
         name: &'a str,
     },
     Queue {
         namespace: NamespaceId,
         name: &'a str,
     },
-    /// Records of a key in a topic, besides the topic itself.
+    /// A routing key within a topic, checked in addition to the topic itself.
     Key {
         namespace: NamespaceId,
         topic: &'a str,
@@ -62,27 +64,27 @@ pub enum Resource<'a> {
     Node,
 }
 
-/// What is done to it.
+/// An operation that needs permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Describe,
-    /// Also: to bind from it, or to take from it.
+    /// Includes consuming from the resource and using it as a binding's source.
     Read,
-    /// Also: to bind to it.
+    /// Includes using the resource as a binding's destination.
     Write,
     Create,
     Delete,
     Alter,
 }
 
-/// The outcome.
+/// The result of an authorization check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Allow,
     Deny,
 }
 
-/// May `principal`, connected to `namespace`, do this?
+/// Decides whether `principal`, connected to `namespace`, may perform `action` on `resource`.
 pub fn decide(principal: &Principal, namespace: NamespaceId, resource: Resource<'_>, action: Action) -> Verdict {
     let same_namespace = match resource {
         Resource::Topic { namespace: there, .. }

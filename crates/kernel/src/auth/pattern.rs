@@ -1,36 +1,38 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Which names a right is about.
+//! Name patterns for permission rules.
 //!
-//! Owns: the kinds of patterns and how each is matched. Must not know: what the names are of.
+//! Owns: the kinds of patterns and their matching.
+//! Must not know: what the names refer to.
 //!
-//! Expressions are regular ones that may match anywhere in a name (`^` and `$` tie them down). They are matched in time that is linear in the name,
-//! so they know no look-around and no references to groups; but `^(?!this)that`, which RabbitMQ's users write to leave out `amq.`, is understood. A letter beyond
-//! ASCII is several to them. The commonest are seen for what they are and cost nothing.
+//! A regular expression matches anywhere in a name unless `^` or `$` anchors it. Matching takes linear time, so
+//! look-around and backreferences are unsupported. The one exception is `^(?!this)that`, which RabbitMQ users write to
+//! exclude `amq.`. Expressions match bytes, not Unicode characters. The most common expressions bypass the regex
+//! engine.
 
 use regex::bytes::{Regex, RegexBuilder};
 use std::fmt;
 use std::sync::Arc;
 
-/// Longest expression.
+/// Maximum length of an expression.
 const EXPRESSION_BYTES_MAX: usize = 4096;
-/// What one may take in memory when it is compiled.
+/// Memory limit of one compiled expression.
 const COMPILED_BYTES_MAX: usize = 256 * 1024;
 
-/// See the module.
+/// A set of names.
 #[derive(Clone)]
 pub enum Pattern {
     Any,
     None,
-    /// This name alone.
+    /// Exactly this name.
     Name(Arc<str>),
-    /// Names that begin so.
+    /// Names with this prefix.
     Prefix(Arc<str>),
     Expression(Arc<Regex>),
-    /// What matches the first and not the second.
+    /// Names that match the first expression but not the second.
     Except(Arc<Regex>, Arc<Regex>),
 }
 
-/// Why a text is no pattern, for people.
+/// A human-readable reason why a pattern is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PatternError(pub String);
 
@@ -41,10 +43,10 @@ impl fmt::Display for PatternError {
 }
 
 impl Pattern {
-    /// Reads a regular expression. The empty one matches no name.
+    /// Parses a regular expression. The empty expression matches no name.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The expression is malformed, unsupported or too large.
     pub fn expression(text: &str) -> Result<Pattern, PatternError> {
         match text {
             "" | "^$" => return Ok(Pattern::None),
@@ -84,11 +86,11 @@ fn exception(text: &str) -> Option<(&str, &str)> {
     let rest = text.strip_prefix("^(?!")?;
     let (end, _) = outer_letters(rest).find(|(_, letter)| *letter == ')')?;
     let (not, then) = (&rest[..end], &rest[end + 1..]);
-    // An alternative would not be tied to the beginning.
+    // A top-level alternative would escape the `^` anchor.
     outer_letters(then).all(|(_, letter)| letter != '|').then_some((not, then))
 }
 
-/// Letters that stand in no group and no class, and are not escaped.
+/// Unescaped characters outside all groups and character classes.
 fn outer_letters(text: &str) -> impl Iterator<Item = (usize, char)> {
     let (mut depth, mut is_escaped, mut in_class) = (0u32, false, false);
     text.char_indices().filter(move |(_, letter)| {

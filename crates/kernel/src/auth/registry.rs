@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The machine beside the meta shard that decides changes of who may do what.
+//! The coordinator on the meta shard that changes namespaces, users and grants.
 //!
-//! Owns: the rules of such changes, their asks and answers as bytes. Must not know: how a change is asked for (the node's pages and commands), how a credential is made
-//! or checked.
+//! Owns: validation of these changes, and the encoding of requests and replies.
+//! Must not know: the HTTP API or CLI that requests a change, or how credentials are created and checked.
 //!
-//! An ask is a list of facts as they are to be, or that they are to be gone, and of those that must be as the asker has seen them. All are decided or none, in one
-//! frame. The answer says for each whether there was one before.
-//! A namespace gets its number here, and no number twice; the first one called `/` is the one of clients that name none.
-//! With a namespace or a user go its grants. Bounds: `FACTS_MAX` facts, `FACT_BYTES_MAX` each.
+//! A request lists facts to put or remove, plus preconditions: facts that must still equal what the caller saw. All
+//! changes commit in one frame, or none does. The reply says for each change whether the fact existed before.
+//!
+//! The registry assigns namespace ids and never reuses them. The namespace `/` serves clients that name no namespace.
+//! Removing a namespace or a user also removes its grants.
+//!
+//! Bounds: `FACTS_MAX` facts of `FACT_BYTES_MAX` each.
 
 use super::access::{self, Access};
 use super::facts::{Fact, FactKey, Grant};
@@ -20,29 +23,29 @@ use model::{NamespaceId, Now, ShardId, Ticket, varint};
 use std::sync::Arc;
 
 pub use crate::auth::ACCESS;
-/// The namespace of clients that name none.
+/// The namespace of clients that specify no namespace.
 pub const DEFAULT_NAMESPACE: &str = "/";
 
 const FACTS_MAX: usize = 1_000_000;
 const FACT_BYTES_MAX: usize = 64 * 1024;
 const NAME_BYTES_MAX: usize = 255;
 
-/// One fact as it is to be. `None`: gone.
+/// The new value of one fact. `None` removes the fact.
 pub type Change = (FactKey, Option<Fact>);
 
-/// What came of a change.
+/// The result of one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// There was nothing before.
+    /// The fact did not exist before.
     Made,
-    /// There was something before.
+    /// The fact existed before.
     Replaced,
     Removed,
-    /// It was to be removed, and was not there.
+    /// The fact to remove did not exist.
     Missing,
 }
 
-/// See the module.
+/// The coordinator that owns the access tables.
 #[derive(Clone, Debug)]
 pub struct Registry {
     access: Arc<Access>,
@@ -50,7 +53,7 @@ pub struct Registry {
     shard_count: u32,
 }
 
-/// The ask for these changes, if what was `seen` is still so.
+/// Encodes a request that applies `changes` if every fact in `seen` is unchanged.
 pub fn ask(seen: &[Change], changes: &[Change]) -> Bytes {
     let mut out = Vec::new();
     put_changes(&mut out, seen);
@@ -69,10 +72,10 @@ fn put_changes(out: &mut Vec<u8>, changes: &[Change]) {
     }
 }
 
-/// Reads the answer to an ask.
+/// Decodes the registry's reply.
 ///
 /// # Errors
-/// Why nothing was changed, for people.
+/// A human-readable reason why nothing was changed.
 pub fn read_answer(answer: &[u8]) -> Result<Vec<Changed>, String> {
     let mut fields = Fields::of(answer);
     if fields.u8() != 0 {
@@ -121,7 +124,7 @@ impl Registry {
         Registry { access: Arc::default(), facts: 0, shard_count: shard_count.max(1) }
     }
 
-    /// Decides a list of changes, each as if those before it were done.
+    /// Decides changes in order; each change sees the effects of the earlier ones.
     fn decide(&self, changes: Vec<Change>) -> Result<(Vec<Note>, Vec<Changed>), String> {
         let mut after = self.clone();
         let (mut notes, mut outcomes) = (Vec::new(), Vec::new());
@@ -161,7 +164,7 @@ impl Registry {
         }
     }
 
-    /// Writes a fact down, and acts as if that were done.
+    /// Applies a change to this working copy and returns its note.
     fn note_of(&mut self, key: FactKey, fact: Option<Fact>) -> Note {
         let note = Note { key: key.encode(), value: fact.as_ref().map(Fact::encode) };
         self.take(key, fact);
@@ -173,7 +176,7 @@ impl Registry {
         Arc::make_mut(&mut self.access).apply(key, fact);
     }
 
-    /// The fact as it will be kept.
+    /// Validates a fact and returns its normalized form.
     fn checked(&self, key: &FactKey, before: Option<&Fact>, mut fact: Fact) -> Result<Fact, String> {
         match (key, &mut fact) {
             (FactKey::Namespace(name), Fact::Namespace(namespace)) => {
@@ -216,7 +219,7 @@ impl Registry {
         }
     }
 
-    /// Grants that go with it.
+    /// The grants that must be removed together with `key`.
     fn grants_of(&self, key: &FactKey) -> Vec<FactKey> {
         let namespace = match key {
             FactKey::Namespace(name) => self.access.namespace(name).map(|namespace| namespace.id),

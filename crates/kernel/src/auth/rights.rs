@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a user may do in one namespace.
+//! A user's rights in one namespace.
 //!
-//! Owns: rules and how they are weighed. Must not know: who the user is, where its rules come from.
+//! Owns: rules and their precedence.
+//! Must not know: who the user is, or where the rules come from.
 //!
-//! A rule allows or denies some actions on the objects of some kinds whose names match. One that denies weighs more than all that allow, and what no rule
-//! speaks of is denied: as Kafka's access control lists have it. RabbitMQ's three patterns are three rules that allow. Whoever may do something to an object may
-//! look at it.
+//! A rule allows or denies actions on objects with a matching kind and name. As in Kafka ACLs, deny overrides allow,
+//! and the default is deny. RabbitMQ's three permission patterns become three allow rules. Any allowed action on an
+//! object implies `Describe`.
 //!
-//! Keys are apart, as RabbitMQ's topic permissions are: they take something away. A topic whose keys no rule speaks of is open in all of them.
+//! Key rules only restrict, like RabbitMQ's topic permissions. A topic without a key rule permits every key.
 
 use super::{Action, Pattern, Resource, Verdict};
 use std::sync::Arc;
@@ -51,7 +52,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Does it say something about this?
+    /// True if the rule applies to this resource and action.
     fn speaks_of(&self, resource: Resource<'_>, action: Action) -> bool {
         let name = match (self.kinds, resource) {
             (Kinds::Topics | Kinds::TopicsAndQueues, Resource::Topic { name, .. })
@@ -59,13 +60,13 @@ impl Rule {
             (Kinds::Node, Resource::Node) => "",
             _ => return false,
         };
-        // Who is denied something may still look.
+        // Allowing an action implies `Describe`, but denying an action does not deny `Describe`.
         let may_look = action == Action::Describe && self.verdict == Verdict::Allow;
         (may_look || self.actions.has(action)) && self.which.matches(name.as_bytes())
     }
 }
 
-/// Which keys of a topic may be written to and read from.
+/// The routing keys that a user may write and read in one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRule {
     pub topic: Arc<str>,
@@ -73,23 +74,23 @@ pub struct KeyRule {
     pub read: Pattern,
 }
 
-/// See the module.
+/// All rules of one user in one namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
     pub rules: Vec<Rule>,
     pub keys: Vec<KeyRule>,
-    /// The rules match the topic without a name as if the topic had this name.
+    /// The name under which the rules match the default (unnamed) topic.
     pub nameless_topic: Arc<str>,
 }
 
 impl Rights {
-    /// Everything is allowed.
+    /// Rights that allow everything.
     pub fn all() -> Rights {
         let rule = |kinds| Rule { kinds, which: Pattern::Any, actions: Actions::ALL, verdict: Verdict::Allow };
         Rights { rules: vec![rule(Kinds::TopicsAndQueues), rule(Kinds::Node)], ..Rights::default() }
     }
 
-    /// The namespace has been looked at already.
+    /// The caller has already checked the namespace.
     pub(super) fn decide(&self, resource: Resource<'_>, action: Action) -> Verdict {
         if let Resource::Key { topic, key, .. } = resource {
             return self.decide_key(topic, key, action);

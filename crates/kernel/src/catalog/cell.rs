@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The cell catalog: a namespace's topics, made and removed in one place.
+//! The cell catalog: the one place where a namespace's topics are created and deleted.
 //!
-//! Owns: the rules of names and settings, the placement of new partitions, the decided topics. Must not know: records, offsets,
-//! when a topic becomes visible (`shard/peers.rs`).
+//! Owns: validation of names and settings, placement of new partitions, and the decided topics.
+//! Must not know: records, offsets, or when a topic becomes visible (`shard/peers.rs`).
 
 use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::catalog::{Catalog, Placement, Topic};
@@ -13,17 +13,17 @@ use model::{Lsn, PartitionId, ShardId, TopicId};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Most bytes of settings kept for a topic's head.
+/// Maximum size of the settings that a head stores with a topic.
 const STORED_BYTES_MAX: usize = 64 * 1024;
-/// Most partitions of all topics of a cell together. Beyond, declaring is refused until some are deleted.
+/// Maximum number of partitions in a cell. At the limit, declares fail until topics are deleted.
 const PARTITIONS_MAX: u64 = 4_000_000;
 
-/// The topics that are decided, durable or not.
+/// All decided topics, whether durable yet or not.
 #[derive(Debug)]
 pub struct Topics {
     pub catalog: Catalog,
     partitions: u64,
-    /// The last frame that changed them.
+    /// The last frame that changed a topic.
     pub last_lsn: Lsn,
 }
 
@@ -94,7 +94,7 @@ pub fn decide_declare(
     })
 }
 
-/// New partitions, round robin over the shards; written down, so that it is only a rule for new ones.
+/// Places new partitions round robin over the shards. Placements are stored, so the rule affects only new partitions.
 fn placements(partition_next: u64, count: u32, shards: Range<u32>) -> impl Iterator<Item = Placement> {
     (0..u64::from(count)).map(move |number| {
         let partition = PartitionId(partition_next + number);
@@ -137,7 +137,7 @@ pub fn decide_alter(
     Ok(Arc::new(Topic { partitions, settings: alter.settings.clone(), ..Topic::clone(topic) }))
 }
 
-/// Decides a delete: the topic to be removed.
+/// Validates a delete and returns the topic to remove.
 pub fn decide_delete(topics: &Topics, ctx: &Ctx, id: TopicId) -> Result<Arc<Topic>, DeleteError> {
     let topic = topics.get(id).ok_or(DeleteError::NotFound)?;
     let resource = Resource::Topic { namespace: topic.namespace, name: &topic.name };

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The meta catalog, in shard 0: what is the whole system's. So far the producer ids.
+//! The meta catalog in shard 0 holds system-wide state: the producer ids.
 //!
-//! Owns: handing out producer ids, each once for ever. Must not know: what producers do.
+//! Owns: allocation of producer ids, which are never reused.
+//! Must not know: what producers do.
 //!
-//! Ids are leased in blocks: a record says up to where, and only then are they handed out, from memory. What a restart leaves of a
-//! block is never used.
+//! The shard leases ids in blocks. It logs the end of a block first and then allocates from memory. A restart discards
+//! the rest of the block.
 
 /// Ids in one block.
 pub const PRODUCER_IDS_LEASED: u64 = 1_000;
 
-/// The block being handed out.
+/// The current block of producer ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIds {
     next: u64,
@@ -17,12 +18,12 @@ pub struct ProducerIds {
 }
 
 impl ProducerIds {
-    /// After a restart: nothing is left of the last block.
+    /// The state after a restart: the last leased block counts as used up.
     pub fn after(leased: u64) -> ProducerIds {
         ProducerIds { next: leased, end: leased }
     }
 
-    /// The next id, while there is one.
+    /// The next id, or `None` if the block is used up.
     pub fn take(&mut self) -> Option<u64> {
         (self.next < self.end).then(|| {
             self.next += 1;
@@ -30,7 +31,7 @@ impl ProducerIds {
         })
     }
 
-    /// A lease up to `end` was decided.
+    /// Extends the lease up to `end`.
     pub fn leased(&mut self, end: u64) {
         self.end = end;
     }

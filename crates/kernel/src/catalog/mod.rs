@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Catalogs: which topics exist and where their partitions are.
+//! Catalogs record which topics exist and where their partitions live.
 //!
-//! Owns: the *cell catalog* (a namespace's topics, in the namespace's home shard) and, in shard 0, the *meta catalog*
-//! (`meta.rs`: what is the whole system's). Must not know: records, offsets.
+//! Owns: the *cell catalog* (a namespace's topics, in its home shard) and the *meta catalog* (system-wide state, in
+//! shard 0).
+//! Must not know: records, offsets.
 //!
-//! The catalog is a persistent map: the shard changes its own, and hands out a clone (O(1)) whenever a change has become durable.
-//! Heads resolve names against that clone, so a name is never visible before it is durable, and no lock is shared.
+//! The catalog is a persistent map. The shard changes its own copy and publishes an O(1) clone once a change is
+//! durable. Heads resolve names against that clone, so they share no lock and never see a name before it is durable.
 
 pub mod cell;
 pub mod meta;
@@ -17,7 +18,7 @@ use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Which topics a catalog has: equal only of catalogs that have the same.
+/// A catalog version. Catalogs with equal editions have the same topics.
 #[derive(Clone, Debug, Default)]
 pub struct Edition(Arc<()>);
 
@@ -27,7 +28,7 @@ impl PartialEq for Edition {
     }
 }
 
-/// See the module.
+/// A snapshot of topics, partition placements and permissions.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     edition: Edition,
@@ -35,13 +36,13 @@ pub struct Catalog {
     shard: ShardId,
     by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<Topic>>,
     by_id: HashTrieMapSync<TopicId, Arc<Topic>>,
-    /// One topic of those whose names differ in dots and underscores only, by the name with dots alone; for names that have any.
+    /// Detects names that differ only in dots and underscores. The key is the name with dots for underscores.
     alike: RedBlackTreeMapSync<(NamespaceId, Arc<str>), TopicId>,
     /// The catalogs of the other cells. Only [`Catalog::merged`] fills this map.
     other_cells: RedBlackTreeMapSync<ShardId, Arc<Catalog>>,
     /// The epoch of each shard, by number.
     shard_epochs: Arc<[ShardEpoch]>,
-    /// Who there is, and what each may do.
+    /// Namespaces, users and permissions.
     pub access: Arc<Access>,
 }
 
@@ -55,22 +56,23 @@ pub struct Topic {
     pub settings: TopicSettings,
 }
 
-/// Where a partition is: an explicit row, never a hash, so that it can move.
+/// A partition's location. Placement is stored, never hashed, so that a partition can move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placement {
     pub partition: PartitionId,
     pub shard: ShardId,
-    /// `leader epoch = epoch_base + shard epoch`; a move sets it so that the leader epoch grows.
+    /// `leader epoch = epoch_base + shard epoch`. Moving a partition sets the base so that the leader epoch grows.
     pub epoch_base: i32,
 }
 
 impl Topic {
-    /// All its partitions are where the namespace's queues are.
+    /// True if every partition is on the same shard as the namespace's queues.
     pub(crate) fn is_beside_queues(&self, cell: ShardId) -> bool {
         self.partitions.iter().all(|placement| placement.shard == cell)
     }
 
-    /// Its first partition, by which routes know it, if the topic that routes and has its name is one with it.
+    /// The first partition, which identifies this topic in routes. `None` if the topic cannot join the routed topic of
+    /// its name.
     pub(crate) fn routed_log(&self, cell: ShardId) -> Option<PartitionId> {
         let first = self.partitions.first().filter(|_| !self.settings.is_queue && self.is_beside_queues(cell));
         first.map(|placement| placement.partition)
@@ -78,7 +80,7 @@ impl Topic {
 }
 
 impl Catalog {
-    /// An empty catalog of a system whose shards are in these epochs.
+    /// An empty catalog with the given shard epochs.
     pub fn new(shard_epochs: Arc<[ShardEpoch]>) -> Catalog {
         Catalog { shard_epochs, ..Catalog::default() }
     }
@@ -110,31 +112,31 @@ impl Catalog {
         self.other_cells.get(&self.cell(namespace)).map_or(self, |part| part)
     }
 
-    /// The topic of that name, if the asker may know of it.
+    /// Looks up a topic by name, if the caller may describe it.
     pub fn by_name(&self, ctx: &Ctx, name: &str) -> Option<&Arc<Topic>> {
         let topic = self.part(ctx.namespace).by_name.get(&(ctx.namespace, Arc::from(name)))?;
         describable(ctx, topic).then_some(topic)
     }
 
-    /// The topic of that id, if the asker may know of it.
+    /// Looks up a topic by id, if the caller may describe it.
     pub fn by_id(&self, ctx: &Ctx, id: TopicId) -> Option<&Arc<Topic>> {
         let topic = self.part(ctx.namespace).by_id.get(&id)?;
         describable(ctx, topic).then_some(topic)
     }
 
-    /// A topic whose name differs from this one in dots and underscores only, if the asker may know of it.
+    /// Finds a topic whose name differs from `name` only in dots and underscores, if the caller may describe it.
     pub fn alike(&self, ctx: &Ctx, name: &str) -> Option<&Arc<Topic>> {
         let alike = self.part(ctx.namespace).alike.get(&(ctx.namespace, with_dots(name)?))?;
         self.by_id(ctx, *alike).filter(|topic| &*topic.name != name)
     }
 
-    /// All topics that the asker may know of, by name.
+    /// All topics that the caller may describe, sorted by name.
     pub fn topics<'a>(&'a self, ctx: &'a Ctx) -> impl Iterator<Item = &'a Arc<Topic>> {
         // No name is empty.
         self.topics_after(ctx, "")
     }
 
-    /// The same, of those whose name comes behind this one.
+    /// Like `topics`, but starts after `name`.
     pub fn topics_after<'a>(&'a self, ctx: &'a Ctx, name: &str) -> impl Iterator<Item = &'a Arc<Topic>> {
         let behind = Bound::Excluded((ctx.namespace, Arc::from(name)));
         self.part(ctx.namespace)
@@ -145,12 +147,12 @@ impl Catalog {
             .filter(|topic| describable(ctx, topic))
     }
 
-    /// Another one after every change of a topic or an epoch.
+    /// The catalog's version, which changes with every change of a topic or an epoch.
     pub fn edition(&self) -> &Edition {
         &self.edition
     }
 
-    /// How many topics there are, in all namespaces.
+    /// Number of topics in all namespaces.
     pub fn topic_count(&self) -> usize {
         self.by_name.size() + self.other_cells.values().map(|part| part.topic_count()).sum::<usize>()
     }
@@ -162,7 +164,6 @@ impl Catalog {
         self.access.cells().get(namespace).unwrap_or(ShardId::META)
     }
 
-    /// How many shards there are.
     pub fn shard_count(&self) -> u32 {
         self.shard_epochs.len() as u32
     }
@@ -173,12 +174,12 @@ impl Catalog {
         LeaderEpoch(placement.epoch_base.saturating_add(shard_epoch.0 as i32))
     }
 
-    /// The topic of that id, for the kernel itself.
+    /// Looks up a topic by id without a permission check.
     pub(crate) fn get(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.by_id.get(&id)
     }
 
-    /// The topic of that name, for the kernel itself.
+    /// Looks up a topic by name without a permission check.
     pub(crate) fn named(&self, namespace: NamespaceId, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(&(namespace, Arc::from(name)))
     }
@@ -188,13 +189,13 @@ impl Catalog {
         self.named(namespace, name)?.routed_log(self.shard)
     }
 
-    /// The same catalog of a system whose shards are in these epochs.
+    /// Replaces the shard epochs and starts a new edition.
     pub(crate) fn set_shard_epochs(&mut self, shard_epochs: Arc<[ShardEpoch]>) {
         self.shard_epochs = shard_epochs;
         self.edition = Edition::default();
     }
 
-    /// The catalog with one topic more, as if it had been declared: for tests of heads, which see catalogs and make none.
+    /// Adds a topic without declaring it, for tests of heads.
     pub fn with(mut self, topic: Arc<Topic>) -> Catalog {
         self.insert(topic);
         self
@@ -223,13 +224,13 @@ impl Catalog {
         Some(topic)
     }
 
-    /// All topics of all namespaces, by namespace and name. For the kernel itself.
+    /// All topics, sorted by namespace and name, without a permission check.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.by_name.values()
     }
 }
 
-/// The name with dots for underscores; `None`: it has neither.
+/// Replaces underscores with dots. `None` if the name contains neither.
 fn with_dots(name: &str) -> Option<Arc<str>> {
     name.contains(['.', '_']).then(|| name.replace('_', ".").into())
 }

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Bytes on media, drawn at the head of each file, one folder a version. Fixtures in `testdata/` are never edited.
+//! On-disk formats, one folder per version. Each file starts with its layout. Fixtures in `testdata/` are never edited.
 //!
-//! Owns: layouts, their encoders and decoders. Must not know: where the bytes come from or what they are for.
-//! Decoders are total: any bytes at all give a value or a [`FormatError`], and nothing is allocated on an announced length.
+//! Owns: layouts, encoders and decoders.
+//! Must not know: where the bytes come from or what they are for.
+//!
+//! Decoders never panic: any input gives a value or a [`FormatError`]. They never allocate based on an announced
+//! length.
 
 pub mod v1;
 
@@ -10,17 +13,17 @@ use crate::error::OpenError;
 use model::Corrupt;
 use std::fmt;
 
-/// Why bytes at rest were not understood. The reader adds the name of the file.
+/// The reason why stored bytes could not be decoded. The caller adds the file name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FormatError {
-    /// They are not what was written: where in the file, and what was expected and found.
+    /// The bytes are damaged at this position in the file.
     Damaged { at: u64, why: String },
-    /// Written by a newer version: what this one does not know.
+    /// A newer version wrote the bytes, using this unknown feature.
     Newer { feature: String },
 }
 
 impl FormatError {
-    /// The reason not to open, with the file's name.
+    /// Converts to an open error that names the file.
     pub fn named(self, name: impl fmt::Display) -> OpenError {
         let name = name.to_string();
         match self {

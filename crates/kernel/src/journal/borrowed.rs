@@ -70,7 +70,7 @@ impl Journal {
         self.state.topics.catalog.set_shard_epochs(epochs);
     }
 
-    /// Folds changes, and logs those that survive, in one frame. The last frame that changed what routes.
+    /// Applies changes and logs the durable ones in one frame. Returns the last frame that changed routing.
     pub(crate) fn change_routes(&mut self, changes: Vec<RouteChange>) -> Lsn {
         let is_logged = |change: &RouteChange| self.state.routes.is_logged(change);
         let (logged, volatile): (Vec<_>, Vec<_>) = changes.into_iter().partition(is_logged);
@@ -81,8 +81,8 @@ impl Journal {
         self.state.routes.last_lsn
     }
 
-    /// A queue goes, of which nothing is logged, or these records; or a topic with partitions, whose first is `id`: its bindings, and the topics that
-    /// go with their last one.
+    /// Removes the bindings to a deleted queue or partitioned topic, and cascades auto-deletes. Logs `records`, which
+    /// are empty for a volatile queue, in the same frame.
     pub(crate) fn unbind_queue(&mut self, id: PartitionId, records: Vec<Record>) -> Lsn {
         let along = self.state.routes.goes_along(Destination::Queue(id));
         let along: Vec<RouteChange> = along.into_iter().map(RouteChange::Delete).collect();

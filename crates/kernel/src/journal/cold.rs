@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads and searches that a medium must answer first.
+//! Cold reads: reads and searches that need data from a medium.
 //!
-//! Owns: the blob operations under way and what each is for. Must not know: how blobs are kept.
-//! Bounds: `FETCHES_MAX` fetches of `FETCH_BYTES_MAX` together (or one) are under way at once, `WAITING_MAX` wait for their turn;
-//! beyond, a read is answered with the storage error, which clients try again. Read-ahead (`ahead.rs`) has a budget of its own
-//! and begins only while nobody waits and few are served: it never takes the turn of one that was asked for.
+//! Owns: the in-flight blob operations and their purposes.
+//! Must not know: how blobs are stored.
+//!
+//! Bounds: at most `FETCHES_MAX` fetches totalling `FETCH_BYTES_MAX` are in flight, though one fetch is always allowed.
+//! Up to `WAITING_MAX` more are queued; further reads get the retriable storage error. Read-ahead (`read_ahead.rs`) has
+//! its own budget and starts only under light load, so it never delays a requested read.
 
 use crate::command::Read;
 use crate::effect::Effect;
@@ -25,16 +27,16 @@ use model::batch::Header;
 use model::{Corrupt, HolderId, Now, Offset, PartitionId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Fetches under way at once.
+/// Maximum fetches in flight.
 const FETCHES_MAX: usize = 64;
-/// And what they may bring.
+/// Maximum bytes in flight.
 const FETCH_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Reads ahead begin while fewer than so many of either kind are under way: twice what one consumer of eight partitions asks for.
+/// Prefetches start only while fewer reads than this are in flight: twice what one consumer of eight partitions needs.
 const AHEAD_UNDER_WAY_MAX: usize = 16;
-/// Fetches that wait.
+/// Maximum queued fetches.
 const WAITING_MAX: usize = 100_000;
 
-/// What a fetch is for.
+/// The purpose of a fetch.
 #[derive(Debug)]
 pub(super) enum Ask {
     Read(Read),
@@ -42,17 +44,17 @@ pub(super) enum Ask {
         time: Time,
         from: Offset,
     },
-    /// For a queue, whose ledger waits for this record.
+    /// A queue's ledger waits for the record at `key`.
     Queue {
         key: u64,
     },
 }
 
-/// Records of a volatile queue that rest in a file of their own.
+/// A scratch file that holds records of a volatile queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Away {
     pub queue: PartitionId,
-    /// The file's.
+    /// The file's number.
     pub number: u64,
     pub bytes: u32,
     pub from: u64,
@@ -88,45 +90,45 @@ pub(crate) enum QueueRead {
     Overloaded,
 }
 
-/// Who asks for a queue.
+/// Placeholder holder for fetches on behalf of a queue.
 const NOBODY: HolderId = HolderId(u64::MAX);
 
-/// Blocks to be fetched, and for whom.
+/// A block range to fetch, and its requester.
 #[derive(Debug)]
 pub(crate) struct Fetch {
     holder: HolderId,
     ticket: Ticket,
     range: BlockRange,
     ask: Ask,
-    /// The reader went on where one had stopped: what comes next is read ahead.
+    /// The read is sequential, so the following blocks are prefetched.
     goes_on: bool,
-    /// It is answered by what was read ahead, which is so large.
+    /// Size of the prefetch that serves this read, or 0.
     ahead_bytes: u64,
 }
 
 impl Fetch {
-    /// The search that it is for.
+    /// The search that this fetch serves.
     fn search(&self) -> Search {
         Search { holder: self.holder, ticket: self.ticket, partition: self.range.partition }
     }
 }
 
-/// Why a blob operation was started.
+/// The purpose of a blob operation.
 #[derive(Debug)]
 pub(crate) enum BlobUse {
     Fetch(Fetch),
-    /// Blocks for the reader that is expected at `from`.
+    /// A prefetch for the reader expected at `from`.
     Ahead {
         range: BlockRange,
         from: Offset,
     },
     /// The spill's segment or checkpoint.
     SpillPut,
-    /// Something that nobody needs any more; these slots of the log go back with it.
+    /// Deletes an obsolete blob, then returns these slots to the WAL.
     Delete {
         slots: Vec<u32>,
     },
-    /// A piece of a segment that is merged into another one.
+    /// Reads a source segment of a merge.
     MergeRead {
         segment: u64,
     },
@@ -134,21 +136,21 @@ pub(crate) enum BlobUse {
     CompactRead {
         range: BlockRange,
     },
-    /// A piece of what either makes.
+    /// Writes part of a merge's or compaction's output.
     MergePut,
-    /// Records of a volatile queue, on their way out.
+    /// Writes records of a volatile queue to a scratch file.
     ScratchPut {
         number: u64,
     },
-    /// And back.
+    /// Reads a scratch file.
     ScratchGet(Away),
-    /// Room to set aside.
+    /// Allocates the disk reserve.
     Reserve,
-    /// That it may be used.
+    /// Releases the disk reserve for use.
     UseReserve,
 }
 
-/// See the module.
+/// The in-flight and queued blob operations of a shard.
 #[derive(Debug)]
 pub(crate) struct Cold {
     next_tag: u64,
@@ -158,7 +160,7 @@ pub(crate) struct Cold {
     aheads: usize,
     waiting: VecDeque<Fetch>,
     pub(super) ahead: Ahead,
-    /// A timer for the first that nobody comes for is set.
+    /// The read-ahead expiry timer is armed.
     timer_set: bool,
 }
 
@@ -186,7 +188,7 @@ impl Cold {
         self.fetch_bytes += u64::from(range.bytes());
     }
 
-    /// Takes a read ahead out that will bring what a reader asks for.
+    /// Claims an in-flight prefetch if it covers the first wanted block.
     fn take_ahead(&mut self, operation: u64, wanted: &BlockRange) -> Option<BlockRange> {
         match self.under_way.remove(&operation)? {
             BlobUse::Ahead { range, .. } if range.from_first_of(wanted).is_some() => {
@@ -205,7 +207,7 @@ impl Cold {
         self.fetch_bytes -= u64::from(range.bytes());
     }
 
-    /// The holder is gone: what it waits for sets no watch any more.
+    /// Drops a disconnected holder's queued fetches, and keeps its in-flight reads from setting watches.
     pub(super) fn forget(&mut self, holder: HolderId) {
         self.waiting.retain(|fetch| fetch.holder != holder);
         for what in self.under_way.values_mut() {
@@ -217,12 +219,12 @@ impl Cold {
         }
     }
 
-    /// Other segments hold the partition's records now.
+    /// Drops a partition's prefetched blocks after its records moved to other segments.
     pub(crate) fn forget_held(&mut self, partition: PartitionId) {
         self.ahead.forget_held(partition);
     }
 
-    /// Merges, reads ahead and the reserve do not count: what they have begun can be given up at any time.
+    /// Ignores merges, prefetches, scratch writes and the reserve, which can be abandoned at any time.
     pub(super) fn is_idle(&self) -> bool {
         let may_be_left = |what: &BlobUse| {
             use BlobUse::{Ahead, CompactRead, MergePut, MergeRead, Reserve, ScratchPut, UseReserve};
@@ -232,7 +234,7 @@ impl Cold {
         self.under_way.values().all(may_be_left) && self.waiting.is_empty()
     }
 
-    /// Somebody waits for blocks of this segment.
+    /// True if a read of this segment is queued or in flight.
     pub(crate) fn reads(&self, segment: u64) -> bool {
         let under_way = self.under_way.values().any(|what| match what {
             BlobUse::Fetch(fetch) => fetch.range.segment == segment,
@@ -251,7 +253,7 @@ impl Journal {
         self.effects.push_back(Effect::Blob(BlobTag(tag), op));
     }
 
-    /// A read of stored records: out of what was read ahead, or from the medium.
+    /// Serves a cold read from prefetched blocks or from the medium.
     pub(super) fn read_blocks(&mut self, now: Now, holder: HolderId, ticket: Ticket, range: BlockRange, read: Read) {
         let expected = self.cold.ahead.take((read.partition, read.from));
         let goes_on = expected.is_some();
@@ -335,7 +337,7 @@ impl Journal {
         self.effects.push_back(Effect::Blocks(BlobTag(tag), read));
     }
 
-    /// Reads what a reader that goes on will ask for at `from`, if there is room for it.
+    /// Prefetches the blocks at `from` if load and budget allow.
     fn read_ahead(&mut self, now: Now, id: PartitionId, from: Offset) {
         let Some(partition) = self.state.partitions.get(id).filter(|partition| from < partition.tail_start()) else {
             return;
@@ -372,13 +374,13 @@ impl Journal {
         self.set_ahead_timer();
     }
 
-    /// Blocks came that nobody had asked for when they were asked for.
+    /// Buffers a finished prefetch that no reader has claimed yet.
     fn ahead_done(&mut self, now: Now, operation: u64, range: BlockRange, from: Offset, checked: Checked) {
         let place = (range.partition, from);
         if !self.cold.ahead.waits_for(place, operation) {
             return;
         }
-        // Damage behind what is good is found again when it is asked for; and so is what begins with damage.
+        // Errors need no report here: the real read hits them again.
         let expected = if checked.pieces.is_empty() {
             Expected::Stopped
         } else {
@@ -392,12 +394,12 @@ impl Journal {
     pub(crate) fn blob_done(&mut self, now: Now, tag: BlobTag, done: BlobDone) -> Option<QueueIo> {
         let what = self.cold.under_way.remove(&tag.0)?;
         if self.failed {
-            // What the log did not keep must not be trimmed from it.
+            // After a WAL failure, no completion may lead to a WAL trim.
             return None;
         }
         match (what, done) {
             (BlobUse::SpillPut, BlobDone::Put(outcome)) => self.spill_put_done(now, outcome),
-            // What could not be removed is removed at the next start.
+            // The next start cleans up after a failed delete.
             (BlobUse::Delete { slots }, BlobDone::Deleted(outcome)) => self.deleted(slots, outcome.is_ok()),
             (BlobUse::MergeRead { segment }, BlobDone::Got(got)) => self.merge_read_done(segment, got),
             (BlobUse::CompactRead { range }, BlobDone::Got(got)) => self.compaction_read_done(range, got),
@@ -450,7 +452,7 @@ impl Journal {
             return self.reply_after(self.state.placement_lsn, fetch.holder, fetch.ticket, reply);
         };
         let (start, high) = (found.visible_start, found.high);
-        // A segment goes away when all of it was trimmed: then that is the answer.
+        // A fully trimmed segment is deleted, so report the trim instead of the missing file.
         if checked.pieces.is_empty() && fetch.range.end <= start {
             return match fetch.ask {
                 Ask::Read(_) => self.answer_fetch_error(&fetch, ReadError::OutOfRange { start, high }),
@@ -458,7 +460,7 @@ impl Journal {
                 Ask::Queue { .. } => {}
             };
         }
-        // Damage, or a medium that fails, ends the answer before it, and is the answer only where it begins.
+        // An error truncates the reply. It is reported only if no valid batch precedes it.
         match fetch.ask {
             Ask::Read(ref read) => match read::trim_to(&checked.pieces, read.from, read.bytes_max as usize) {
                 Err(corrupt) => self.answer_corrupt(&fetch, corrupt),
@@ -490,7 +492,7 @@ impl Journal {
         }
     }
 
-    /// A reader has been given records up to `next`: what is left of what was read ahead is kept for it, or the next is read ahead.
+    /// Prepares for a reader's next read at `next`: keeps the rest of the prefetch, or starts a new one.
     fn goes_on_at(&mut self, now: Now, goes_on: bool, next: Offset, held: Held) {
         let place = (held.range.partition, next);
         if !goes_on {
@@ -506,7 +508,7 @@ impl Journal {
         }
     }
 
-    /// The blocks held nothing from the offset on (offsets may have gaps): the answer begins behind them.
+    /// Continues a read after blocks that held no records at or beyond its offset, because of an offset gap.
     fn read_on(&mut self, fetch: Fetch) {
         let Ask::Read(read) = fetch.ask else { return };
         let Some(partition) = self.state.partitions.get(read.partition) else { return };
@@ -519,13 +521,13 @@ impl Journal {
         self.answer_tail_read(fetch.holder, fetch.ticket, &read, reply);
     }
 
-    /// Goes on with a search by time from `from` on.
+    /// Continues a search by timestamp at `from`.
     pub(super) fn search(&mut self, search: Search, mut time: Time, from: Offset) {
         let Some(found) = self.state.partitions.get(search.partition) else {
             return self.end_search(search, Err(LocateError::NotFound));
         };
         let start = found.visible_start;
-        // The largest time may stand anywhere: that search goes from piece to piece.
+        // The largest timestamp can be anywhere, so that search always considers the whole partition.
         let from = if matches!(time, Time::Largest { .. }) { start } else { from.max(start) };
         match locate::step(found, &self.tail, &self.segments, &mut time, from) {
             locate::Step::Done(found) => self.answer_search(search, found),
@@ -547,7 +549,7 @@ impl Journal {
         }
     }
 
-    /// Sends the answer of the tail.
+    /// Sends the reply to a tail read.
     pub(super) fn answer_tail_read(&mut self, holder: HolderId, ticket: Ticket, read: &Read, reply: ReadReply) {
         // A slice of the tail is one batch.
         let last = reply.pieces.last().and_then(|piece| Header::read(piece));
@@ -555,7 +557,7 @@ impl Journal {
         self.answer_read(holder, ticket, read, reply, next);
     }
 
-    /// Sends a read's answer, which ends at `next`, and sets its watch if that is the end.
+    /// Sends a read reply that ends at `next`, and sets the watch if the reader has caught up.
     fn answer_read(&mut self, holder: HolderId, ticket: Ticket, read: &Read, reply: ReadReply, next: Offset) {
         assert!(
             reply.pieces.is_empty() || next <= reply.high || any_planted(),

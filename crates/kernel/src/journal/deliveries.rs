@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Records on their way to one holder.
+//! Deliveries that wait for durability, grouped by holder.
 //!
-//! Owns: what a delivery waits for, and its bytes. Must not know: why it was decided.
+//! Owns: the frame that a delivery waits for, and the delivery's bytes.
+//! Must not know: why the delivery was decided.
 //!
-//! A record that came a moment ago stands in the open frame, whose bytes can be shared only when it is closed. Such a delivery is told then where
-//! its bytes are; it could not leave before anyhow.
+//! A just-published record is in the open frame, whose bytes can be shared only after it closes. Its delivery gets the
+//! bytes at that point, which is always before it may leave.
 
 use crate::effect::Effect;
 use crate::journal::Journal;
@@ -16,16 +17,16 @@ use bytes::Bytes;
 use model::{HolderId, Lsn, Ticket};
 use std::ops::Range;
 
-/// See the module.
+/// A group of deliveries to one holder that wait for the same frame.
 #[derive(Debug)]
 pub(super) struct PendingDelivery {
     holder: HolderId,
-    /// It answers a take: how many are still ready.
+    /// For a take: its ticket and the number of records still ready.
     take: Option<(Ticket, u64)>,
     deliveries: Vec<Delivery>,
-    /// Deliveries whose bytes stand in the open frame, and where.
+    /// Index and byte range of each delivery whose record is in the open frame.
     open: Vec<(usize, Range<usize>)>,
-    /// Deliveries whose records have a slip.
+    /// Indexes of the deliveries whose records carry metadata.
     with_meta: Vec<usize>,
     lsn: Lsn,
 }
@@ -75,7 +76,7 @@ impl PendingDelivery {
         }
     }
 
-    /// The open frame is closed.
+    /// Resolves the byte ranges once the open frame has closed.
     pub(super) fn closed(&mut self, body: &Bytes) {
         for (at, range) in std::mem::take(&mut self.open) {
             self.deliveries[at].record = body.slice(range);
@@ -83,11 +84,11 @@ impl PendingDelivery {
     }
 }
 
-/// Parcels that are being filled, and the frame that each waits for. Few: they are looked for from the end.
+/// The groups being filled, each with its frame. There are few, so lookup scans from the end.
 #[derive(Debug, Default)]
 pub(super) struct PendingDeliveries(Vec<(Lsn, PendingDelivery)>);
 
-/// Beyond, a holder's deliveries of one drain may leave in more than one parcel.
+/// Scan limit of that lookup. Beyond it, one drain may send a holder several groups.
 const LOOKED_AT_MAX: usize = 16;
 
 impl PendingDeliveries {
@@ -124,11 +125,11 @@ impl Deliveries {
     }
 }
 
-/// Where a record's fields are.
+/// The location of a record's fields.
 #[derive(Clone, Debug)]
 pub(crate) enum Where {
     Here(Bytes),
-    /// In the body of a frame that is still being filled.
+    /// A range in the body of the open frame.
     Open(Range<usize>),
 }
 
@@ -148,7 +149,7 @@ impl Journal {
         self.deliveries.sent_lsn
     }
 
-    /// Puts a delivery into its holder's parcel. Its record's bytes may be known only later.
+    /// Adds a delivery to its holder's group. The record's bytes may be resolved later.
     pub(crate) fn pack(&mut self, holder: HolderId, after: Lsn, delivery: Delivery, place: RecordPlace) {
         let after = if after <= self.durable_lsn() { Lsn(0) } else { after };
         self.deliveries.has_open |= self.deliveries.filling.of(holder, after).push(&self.tail, delivery, place);
@@ -168,7 +169,7 @@ impl Journal {
         self.send(after, pending_delivery);
     }
 
-    /// Everything that was packed goes out, when it is durable.
+    /// Sends each group once its frame is durable.
     pub(crate) fn send_deliveries(&mut self) {
         let PendingDeliveries(mut pending_deliveries) = std::mem::take(&mut self.deliveries.filling);
         for (after, pending_delivery) in pending_deliveries.drain(..) {

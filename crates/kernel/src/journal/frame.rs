@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The open frame: what has been decided since the last one was closed.
+//! The open frame: all outcomes decided since the last frame was closed.
 //!
-//! Owns: filling and closing frames. Must not know: why something was decided, who waits for it.
+//! Owns: filling and closing frames.
+//! Must not know: why an outcome was decided, or who waits for it.
 //!
-//! A batch is copied once, from the connection's buffer into the body; the closed body is the memory tail and what the log writes.
+//! A batch is copied once, from the connection's buffer into the body. The closed body is both the memory tail and the
+//! WAL's write buffer.
 
 use crate::effect::Effect;
 use crate::format::v1::entry::{self, Record, SharePlace};
@@ -18,21 +20,22 @@ use model::media::WalOp;
 use model::planted::{Bug, planted};
 use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId};
 
-/// A frame this long goes to the log whatever the log is doing: a flush costs the same up to about this size, and a batch that
-/// is larger than it should not share a body that must grow for it.
+/// A frame of this size is closed even while the WAL is busy. A flush costs the same up to about this size, and a
+/// larger batch should not force a shared body to grow.
 const HELD_BYTES_MAX: usize = 64 * 1024;
 
-/// What is spilled at once may be so many times what the tail may have. Beyond, the tail counts as full before it is: a segment is laid out in memory.
+/// A spill may expand to this multiple of the tail limit through fan-out. Beyond that the tail counts as full, because
+/// segments are built in memory.
 const SPREAD_MAX: u64 = 4;
 
-/// See the module.
+/// The frame that is being filled.
 #[derive(Debug, Default)]
 pub(super) struct OpenFrame {
     body: Vec<u8>,
     batches: u64,
-    /// Length of the last closed body: a guess at the next one's.
+    /// Length of the last closed body, used to size the next buffer.
     last_bytes: usize,
-    /// What is decided now stands in one frame, whose room is made.
+    /// An atomic group is being logged, so the frame must stay open.
     is_group: bool,
 }
 
@@ -56,26 +59,25 @@ impl Journal {
         self.tail.bytes() + self.frame.bytes()
     }
 
-    /// How full the tail is: of its bytes, or of what is to be spilled, where many queues share a batch, and each may have a copy in a segment.
+    /// The tail's fill level: its bytes, or its scaled spill size if fan-out makes that larger.
     pub(crate) fn tail_fill_bytes(&self) -> u64 {
         self.tail_bytes().max(self.state.spread_bytes / SPREAD_MAX)
     }
 
-    /// How full the tail is, and how many bytes more a batch of this size would take.
+    /// Returns the tail's fill level and the extra bytes that a batch of this size needs.
     pub(crate) fn frame_need(&self, batch_bytes: usize) -> (u64, u64) {
         let open = self.frame.bytes();
         let with = frame_bytes(self.frame.body.len() + entry::entry_bytes(batch_bytes));
         (self.tail_fill_bytes(), with - open)
     }
 
-    /// While the log makes an earlier frame durable, what is decided gathers in the open one: many small batches then share one
-    /// frame, hence one header and one page, where each would have had its own. The log's answer closes it, so it waits no longer
-    /// than it would have waited behind the flush under way.
+    /// True if the frame may stay open while the WAL syncs an earlier frame. Small batches then share one header and
+    /// one page. The WAL's completion closes the frame, so this adds no latency.
     pub(super) fn may_hold_frame(&self) -> bool {
         self.release.is_log_busy() && self.frame.body.len() < HELD_BYTES_MAX && !self.failed
     }
 
-    /// Closes the open frame if so many bytes more would make it longer than it should be.
+    /// Closes the open frame if `bytes` more would exceed the size target.
     fn make_room(&mut self, bytes: usize) {
         if self.frame.is_group {
             return;
@@ -108,7 +110,7 @@ impl Journal {
         self.frame.body()
     }
 
-    /// Appends a batch, which came through this head; of a queue, into this lane.
+    /// Appends a batch with its origin and, for a queue, its lane.
     pub(crate) fn log_append(
         &mut self,
         now: Now,
@@ -129,7 +131,7 @@ impl Journal {
         lsn
     }
 
-    /// Appends a batch to several queues, of which it takes the room once.
+    /// Appends a batch to several queues, storing it once.
     pub(crate) fn log_share(&mut self, now: Now, places: Vec<SharePlace>, origin: Origin, batch: &Batch) -> Lsn {
         let count = places.len() as u64;
         self.make_room(entry::entry_bytes(batch.bytes().len() + places.len() * entry::SHARE_PLACE_BYTES));
@@ -153,7 +155,7 @@ impl Journal {
         lsn
     }
 
-    /// Logs what was folded when it was decided.
+    /// Logs a record that has already been applied to the state.
     pub(crate) fn log_folded(&mut self, record: &Record) -> Lsn {
         self.make_room(entry::put_bytes(record));
         entry::put(&mut self.frame.body, record);
@@ -172,7 +174,7 @@ impl Journal {
         lsn
     }
 
-    /// Closes the open frame, if there is something in it: into the tail, and to the log.
+    /// Closes the open frame unless it is empty, adds it to the tail and sends it to the WAL.
     pub(crate) fn close_frame(&mut self) {
         if self.frame.is_empty() {
             return;
@@ -181,7 +183,7 @@ impl Journal {
         let mut body = std::mem::take(&mut self.frame.body);
         assert!(body.len() <= FRAME_BODY_BYTES_MAX, "a group of records is bounded before it is logged");
         self.frame.last_bytes = body.len();
-        // The body stays in memory until it is spilled: no more than a quarter of it may be air.
+        // The body stays in memory until it is spilled, so limit its unused capacity to a quarter.
         if body.capacity() - body.len() > body.len() / 4 + PAGE_BYTES {
             body.shrink_to_fit();
         }

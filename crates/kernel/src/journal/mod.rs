@@ -110,23 +110,24 @@ impl Journal {
         self.failed
     }
 
-    /// Is there room for something small that is decided, not published?
+    /// True if there is space for a small metadata record.
     pub(crate) fn has_room(&self) -> bool {
         !self.is_log_short && self.tail_fill_bytes() < self.config.tail_bytes_max.max(1)
     }
 
-    /// Whatever room the tail has: the log has none, or what would come would fill what comes back.
+    /// True if publishes are rejected regardless of tail space: the WAL is short of space, or the disk reserve is in
+    /// use.
     pub(crate) fn takes_no_publishes(&self) -> bool {
         self.is_log_short || self.spill.reserve.is_in_use()
     }
 
-    /// The medium has no space: for a spill, so that the tail stays full, or for the log itself, or for what is set aside.
+    /// True if the medium lacks space for a spill, the WAL or the reserve.
     pub(crate) fn is_storage_full(&self) -> bool {
         self.spill.no_space() || self.takes_no_publishes()
     }
 
-    /// Is there room for coordinators' notes and ledgers' outcomes? These small records get an extra eighth of the tail,
-    /// so that publishers cannot keep consumers from committing.
+    /// Is there room for coordinators' notes and ledgers' outcomes? These small records get an extra eighth of the
+    /// tail, so that publishers cannot keep consumers from committing.
     pub(crate) fn has_room_for_notes(&self) -> bool {
         let bytes_max = self.config.tail_bytes_max;
         !self.is_log_short && self.tail_fill_bytes() < bytes_max + bytes_max / 8
@@ -147,7 +148,7 @@ impl Journal {
         self.begin_waiting_searches();
         // A spill also trims the log, which gives a short log room.
         let is_wanted = self.is_log_short || is_room_wanted;
-        // A cut is made at the last closed frame.
+        // A spill cuts at the last closed frame.
         if !self.may_hold_frame() || self.spill_is_due(is_wanted) {
             self.close_frame();
         }

@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Recovery: checkpoint, segments' indexes, then the log's frames, folded in that order.
+//! Recovery: loads the checkpoint, then the segment indexes, then replays the WAL.
 //!
-//! Owns: what must fit together, and what is refused when it does not. Must not know: how any of it is kept.
+//! Owns: the consistency checks between these three, and the errors when they fail.
+//! Must not know: how any of them is stored.
 //!
 //! ```text
-//! checkpoint (newest good)  = state at frame C, and the list of live segments
-//! segments' footers         = where the batches below C are
-//! log from C + 1 on         = folded over it; the frames become the memory tail
+//! newest valid checkpoint  = the state at frame C, and the list of live segments
+//! segment footers          = the locations of the batches up to C
+//! WAL from C + 1           = replayed over the state; the frames become the memory tail
 //! ```
-//! A listed segment that is not there is missed only when all is folded: a record of the log may have let it go (`spill/mod.rs`).
-//! Whatever stands in no list (segments of a spill that did not finish, earlier checkpoints) is removed with the next checkpoint. A
-//! log that does not reach
-//! from C + 1, or ends before it, or holds a record that cannot follow, stops the start: it is not this checkpoint's log.
+//! A missing segment is an error only after replay, because a WAL record may have released it. The next checkpoint
+//! deletes unlisted blobs, such as unfinished spills and older checkpoints.
+//!
+//! Startup fails if the WAL starts after C + 1, ends before C, or holds an inapplicable record. Such a WAL does not
+//! belong to this checkpoint.
 
 use crate::auth::registry::Registry;
 use crate::catalog::Catalog;
@@ -40,21 +42,21 @@ use model::planted::{Bug, planted};
 use model::{Corrupt, Lsn, Now, PartitionId, ShardEpoch, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Recovery, first step: the newest checkpoint is loaded, and with it is known where the log must be read from.
+/// The first step of recovery: the newest checkpoint, which determines where WAL replay starts.
 pub struct Loaded {
     checkpoints: LoadedCheckpoints,
     /// Indexes of the live segments, ascending by number.
     segments: Vec<SegmentIndex>,
-    /// Live as the checkpoint says, and not there. The log must say that they were let go.
+    /// Segments that the checkpoint lists but that do not exist. The WAL must record their release.
     missing: BTreeSet<u64>,
-    /// Blobs that are part of nothing.
+    /// Unreferenced blobs.
     leftovers: Vec<BlobName>,
     segment_next: u64,
 }
 
 impl Loaded {
-    /// Reads the newest good checkpoint of the shard. A newest one that is torn is passed over if the log still reaches back to
-    /// its predecessor (decided in `Shard::open`).
+    /// Loads the shard's newest valid checkpoint. A damaged newest checkpoint is skipped; `Shard::open` then verifies
+    /// that the WAL reaches back to its predecessor.
     pub fn load(config: &ShardConfig, blobs: &mut dyn Blobs) -> Result<Loaded, OpenError> {
         let shard = config.shard;
         let checkpoints = checkpoint::load(blobs, shard)?;
@@ -73,44 +75,44 @@ impl Loaded {
         Ok(Loaded { checkpoints, segments, missing, leftovers, segment_next })
     }
 
-    /// The first frame needed: give it to the log's `open`.
+    /// The first frame to replay. Pass it to the WAL's `open`.
     pub fn wal_from(&self) -> Lsn {
         self.checkpoints.lsn.next()
     }
 
-    /// Slots of the log in which segments have records: the log's `open` must leave them alone.
+    /// The WAL slots lent to segments, which the WAL's `open` must not touch.
     pub fn lent_slots(&self) -> BTreeSet<u32> {
         self.segments.iter().flat_map(|index| &index.slots).map(|lent| lent.slot).collect()
     }
 
-    /// Objects of state in the checkpoint.
+    /// Number of objects in the checkpoint.
     pub fn objects(&self) -> usize {
         self.checkpoints.objects.len()
     }
 
-    /// Live segments.
+    /// Number of live segments.
     pub fn segments(&self) -> usize {
         self.segments.len()
     }
 
-    /// Runs in them.
+    /// Number of runs in the live segments.
     pub fn runs(&self) -> usize {
         self.segments.iter().map(|index| index.runs.len()).sum()
     }
 
-    /// The newest checkpoint, if it is damaged. Should the log then not reach back to the one before, this is what is really wrong.
+    /// The damage in a skipped newest checkpoint. This is the root cause if the WAL does not reach back far enough.
     pub fn passed_over(&self) -> Option<&Corrupt> {
         self.checkpoints.passed_over.as_ref().map(|passed_over| &passed_over.corrupt)
     }
 
-    /// The log's new epoch must be above this one: give it to the log's `open`, which cannot know it where its own slots are new
-    /// (after a salvage).
+    /// The checkpoint's epoch, which the new epoch must exceed. Pass it to the WAL's `open`, because a salvaged WAL has
+    /// lost its epoch.
     pub fn epoch(&self) -> ShardEpoch {
         self.checkpoints.epoch
     }
 }
 
-/// A slot is one segment's, or its bytes were written over while another one still had it.
+/// Checks that no two segments claim one slot, which would mean that the slot was overwritten while lent.
 fn check_lent(shard: ShardId, segments: &[SegmentIndex]) -> Result<(), OpenError> {
     let mut lent_to = BTreeMap::new();
     for index in segments {
@@ -270,9 +272,9 @@ fn replay(shard: ShardId, state: &mut State, wal: WalOpened) -> Result<Tail, Ope
     Ok(tail)
 }
 
-/// A segment that is not there, and nobody let go.
+/// The error for a segment that is missing but was never released.
 fn missed(config: &ShardConfig, checkpoints: &LoadedCheckpoints, number: u64) -> OpenError {
-    // The newest checkpoint was relied on: segments went on its account. That it is damaged is then the real cause.
+    // The damaged newest checkpoint may have released the segment, so report that damage as the cause.
     if let Some(passed_over) = &checkpoints.passed_over {
         return OpenError::Corrupt(passed_over.corrupt.clone());
     }
@@ -281,7 +283,7 @@ fn missed(config: &ShardConfig, checkpoints: &LoadedCheckpoints, number: u64) ->
     OpenError::Corrupt(Corrupt { name, at: 0, why })
 }
 
-/// Everything that was read is durable: it is visible.
+/// Makes all recovered records visible, because they are durable.
 fn settle_partitions(state: &mut State, segments: &mut Segments) {
     for id in state.partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
         let Some(partition) = state.partitions.get_mut(id) else { continue };
@@ -308,7 +310,7 @@ fn settle_partitions(state: &mut State, segments: &mut Segments) {
     }
 }
 
-/// Does the log begin where the checkpoint ends?
+/// Checks that the WAL continues where the checkpoint ends.
 fn check_reach(config: &ShardConfig, loaded: &Loaded, wal: &WalOpened) -> Result<(), OpenError> {
     let from = loaded.wal_from();
     let name = format!("wal/{:02}", config.shard.0);
@@ -321,7 +323,7 @@ fn check_reach(config: &ShardConfig, loaded: &Loaded, wal: &WalOpened) -> Result
         ));
     }
     if first > from {
-        // The newest checkpoint was relied on: the log was cut at it. That it is damaged is then the real cause.
+        // The WAL was trimmed at the damaged newest checkpoint, so report that damage as the cause.
         if let Some(passed_over) = &loaded.checkpoints.passed_over {
             return Err(OpenError::Corrupt(passed_over.corrupt.clone()));
         }

@@ -91,7 +91,7 @@ impl Journal {
                 (Err(DescribeError::Denied), Lsn(0))
             }
             Some(partition) => {
-                // As it is when its last change, which the answer waits for, is durable.
+                // Report the decided state, because the reply waits until the last change is durable.
                 let described = Described {
                     start: partition.start,
                     high: partition.next,

@@ -1,47 +1,50 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Read-ahead: what a reader that goes on where it stopped will ask for next, fetched while it is busy with what it has.
+//! Read-ahead: prefetches a sequential reader's next blocks while the reader processes the previous ones.
 //!
-//! Owns: where readers stopped, what was read ahead for them, the budget of that. Must not know: how blocks are read and checked.
+//! Owns: reader positions, prefetched blocks and their memory budget.
+//! Must not know: how blocks are read and verified.
 //!
-//! A place is a partition and the offset at which a reader is expected, whoever it is. The first read notes where it stopped;
-//! the one that begins there is known to go on, and from then on the next `COLD_READ_BYTES_MAX` of the run are on their way or
-//! here when it comes. What is here has been checked, and is served only to a read whose own blocks it holds (same segment, same
-//! block), so a trim, a merge or a delete in between needs no care; they drop it only so that it holds no memory.
+//! A position is a partition and the offset at which some reader is expected. The first read only notes where it
+//! stopped. A read that starts there counts as sequential, and triggers a prefetch of the run's next
+//! `COLD_READ_BYTES_MAX`.
 //!
-//! Bounds: `bytes_max` of blocks are here or on their way. Beyond, what nobody came for in `KEPT_US` makes room, or nothing is
-//! read ahead: what younger readers are about to take is not thrown away for an older one. `PLACES_MAX` places, the longest
-//! unused forgotten. What is not used for `UNUSED_US_MAX` goes.
+//! Prefetched blocks are verified and serve only a read of the same segment and block. Trims, merges and deletes
+//! therefore cannot cause stale reads; they drop the blocks only to free memory.
+//!
+//! Bounds: `bytes_max` buffered or in flight. At the limit, entries older than `KEPT_US` are evicted, or else the
+//! prefetch is skipped. Beyond `PLACES_MAX` positions the least recently used is evicted. Entries expire after
+//! `UNUSED_US_MAX`.
 
 use crate::log::read::{BlockRange, Checked};
 use model::{Now, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Places remembered.
+/// Maximum tracked positions.
 const PLACES_MAX: usize = 4_096;
-/// What was read ahead is not dropped for another reader before this.
+/// Prefetched blocks are safe from eviction for this long.
 const KEPT_US: u64 = 1_000_000;
-/// And is dropped when nobody came for so long: a reader this slow gains nothing by it.
+/// Unused entries expire after this time, because so slow a reader gains nothing from read-ahead.
 const UNUSED_US_MAX: u64 = 10_000_000;
 
-/// Where a reader is expected.
+/// The position at which a reader is expected.
 pub(super) type Place = (PartitionId, Offset);
 
-/// What there is for it.
+/// The prefetch state of a position.
 #[derive(Debug)]
 pub(super) enum Expected {
-    /// Nothing but that somebody stopped here.
+    /// A read ended here, but nothing is prefetched.
     Stopped,
-    /// The blob operation of this number brings it.
+    /// A prefetch is in flight: its operation number and size.
     UnderWay(u64, u64),
     Here(Held),
 }
 
-/// Blocks read ahead.
+/// Prefetched blocks.
 #[derive(Debug)]
 pub(super) struct Held {
     pub range: BlockRange,
     pub checked: Checked,
-    /// Counted in the budget: of the read that brought it, also when only a part is left.
+    /// Bytes charged to the budget: the whole prefetch, even if only a part remains.
     pub ahead_bytes: u64,
 }
 
@@ -55,7 +58,7 @@ impl Expected {
     }
 }
 
-/// See the module.
+/// The read-ahead cache.
 #[derive(Debug)]
 pub(super) struct Ahead {
     places: BTreeMap<Place, (u64, Expected)>,
@@ -69,7 +72,7 @@ impl Ahead {
         Ahead { places: BTreeMap::new(), by_age: BTreeSet::new(), bytes: 0, bytes_max }
     }
 
-    /// Bytes here and on their way.
+    /// Bytes buffered or in flight.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -93,12 +96,12 @@ impl Ahead {
         Some(expected)
     }
 
-    /// Is it this operation that shall bring something here?
+    /// True if this position still waits for `operation`.
     pub(super) fn waits_for(&self, place: Place, operation: u64) -> bool {
         matches!(self.places.get(&place), Some((_, Expected::UnderWay(of, _))) if *of == operation)
     }
 
-    /// May so much more be held?
+    /// Evicts old entries until `more` bytes fit. Returns false if they cannot fit.
     pub(super) fn make_room(&mut self, now: Now, more: u64) -> bool {
         while self.bytes + more > self.bytes_max {
             let Some((since_us, oldest)) = self.by_age.first().copied() else { return false };
@@ -110,7 +113,7 @@ impl Ahead {
         true
     }
 
-    /// Forgets what nobody came for.
+    /// Drops expired entries.
     pub(super) fn expire(&mut self, now: Now) {
         while let Some((since_us, oldest)) = self.by_age.first().copied()
             && since_us + UNUSED_US_MAX <= now.mono_us
@@ -119,12 +122,12 @@ impl Ahead {
         }
     }
 
-    /// When `expire` has something to do.
+    /// The next deadline for `expire`.
     pub(super) fn expires_us(&self) -> Option<u64> {
         self.by_age.first().map(|(since_us, _)| since_us + UNUSED_US_MAX)
     }
 
-    /// Forgets the places of a partition before an offset.
+    /// Drops a partition's positions below an offset.
     pub(super) fn forget_before(&mut self, partition: PartitionId, before: Offset) {
         let places: Vec<Place> =
             self.places.range((partition, Offset(0))..(partition, before)).map(|(place, _)| *place).collect();
@@ -133,7 +136,7 @@ impl Ahead {
         }
     }
 
-    /// The segments of the partition have changed: readers go on, but what is here is of no use.
+    /// Drops a partition's prefetched blocks after its segments changed, but keeps the positions.
     pub(super) fn forget_held(&mut self, partition: PartitionId) {
         for (_, (_, expected)) in self.places.range_mut((partition, Offset(0))..=(partition, Offset(u64::MAX))) {
             self.bytes -= expected.bytes();

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What waits for durability: replies, messages, watermarks, watches.
+//! Holds replies, messages, watermarks and wakes until their frame is durable.
 //!
-//! Owns: how far the log is durable, and the order in which things leave. Must not know: what they are about.
+//! Owns: the durable mark, and the order in which effects leave.
+//! Must not know: what the effects mean.
 
 use crate::effect::Effect;
 use crate::journal::Journal;
@@ -20,7 +21,7 @@ use std::collections::VecDeque;
 pub(super) struct Closed {
     pub lsn: Lsn,
     pub touched: Vec<Touched>,
-    /// Partitions that are gone with it.
+    /// Partitions that this frame drops.
     pub dropped: Vec<Partition>,
 }
 
@@ -32,12 +33,12 @@ pub(super) struct Touched {
     pub next: Offset,
 }
 
-/// See the module.
+/// The frames and effects that wait for durability.
 #[derive(Debug)]
 pub(super) struct Release {
     durable: Lsn,
     closed: VecDeque<Closed>,
-    /// By the frame waited for, then in the order in which they came.
+    /// Sorted by frame, then by arrival.
     waiting: VecDeque<Waiting>,
 }
 
@@ -47,7 +48,7 @@ struct Waiting {
     what: What,
 }
 
-/// Publishes are answered by the million, so their answers wait in few bytes.
+/// A pending effect. Publish replies are by far the most common, so they have compact variants.
 #[derive(Debug)]
 enum What {
     Published { holder: HolderId, ticket: Ticket, published: Published },
@@ -84,7 +85,7 @@ impl Release {
         self.closed.is_empty() && self.waiting.is_empty()
     }
 
-    /// The log has a frame that it has not answered for.
+    /// True if the WAL has a frame that is not durable yet.
     pub(super) fn is_log_busy(&self) -> bool {
         !self.closed.is_empty()
     }
@@ -102,7 +103,7 @@ impl Journal {
         self.release.durable
     }
 
-    /// Lets an effect out when frame `after` is durable.
+    /// Emits an effect once frame `after` is durable.
     pub(crate) fn emit_after(&mut self, after: Lsn, effect: Effect) {
         if after <= self.release.durable {
             self.effects.push_back(effect);
@@ -117,20 +118,20 @@ impl Journal {
         assert!(published.duplicate || after >= self.tail.next() || any_planted(), "no reply leaves before its frame");
         let waiting = &mut self.release.waiting;
         if after > self.release.durable && !self.failed && waiting.back().is_none_or(|last| last.after <= after) {
-            // The usual case, written in place.
+            // The common case: append without boxing.
             waiting.push_back(Waiting { after, what: What::Published { holder, ticket, published } });
         } else {
             self.reply_after(after, holder, ticket, Reply::Published(Ok(published)));
         }
     }
 
-    /// Answers records that were sent to queues when frame `after` is durable.
+    /// Answers a routed publish once frame `after` is durable.
     pub(crate) fn routed_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, routed: Routed) {
         let what = What::Routed { holder, ticket, routed };
         if after <= self.release.durable { self.let_out(after, what) } else { self.wait(after, what) }
     }
 
-    /// Lets records out when frame `after` is durable.
+    /// Emits deliveries once frame `after` is durable.
     pub(super) fn delivery_after(&mut self, after: Lsn, pending_delivery: PendingDelivery) {
         let durable_by_then = after.max(self.release.durable);
         assert!(pending_delivery.lsn() <= durable_by_then, "nothing is sent beyond the durable mark");
@@ -141,7 +142,7 @@ impl Journal {
         }
     }
 
-    /// Frame `lsn` is closed: records on their way may stand in it.
+    /// Gives waiting deliveries their bytes from frame `lsn`, which has just closed.
     pub(super) fn deliveries_closed(&mut self, lsn: Lsn, body: &Bytes) {
         for waiting in self.release.waiting.iter_mut().rev().take_while(|waiting| waiting.after >= lsn) {
             if let What::PendingDelivery(pending_delivery) = &mut waiting.what {
@@ -197,8 +198,8 @@ impl Journal {
                 self.wake_all(partition);
             }
         }
-        // Before the answers: who reads after somebody was told of a record must find it, also a session that has been told by nobody yet
-        // that there is something to ask for.
+        // Wakes must precede replies. Otherwise a session with a pending watch could miss a record that was already
+        // acknowledged.
         self.flush_wakes();
         while self.release.waiting.front().is_some_and(|waiting| waiting.after <= through)
             && let Some(waiting) = self.release.waiting.pop_front()
@@ -213,7 +214,7 @@ impl Journal {
         assert!(lsn <= self.release.durable || any_planted(), "nothing is sent beyond the durable mark");
         for touched in touched {
             let Some(partition) = self.state.partitions.get_mut(touched.partition) else { continue };
-            // A start that moves is news as well: a reader that is told nothing would go on naming the old one.
+            // A moved start fires watches too, or readers would keep reporting the old start.
             if (touched.next > partition.high || touched.start > partition.visible_start)
                 && let Some(watches) = partition.watches.take()
             {
@@ -229,8 +230,8 @@ impl Journal {
         }
     }
 
-    /// The log has failed: nothing after the last durable frame is known, nothing is decided any more. Reads go on below `high`
-    /// until the driver ends the process.
+    /// Handles a WAL failure: frames after the durable mark are in doubt, and the shard stops deciding. Reads below
+    /// `high` continue until the driver exits.
     pub(super) fn fail(&mut self, error: MediaError) {
         if std::mem::replace(&mut self.failed, true) {
             return;

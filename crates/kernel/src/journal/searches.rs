@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 const SEARCHES_MAX: usize = 16;
 const WAITING_MAX: usize = 100_000;
 
-/// A search by time, and who asked.
+/// A search by timestamp, and its requester.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Search {
     pub holder: HolderId,
@@ -63,7 +63,7 @@ impl Journal {
         }
     }
 
-    /// Begins a search by time, or lets it wait for its turn.
+    /// Starts or queues a search by timestamp.
     pub(super) fn begin_search(&mut self, search: Search, time: Time) {
         if self.searches.running < SEARCHES_MAX {
             self.searches.running += 1;
@@ -75,7 +75,7 @@ impl Journal {
         }
     }
 
-    /// Some may have been answered since the last drain.
+    /// Starts queued searches in the slots that finished searches have freed.
     pub(super) fn begin_waiting_searches(&mut self) {
         while self.searches.running < SEARCHES_MAX
             && let Some((search, time)) = self.searches.waiting.pop_front()
@@ -84,7 +84,7 @@ impl Journal {
         }
     }
 
-    /// Looks into batches that were found for a search.
+    /// Scans a search's candidate batches in the background.
     pub(super) fn look_for_time(&mut self, search: Search, task: ScanFor, end: Offset, stopped: Option<MediaError>) {
         let number = self.searches.next;
         self.searches.next += 1;
@@ -102,7 +102,7 @@ impl Journal {
         self.end_search(search, Ok(located));
     }
 
-    /// What would have to be looked into next is damaged, or does not come.
+    /// Fails a search whose next block is damaged or unreadable.
     pub(super) fn search_stopped(&mut self, search: Search, error: MediaError) {
         let error = match error {
             MediaError::Corrupt(corrupt) => {
@@ -114,10 +114,10 @@ impl Journal {
         self.end_search(search, Err(error));
     }
 
-    /// Answers a search that was begun.
+    /// Answers a running search and frees its slot.
     pub(super) fn end_search(&mut self, search: Search, result: Result<Located, LocateError>) {
         self.searches.running -= 1;
-        // That something is gone is told once it is gone for good.
+        // Report a missing partition only once its deletion is durable.
         let after = if result == Err(LocateError::NotFound) { self.state.placement_lsn } else { model::Lsn(0) };
         self.reply_after(after, search.holder, search.ticket, Reply::Located(result));
     }

@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a shard does by itself, by the clock: retention, looking for what to compact, forgetting producers, waking those who wait, telling the log it is quiet.
+//! Timer-driven maintenance: retention, compaction checks, producer expiry, admission wakes and WAL idle notices.
 //!
-//! Owns: when. Must not know: the rules (they are in `log/` and `quota/`).
-//! Bounds: a slice looks at `PARTITIONS_A_SLICE` partitions and removes at most `PIECES_A_SLICE` blocks and batches; what is left comes
-//! a millisecond later. So what is past its bound goes within `retention_check_ms` and a pass: 100,000 partitions are 50 slices.
+//! Owns: the schedule.
+//! Must not know: the rules, which are in `log/` and `quota/`.
+//!
+//! Bounds: one slice checks `PARTITIONS_A_SLICE` partitions and removes at most `PIECES_A_SLICE` blocks and batches.
+//! The next slice follows 1 ms later. Expired data is thus removed within `retention_check_ms` plus one pass; 100,000
+//! partitions take 50 slices.
 
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
@@ -12,18 +15,18 @@ use crate::log::trim::{self, Removal};
 use model::media::WalOp;
 use model::{Now, PartitionId};
 
-/// Partitions looked at for retention in one go.
+/// Partitions checked per retention slice.
 const PARTITIONS_A_SLICE: usize = 2_000;
-/// Blocks and batches that retention removes in one go.
+/// Blocks and batches removed per retention slice.
 const PIECES_A_SLICE: usize = 8_192;
-/// Segments that hold nothing any more are worth a checkpoint from so many bytes on.
+/// Dead segments of at least this total size justify a checkpoint.
 const UNREFERRED_BYTES_MIN: u64 = 1024 * 1024;
-/// Producers forgotten in one go.
+/// Producers evicted per slice.
 const FORGOTTEN_A_SLICE: usize = 1_000;
-/// Quiet for so long, the log may prove its last frame.
+/// After this much idle time, the WAL may write a proof that its last frame is durable.
 const SETTLE_MS: u64 = 20;
 
-/// What came due.
+/// The kinds of shard timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Timer {
     Retention,
@@ -41,7 +44,7 @@ pub(crate) enum Alarm {
     Queue(PartitionId),
 }
 
-/// See the module.
+/// The progress and timers of periodic maintenance.
 #[derive(Debug, Default)]
 pub(super) struct Upkeep {
     /// Where the next slice of retention begins.
@@ -107,7 +110,7 @@ impl Journal {
         self.timers.set(now.mono_us_after_ms(wait_ms), Timer::Retention);
     }
 
-    /// Without load nothing else would ask for the checkpoint that sets dead segments free, or look for a merge of those half dead.
+    /// Requests a checkpoint to free dead segments and a merge check. An idle shard has no other trigger for them.
     fn free_space(&mut self) {
         if self.segments.unreferred_bytes() >= UNREFERRED_BYTES_MIN && !self.spill.is_under_way() {
             self.spill.request();
@@ -115,7 +118,7 @@ impl Journal {
         self.merge.look_now();
     }
 
-    /// Forgets producers that have been idle for too long. True when there are more.
+    /// Expires idle producers. Returns true if more remain.
     fn forget_idle(&mut self, now: Now) -> bool {
         let oldest_kept_ms = now.wall_ms.saturating_sub(self.config.producer_expiry_ms);
         for _ in 0..FORGOTTEN_A_SLICE {
@@ -127,7 +130,7 @@ impl Journal {
         true
     }
 
-    /// Forgets producers beyond the bound, the longest idle first.
+    /// Evicts the longest idle producers beyond the limit.
     pub(crate) fn forget_surplus(&mut self) {
         for _ in 0..FORGOTTEN_A_SLICE {
             if self.state.producer_count <= u64::from(self.config.producers_max) {
@@ -137,8 +140,8 @@ impl Journal {
         }
     }
 
-    /// Takes the first of the idle; forgets it if it has really been idle since before `before_ms`, else puts it where it belongs.
-    /// The index is only as new as the last look, which is what makes it free on the way of an append.
+    /// Evicts the first producer in the idle index if it has been idle since before `before_ms`, and reindexes it
+    /// otherwise. This lazy update keeps the index off the append path.
     fn forget_longest_idle(&mut self, before_ms: u64) {
         let Some((entered_ms, id, producer)) = self.state.producers_idle.pop_first() else { return };
         let partition = self.state.partitions.get_mut(id);

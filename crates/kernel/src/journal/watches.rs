@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Watches: who wants to be told when a partition has more.
+//! One-shot watches that wake a reader when a partition has new records.
 //!
-//! Owns: which are set, and firing each once. Must not know: what the holder does then.
+//! Owns: the pending watches, and firing each exactly once.
+//! Must not know: what the holder does when woken.
 //!
-//! A watch is set by a read that reaches the end, per (holder, number, partition), and fires once. It stands in its partition, so an
-//! append finds it without a search, and in an index by holder, so that a holder that is gone takes its watches along.
+//! A read that reaches the end sets a watch, keyed by (holder, number, partition). The partition stores the watch, so
+//! an append needs no search. An index by holder removes watches on disconnect.
 
 use crate::effect::Effect;
 use crate::journal::Journal;
@@ -13,10 +14,10 @@ use model::planted::{Bug, planted};
 use model::{HolderId, PartitionId};
 use std::collections::BTreeSet;
 
-/// Most watches of a shard. Beyond, a watch fires at once instead of being set: the holder polls.
+/// Maximum watches in a shard. Further watches fire immediately, so their holders poll.
 const WATCHES_MAX: usize = 4_000_000;
 
-/// See the module.
+/// The index of watches by holder, and the pending wakes.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     by_holder: BTreeSet<(HolderId, PartitionId, u64)>,
@@ -49,7 +50,7 @@ impl Journal {
         }
     }
 
-    /// A partition is gone: whoever watches it is told.
+    /// Fires all watches of a dropped partition.
     pub(super) fn wake_all(&mut self, partition: Partition) {
         if let Some(watches) = partition.watches {
             self.watches.fire(partition.id, *watches);
@@ -62,7 +63,7 @@ impl Journal {
         }
     }
 
-    /// The holder is gone.
+    /// Removes a disconnected holder's watches.
     pub(crate) fn unwatch(&mut self, holder: HolderId) {
         self.cold.forget(holder);
         let range = (holder, PartitionId(0), 0)..=(holder, PartitionId(u64::MAX), u64::MAX);

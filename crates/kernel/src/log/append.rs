@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Deciding a publish: whether this batch may be appended to this partition now.
+//! Decides whether a batch may be appended to a partition.
 //!
-//! Owns: the order of the checks. Must not know: the frame, the tail's room, who waits.
+//! Owns: the order of the checks.
+//! Must not know: the open frame, free space in the tail, or pending replies.
 
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::{Ctx, Publish};
@@ -11,17 +12,17 @@ use crate::log::partition::Partition;
 use crate::log::producers;
 use model::{LeaderEpoch, Offset, ShardEpoch, TopicId};
 
-/// What becomes of a publish.
+/// The verdict on a publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Goes to this offset, under this epoch.
+    /// Append at this offset, under this epoch.
     Append(Offset, LeaderEpoch),
-    /// Stands at this offset already.
+    /// The batch is a duplicate of the batch at this offset.
     Repeat(Offset),
     Refuse(PublishError),
 }
 
-/// Decides; changes nothing.
+/// Validates a publish without changing any state.
 pub fn decide(partition: &Partition, shard_epoch: ShardEpoch, ctx: &Ctx, publish: &Publish) -> Decision {
     if !allowed(ctx, &partition.hosted, Action::Write) {
         return Decision::Refuse(PublishError::Denied);
@@ -48,7 +49,8 @@ pub fn decide(partition: &Partition, shard_epoch: ShardEpoch, ctx: &Ctx, publish
     }
 }
 
-/// May the asker do this to the topic? The partition of a queue has none: nobody reaches it but through its queue.
+/// True if the caller may perform `action` on the topic. A queue's partition has no topic and is never directly
+/// accessible.
 pub(crate) fn allowed(ctx: &Ctx, hosted: &Hosted, action: Action) -> bool {
     if hosted.topic == TopicId::NONE {
         return false;
@@ -57,7 +59,7 @@ pub(crate) fn allowed(ctx: &Ctx, hosted: &Hosted, action: Action) -> bool {
     auth::decide(&ctx.principal, ctx.namespace, resource, action) == Verdict::Allow
 }
 
-/// Does the client's belief about the epoch hold?
+/// Checks the client's expected leader epoch against the current one.
 pub(crate) fn check_epoch(current: LeaderEpoch, believed: Option<LeaderEpoch>) -> Result<(), EpochMismatch> {
     match believed {
         Some(believed) if believed < current => Err(EpochMismatch::Older { current }),

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Blocks of one run on their way from a medium: what is asked of it, and which of what comes is good.
+//! Reads and verifies blocks of one run from a medium.
 //!
-//! Owns: in how few operations they are read, and that nothing is served that its checksum does not prove. Must not know: who reads, how a
-//! medium is asked.
+//! Owns: coalescing blocks into few reads, and verifying every checksum before a byte is served.
+//! Must not know: who reads, or how operations reach a medium.
 //!
-//! Large batches stand in slots of the log, with a frame's head and padding between two of them, or other partitions' batches. A gap
-//! that is small beside the block before it is read along and left out of the answer: at most a ninth of what is read is for nothing.
-//! What stands behind a larger gap, or in another file, is asked for next, by the same thread: to hand each range over and back would
-//! take as long as to read it. Where a range cannot be read its blocks are read one by one, so only what is damaged is missing.
+//! Large batches live in WAL slots, separated by frame headers, padding or other partitions' batches. A read spans a
+//! gap that is small compared with the preceding block, so at most a ninth of a read is wasted. After a larger gap or a
+//! change of file, the same thread issues the next read: a handoff would cost as much as the read. If a range fails,
+//! its blocks are retried one by one, so only the damaged block is lost.
 
 use crate::format::v1::segment::{Block, Shift};
 use bytes::Bytes;
 use model::media::{BlobDone, BlobKind, BlobName, BlobOp, MediaError};
 use model::{Corrupt, Offset, PartitionId, ShardId};
 
-/// A gap is read along when the block before it is so many times as long.
+/// A read spans a gap if the preceding block is at least this many times as long.
 const GAP_PART_MIN: u64 = 8;
 
-/// Consecutive blocks of one run, wherever they stand.
+/// Consecutive blocks of one run, possibly in different files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockRange {
     pub partition: PartitionId,
@@ -25,17 +25,17 @@ pub struct BlockRange {
     pub blocks: Vec<Block>,
     /// The offset after the last record of the last block.
     pub end: Offset,
-    /// They stand there at other offsets, with others'.
+    /// The offset translation, if the blocks belong to a shared run.
     pub shift: Option<Shift>,
 }
 
 impl BlockRange {
-    /// Where the first stands in its file.
+    /// File position of the first block.
     pub fn at(&self) -> u64 {
         self.blocks.first().map_or(0, Block::pos)
     }
 
-    /// The file in which the first stands: their segment's, or a slot of the log.
+    /// The file of the first block: the segment or a WAL slot.
     pub fn file(&self, shard: ShardId) -> BlobName {
         let segment = self.segment(shard);
         self.blocks.first().map_or(segment, |block| block.file(segment))
@@ -45,7 +45,7 @@ impl BlockRange {
         BlobName { shard, kind: BlobKind::Segment, number: self.segment }
     }
 
-    /// The part that stands back to back in one file.
+    /// Truncates the range to the leading blocks that are contiguous in one file.
     pub fn one_piece(mut self) -> BlockRange {
         let count = self.blocks.chunk_by(follows).next().map_or(0, <[Block]>::len);
         self.end = self.blocks.get(count).map_or(self.end, |next| next.first_offset);
@@ -53,13 +53,13 @@ impl BlockRange {
         self
     }
 
-    /// To be read, small gaps included.
+    /// Bytes to read, including small gaps.
     pub fn bytes(&self) -> u32 {
         self.blocks.chunk_by(is_near).map(span).sum()
     }
 
-    /// The part that begins with the first block of another range, and how many bytes stand before it. `None` also where others have the blocks
-    /// too: of these less is kept than stands there.
+    /// The suffix that starts at `other`'s first block, and the number of bytes before it. Always `None` for shared
+    /// runs, whose filtered bytes do not match the block sizes.
     pub fn from_first_of(&self, other: &BlockRange) -> Option<(BlockRange, usize)> {
         let first = other.blocks.first().filter(|_| self.segment == other.segment && self.shift.is_none())?;
         let number = self.blocks.iter().position(|block| block == first)?;
@@ -72,43 +72,42 @@ fn follows(before: &Block, next: &Block) -> bool {
     next.follows(before)
 }
 
-/// Does it stand behind `before` in the same file, with nothing or little between the two?
+/// True if `next` follows `before` in the same file with at most a small gap.
 fn is_near(before: &Block, next: &Block) -> bool {
     let gap = next.pos().checked_sub(before.end());
     before.place.slot() == next.place.slot() && gap.is_some_and(|gap| gap <= u64::from(before.bytes) / GAP_PART_MIN)
 }
 
-/// Bytes from the first of these blocks of one file to the end of the last.
+/// Bytes from the start of the first block to the end of the last, within one file.
 fn span(blocks: &[Block]) -> u32 {
     blocks.first().zip(blocks.last()).map_or(0, |(first, last)| (last.end() - first.pos()) as u32)
 }
 
-/// Blocks to be read, and checked, off the shard: a megabyte's checksum takes a tenth of a millisecond, for which no producer waits.
-/// Whoever drives it asks the blobs for `next_op`, gives it what they answer, and so on until there is none.
+/// A block read that runs outside the shard, so that no producer waits for checksums (0.1 ms per megabyte). The driver
+/// submits each `next_op` and passes the result to `take` until no operation remains.
 #[derive(Debug)]
 pub struct BlockRead {
     segment: BlobName,
     range: BlockRange,
-    /// Blocks that came.
+    /// Number of blocks read so far.
     count: usize,
-    /// A range could not be read.
+    /// A coalesced read failed, so blocks are now read singly.
     one_by_one: bool,
     checked: Checked,
 }
 
-/// What came of it.
+/// The result of a block read.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// The blocks from the first on, as far as they came and are good.
+    /// The verified prefix of the requested blocks.
     pub pieces: Vec<Piece>,
-    /// Why what is behind them did not come.
+    /// The error that ended the read early.
     pub stopped: Option<MediaError>,
 }
 
-/// Good blocks that stand back to back.
+/// Contiguous verified blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Where they stand.
     pub file: BlobName,
     pub at: u64,
     pub bytes: Bytes,
@@ -119,7 +118,7 @@ impl Checked {
         self.pieces.iter().map(|piece| piece.bytes.len()).sum()
     }
 
-    /// Takes the good ones of these blocks, from the first on, out of what was read from its position to the end of the last.
+    /// Verifies `blocks` against `bytes`, which span all of them, and keeps the valid prefix.
     fn take(&mut self, segment: BlobName, (blocks, shift): (&[Block], Option<Shift>), bytes: &Bytes) {
         let Some(start) = blocks.first().map(Block::pos) else { return };
         for piece in blocks.chunk_by(follows) {
@@ -145,7 +144,7 @@ impl Checked {
         }
     }
 
-    /// Leaves out whole blocks at the beginning.
+    /// Drops whole blocks from the front.
     pub fn skip(&mut self, mut bytes: usize) {
         self.pieces.retain_mut(|piece| {
             let skipped = bytes.min(piece.bytes.len());
@@ -162,21 +161,21 @@ impl BlockRead {
         BlockRead { segment: range.segment(shard), range, count: 0, one_by_one: false, checked: Checked::default() }
     }
 
-    /// The blocks that one operation brings.
+    /// The blocks that the next operation reads.
     fn next_blocks(&self) -> &[Block] {
         let rest = &self.range.blocks[self.count..];
         let count = if self.one_by_one { 1 } else { rest.chunk_by(is_near).next().map_or(0, <[Block]>::len) };
         &rest[..count.min(rest.len())]
     }
 
-    /// What the blobs are to be asked next. `None`: that was all.
+    /// The next blob operation, or `None` when the read is complete.
     pub fn next_op(&self) -> Option<BlobOp> {
         let blocks = self.next_blocks();
         let first = blocks.first().filter(|_| self.checked.stopped.is_none())?;
         Some(BlobOp::Get { name: first.file(self.segment), at: first.pos(), len: span(blocks) })
     }
 
-    /// Looks at what they answered.
+    /// Verifies the result of the last operation.
     pub fn take(&mut self, done: BlobDone) {
         let count = self.next_blocks().len();
         let blocks = &self.range.blocks[self.count..self.count + count];
@@ -204,12 +203,11 @@ impl BlockRead {
         }
     }
 
-    /// All that came.
     pub fn finish(self) -> Checked {
         self.checked
     }
 
-    /// The whole of it, where somebody waits for the blobs.
+    /// Runs the whole read synchronously.
     pub fn run(mut self, mut ask: impl FnMut(BlobOp) -> BlobDone) -> Checked {
         while let Some(op) = self.next_op() {
             self.take(ask(op));
@@ -229,11 +227,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     const PARTITION: PartitionId = PartitionId(3);
-    /// Of each batch of 100 bytes the slot and the position in it, or none: in the segment. Between the fifth and the one before stand 12 bytes.
+    /// Slot and position of each 100-byte batch; `None` means the segment file. A 12-byte gap precedes the fifth batch.
     const PLACES: [Option<(u32, u64)>; 7] =
         [Some((4, 64)), None, None, Some((4, 1_000)), Some((4, 1_112)), Some((4, 1_300)), Some((5, 1_400))];
 
-    /// A run of seven batches with one record each, and the files in which they stand.
+    /// A run of seven one-record batches, and the files that hold them.
     struct Stored {
         run_ref: RunRef,
         index: SegmentIndex,
@@ -277,7 +275,7 @@ mod tests {
             blocks_of_run(PARTITION, &self.run_ref, &self.index, run, Offset(from), COLD_READ_BYTES_MAX)
         }
 
-        /// Answers a whole read; also with what was asked for. Ranges that hold `lost`, a byte of a file, cannot be read.
+        /// Runs a whole read and also returns its operations. Any range that covers the byte `lost` fails.
         fn read(&self, lost: Option<(&str, u64)>) -> (Vec<(String, u64, u32)>, Checked) {
             let mut asked = Vec::new();
             let checked = BlockRead::new(ShardId(0), self.range(0)).run(|op| {

@@ -5,7 +5,7 @@ use crate::command::Compaction;
 use model::{NamespaceId, PartitionId, TopicId};
 use std::sync::Arc;
 
-/// What a shard with partitions of a topic must know to act upon them. Shared by all of them.
+/// The topic metadata that a shard needs to serve its partitions. All local partitions of the topic share it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hosted {
     pub topic: TopicId,
@@ -14,7 +14,7 @@ pub struct Hosted {
     pub retention_ms: Option<u64>,
     pub retention_bytes: Option<u64>,
     pub batch_bytes_max: u32,
-    /// Apart, since every queue has one of these, and none a compaction.
+    /// Boxed to save memory: every queue has this struct, and no queue is compacted.
     pub compaction: Option<Box<Compaction>>,
 }
 
@@ -22,7 +22,7 @@ pub struct Hosted {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostedRow {
     pub partition: PartitionId,
-    /// Its place in the topic.
+    /// The partition's index in the topic.
     pub index: u32,
     pub epoch_base: i32,
 }

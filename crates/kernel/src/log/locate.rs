@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Finding an offset by time: from runs to blocks to batches to the record inside.
+//! Finds an offset by timestamp, narrowing from runs to blocks to batches to records.
 //!
-//! Owns: which pieces can hold the answer, and the search inside a batch. Must not know: who asked, how a medium is asked.
+//! Owns: the choice of candidate pieces, and the search inside a batch.
+//! Must not know: who asked, or how operations reach a medium.
 //!
-//! For the first record at or after a time, pieces are looked into in the order of offsets. For the largest time, in the order of
-//! what they say their largest is: the first that holds it ends the search. A piece may say more than it holds (its largest lies
-//! before the start; a sender's header lies), then the next is looked into, `PIECES_MAX` at most.
+//! A search for the first record at or after a time scans pieces in offset order. A search for the maximum scans pieces
+//! by their stated maximum, and stops at the first piece that really holds it. A piece can overstate its maximum when
+//! that record was trimmed or the producer's header is wrong. The search then tries the next piece, up to `PIECES_MAX`.
 //!
-//! The batches themselves are looked into off the shard (`look.rs`). One whose records turn out not to be well formed is counted and skipped, except that a search for the largest time takes its
-//! header, which is checksummed, by its word: the batch's last offset.
+//! Batches are scanned outside the shard (`scan.rs`). A batch with malformed records is counted and skipped. A search
+//! for the maximum instead trusts that batch's checksummed header and returns its last offset.
 
 use crate::command::LocateBy;
 use crate::format::v1::segment::Block;
@@ -22,19 +23,19 @@ use model::batch::{Header, scan};
 use model::{Corrupt, LeaderEpoch, Offset};
 use std::ops::ControlFlow;
 
-/// Pieces that a search for the largest time looks into.
+/// Maximum number of pieces that a search for the largest timestamp scans.
 const PIECES_MAX: usize = 32;
 
-/// A search by time.
+/// The state of a search by timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Time {
-    /// The first record at or after it.
+    /// Finds the first record at or after this time.
     AtLeast(i64),
-    /// The first record with the largest time: the best so far, and the first offsets of the pieces looked into.
+    /// Finds the first record with the largest timestamp. `seen` holds the first offsets of the scanned pieces.
     Largest { best: Option<Found>, seen: Vec<Offset> },
 }
 
-/// What a search found.
+/// The record that a search found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Found {
     pub offset: Offset,
@@ -42,17 +43,17 @@ pub struct Found {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// How a search goes on.
+/// The next step of a search.
 #[derive(Debug)]
 pub enum Step {
     Done(Option<Found>),
-    /// This block must be fetched and looked into; if that does not end it the search goes on from the block's end.
+    /// Fetch and scan this block. Without a match, the search continues from the block's end.
     Block(BlockRange),
-    /// The same with this batch, which is here.
+    /// Scan this batch, which is already in memory.
     Batch(Bytes, Header),
 }
 
-/// The search that a command asks for, if it is one by time.
+/// The initial search state, if `by` asks for a timestamp.
 pub fn search(by: LocateBy) -> Option<Time> {
     match by {
         LocateBy::Timestamp(timestamp_ms) => Some(Time::AtLeast(timestamp_ms)),
@@ -61,7 +62,7 @@ pub fn search(by: LocateBy) -> Option<Time> {
     }
 }
 
-/// Where the records of an epoch end. `current` is the partition's epoch now, whether anything was appended in it or not.
+/// Finds the end offset of a leader epoch. `current` is the partition's epoch, even if it has no records yet.
 /// Source: Apache Kafka's `LeaderEpochFileCache.endOffsetFor` (behaviour).
 pub fn epoch_end(partition: &Partition, current: LeaderEpoch, epoch: LeaderEpoch) -> Located {
     let end_of = |leader_epoch: LeaderEpoch, end: Offset| {
@@ -74,13 +75,13 @@ pub fn epoch_end(partition: &Partition, current: LeaderEpoch, epoch: LeaderEpoch
     let after = partition.epochs.partition_point(|(of, _)| *of <= epoch);
     let found = match after.checked_sub(1).and_then(|at| partition.epochs.get(at)) {
         Some((found, _)) if epoch < current => *found,
-        // Nothing is known of epochs before the first; the current one is answered whatever was appended in it.
+        // Echo the requested epoch if it precedes all known epochs or is the current one.
         _ => epoch,
     };
     end_of(found, partition.epochs.get(after).map_or(partition.high, |(_, first)| *first))
 }
 
-/// Where to look next, from `from` on.
+/// Chooses the next piece to scan, starting at `from`.
 pub fn step(partition: &Partition, tail: &Tail, segments: &Segments, time: &mut Time, from: Offset) -> Step {
     match time {
         Time::AtLeast(timestamp_ms) => step_at_least(partition, tail, segments, *timestamp_ms, from),
@@ -111,7 +112,7 @@ fn step_at_least(partition: &Partition, tail: &Tail, segments: &Segments, timest
     Step::Done(None)
 }
 
-/// A piece that a search for the largest time may look into.
+/// A candidate in the search for the largest timestamp.
 enum Piece {
     Block(u64, Block, Offset),
     Batch(TailEntry),
@@ -131,7 +132,7 @@ fn step_largest(
         seen.push(first);
         match piece {
             Piece::Block(segment, block, end) => {
-                // A log repeats no other.
+                // Only queues have shared runs, so no shift applies.
                 let (partition, blocks) = (partition.id, vec![block]);
                 return Step::Block(BlockRange { partition, segment, blocks, end, shift: None });
             }
@@ -147,7 +148,7 @@ fn step_largest(
     Step::Done(*best)
 }
 
-/// The piece that says it holds the largest time, the first of several, of those not seen.
+/// The first unscanned piece with the largest stated timestamp.
 fn most_promising(
     partition: &Partition,
     tail: &Tail,
@@ -181,7 +182,7 @@ fn most_promising(
     found
 }
 
-/// Keeps the larger time; of equal ones the lower offset.
+/// Keeps the larger timestamp; on a tie, the lower offset.
 fn better(best: &mut Option<Found>, found: Option<Found>) {
     if let Some(found) = found
         && best.is_none_or(|best| (found.timestamp_ms, best.offset) > (best.timestamp_ms, found.offset))
@@ -190,7 +191,7 @@ fn better(best: &mut Option<Found>, found: Option<Found>) {
     }
 }
 
-/// The batches of fetched, checked blocks that reach beyond `from`.
+/// The batches in verified blocks that end after `from`.
 pub fn batches(pieces: &[read::Piece], from: Offset) -> Result<Vec<(Bytes, Header)>, Corrupt> {
     let mut found = Vec::new();
     for piece in pieces {
@@ -204,7 +205,7 @@ pub fn batches(pieces: &[read::Piece], from: Offset) -> Result<Vec<(Bytes, Heade
     Ok(found)
 }
 
-/// Looks into batches, from `from` on. `Some` ends the search.
+/// Scans batches starting at offset `from`. `Some` ends the search.
 pub fn in_batches(batches: &[(Bytes, Header)], time: &mut Time, from: Offset, malformed: &mut u64) -> Option<Found> {
     for (batch, header) in batches {
         match time {
@@ -262,12 +263,13 @@ fn largest_in(batch: &Bytes, header: &Header, from: Offset, malformed: &mut u64)
     Some(Found { offset, timestamp_ms: header.max_timestamp_ms, leader_epoch: header.leader_epoch })
 }
 
-/// False when the records are not well formed; what was given before that is then not to be relied on.
+/// Visits each record. Returns false if the batch is malformed; the caller must then discard what it saw.
 fn each_record(batch: &Bytes, header: &Header, mut take: impl FnMut(Found)) -> bool {
     let mut before = -1;
     let mut ascends = true;
     let looked = scan(batch, header, usize::MAX, |record| {
-        // Deltas ascend within the batch (with gaps, once compacted), or an offset beyond it could be answered.
+        // Deltas must ascend and stay within the batch, or the search could return a foreign offset. Compaction leaves
+        // gaps.
         ascends = record.offset_delta > before && record.offset_delta <= header.last_offset_delta;
         if !ascends {
             return ControlFlow::Break(());

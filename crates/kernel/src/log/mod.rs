@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The log: partitions of record batches, from the append to the read and the trim.
+//! The log: partitions of record batches, with append, read and trim.
 //!
-//! Owns: offsets, the producers' dedupe windows, leader epochs, the watermarks, where each batch is.
-//! Must not know: who waits for a reply, how bytes reach a medium.
+//! Owns: offsets, producer dedupe windows, leader epochs, watermarks, and the location of each batch.
+//! Must not know: who waits for a reply, or how bytes reach a medium.
 //!
-//! `partition.rs` is the object; the other files are what can be done with it, one verb each. They decide and look; the only code
-//! that changes durable state is `State::apply`.
+//! `partition.rs` defines the object, and each other file implements one operation. These files only read and decide;
+//! `State::apply` alone changes durable state.
 
 pub mod append;
 pub mod block_read;

@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A partition: a dense sequence of offsets, and where its batches are.
+//! A partition: a dense sequence of offsets, and the locations of its batches.
 //!
-//! Owns: one partition's durable state, its index of batches, its watermarks and watches. Must not know: other partitions.
+//! Owns: one partition's durable state, batch index, watermarks and watches.
+//! Must not know: other partitions.
 //!
 //! ```text
-//!          start     visible_start              high = stable          next
-//! offsets ---|------------|-------------------------|--------------------|
-//!            decided      what readers see,         durable              decided
-//!            (a trim)     durable                                        (appends)
-//!          [ runs, in segments          ][ tail entries, in frames       ]
+//!       visible_start    start                  high = stable          next
+//! offsets ---|-------------|------------------------|--------------------|
+//!         durable trim   decided trim          durable appends     decided appends
+//!            [ runs, in segments          ][ tail entries, in frames     ]
 //! ```
 //! Invariants (`invariants::partition`):
-//!   1. `visible_start <= start`, `visible_start <= stable <= high <= next`, and none of them ever moves back.
-//!   2. Runs, then tail entries, stand in order, without overlap, and cover every offset from `visible_start` to `next`; only a
-//!      salvage of damaged data leaves gaps among the runs, and a read goes on behind them.
-//!   3. A batch leaves runs and tail only when the trim that removed it is durable.
+//!   1. `visible_start <= start` and `visible_start <= stable <= high <= next`. None of them ever decreases.
+//!   2. Runs and then tail entries cover `visible_start..next` in order, without overlap. Only salvage leaves gaps
+//!      between runs, and reads skip those gaps.
+//!   3. A batch leaves the runs or the tail only once the trim that removed it is durable.
 
 use crate::format::v1::segment::Run;
 use crate::live_queue::LiveQueue;
@@ -29,7 +29,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunRef {
     pub segment: u64,
-    /// Its number among the segment's runs.
+    /// Index into the segment's runs.
     pub run: u32,
     pub first: Offset,
     /// The offset after the last record.
@@ -37,13 +37,13 @@ pub struct RunRef {
 }
 
 impl RunRef {
-    /// To a segment's run with this number.
+    /// Refers to run `number` of a segment.
     pub fn of(segment: u64, number: usize, run: &Run) -> RunRef {
         RunRef { segment, run: number as u32, first: run.first_offset, end: run.last_offset.plus(1) }
     }
 }
 
-/// See the module.
+/// The in-memory state of one partition.
 #[derive(Debug)]
 pub struct Partition {
     pub id: PartitionId,
@@ -51,20 +51,21 @@ pub struct Partition {
     pub index: u32,
     pub epoch_base: i32,
 
-    // Durable: in every checkpoint, folded from records.
+    // Durable: folded from records and stored in checkpoints.
     pub start: Offset,
     pub next: Offset,
     /// Leader epochs under which something was appended, with the first offset of each.
     pub epochs: Box<[(LeaderEpoch, Offset)]>,
     pub producers: PartitionProducers,
-    /// It holds the records of a queue: then this says which state each is in, and nothing but the queue reaches them.
+    /// Set if the partition backs a queue. The queue tracks each record's state and is the only way to reach the
+    /// records.
     pub queue: Option<Box<LiveQueue>>,
 
-    // Where the batches are: rebuilt at open.
+    // Batch locations, rebuilt during recovery.
     pub tail: VecDeque<TailEntry>,
     pub tail_bytes: u64,
     pub runs: Vec<RunRef>,
-    /// Of the runs, whole, also where a trim has taken some of one.
+    /// Total size of the runs, including the trimmed part of the first run.
     pub run_bytes: u64,
 
     // Volatile.
@@ -75,7 +76,7 @@ pub struct Partition {
     pub watches: Option<Box<BTreeSet<(HolderId, u64)>>>,
     /// Changed since the last checkpoint's cut.
     pub dirty: bool,
-    /// The last checkpoint cut that this partition was written for, or did not yet exist at.
+    /// The latest checkpoint cut that has captured this partition or that predates it.
     pub captured: u32,
 }
 
@@ -109,27 +110,28 @@ impl Partition {
         LeaderEpoch(self.epoch_base.saturating_add(i32::try_from(shard_epoch.0).unwrap_or(i32::MAX)))
     }
 
-    /// Everything below is decided: no open transaction reaches below it. (No transaction exists yet.)
+    /// The last stable offset. Equals `high`, because transactions are not supported yet.
     pub fn stable(&self) -> Offset {
         self.high
     }
 
-    /// The first offset that stands in the tail.
+    /// The first offset in the tail.
     pub fn tail_start(&self) -> Offset {
         self.tail.front().map_or(self.next, |entry| entry.base)
     }
 
-    /// The tail entry that `offset` stands in, or the first after it.
+    /// Index of the first tail entry that ends after `offset`.
     pub fn tail_index(&self, offset: Offset) -> usize {
         self.tail.partition_point(|entry| entry.end() <= offset)
     }
 
-    /// The run that `offset` stands in, or the first after it.
+    /// Index of the first run that ends after `offset`.
     pub fn run_index(&self, offset: Offset) -> usize {
         self.runs.partition_point(|run| run.end <= offset)
     }
 
-    /// Lets go of what a durable trim has removed; the runs that went are given to `released`, which tells their bytes. Bytes of the tail that went.
+    /// Drops durably trimmed batches and returns the freed tail bytes. `released` receives each dropped run and returns
+    /// its size.
     pub fn release(&mut self, mut released: impl FnMut(&RunRef) -> u64) -> u64 {
         let tail_bytes = self.tail_bytes;
         let gone = self.tail_index(self.visible_start);

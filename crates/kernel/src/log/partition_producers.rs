@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! A partition's producers by id: usually one or two, sometimes a hundred thousand.
 //!
-//! Owns: how they are kept. Must not know: what a producer may do (`producers.rs`), when it is forgotten.
+//! Owns: the container.
+//! Must not know: sequence rules (`producers.rs`) or expiry.
 //!
-//! A node of a `BTreeMap` has room for eleven, 1.3 KB of them, which 100,000 partitions with one producer each would pay for. So a few
-//! stand in a row, without room to spare; more than `FEW_MAX` in a tree, where one that comes or goes moves no others.
-//! Invariant: whichever it is, the order is that of the ids, and equality is that of what is kept.
+//! A `BTreeMap` node reserves eleven entries (1.3 KB), too much for 100,000 partitions with one producer each. Up to
+//! `FEW_MAX` producers therefore live in a tightly sized vector. More move to a tree, where updates shift no other
+//! entries.
+//!
+//! Invariant: both forms iterate in id order, and equality depends only on the contents.
 
 use crate::log::producers::Producer;
 use model::ProducerId;
@@ -13,10 +16,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map;
 use std::slice;
 
-/// From here on a tree takes less time, and little more memory.
+/// Above this count a tree is faster and takes little more memory.
 const FEW_MAX: usize = 16;
 
-/// See the module.
+/// A map from producer id to producer state, compact when small.
 #[derive(Clone, Debug)]
 pub struct PartitionProducers(Kept);
 
@@ -59,7 +62,7 @@ impl PartitionProducers {
         }
     }
 
-    /// Takes a producer in, in place of what was known of it.
+    /// Inserts or replaces a producer.
     pub fn insert(&mut self, id: ProducerId, producer: Producer) {
         match &mut self.0 {
             Kept::Few(few) => match few.binary_search_by_key(&id, |(known, _)| *known) {
@@ -70,7 +73,7 @@ impl PartitionProducers {
                     self.0 = Kept::Many(Box::new(many));
                 }
                 Err(at) => {
-                    // By half: a growth of its own would begin with room for four.
+                    // Grow by half, because `Vec` would start with a capacity of four.
                     if few.len() == few.capacity() {
                         few.reserve_exact((few.len() / 2).max(1));
                     }
@@ -93,7 +96,8 @@ impl PartitionProducers {
             }
             Kept::Many(many) => {
                 let producer = many.remove(&id)?;
-                // Half of the bound, so that one that comes and goes does not turn it round each time.
+                // Shrink only at half the limit, so that one flapping producer does not convert the container each
+                // time.
                 if many.len() <= FEW_MAX / 2 {
                     self.0 = Kept::Few(std::mem::take(&mut **many).into_iter().collect());
                 }
@@ -106,7 +110,7 @@ impl PartitionProducers {
         *self = PartitionProducers::default();
     }
 
-    /// By id, ascending.
+    /// Iterates in id order.
     pub fn iter(&self) -> Iter<'_> {
         match &self.0 {
             Kept::Few(few) => Iter::Few(few.iter()),
@@ -114,7 +118,7 @@ impl PartitionProducers {
         }
     }
 
-    /// Does something to each, by id, ascending.
+    /// Calls `change` on each producer in id order.
     pub fn each_mut(&mut self, mut change: impl FnMut(ProducerId, &mut Producer)) {
         match &mut self.0 {
             Kept::Few(few) => few.iter_mut().for_each(|(id, producer)| change(*id, producer)),

@@ -1,16 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Idempotent producers: what a numbered batch must look like to be appended, and which one is a repeat.
+//! Idempotent producers: sequence checks and duplicate detection.
 //!
-//! Owns: a producer's window on one partition and the rules of its sequence. Must not know: where the batches are.
+//! Owns: a producer's dedupe window on one partition, and the sequence rules.
+//! Must not know: where batches are stored.
 //! Source: Apache Kafka's `ProducerStateManager` and `ProducerAppendInfo` (behaviour), KIP-98.
 //!
-//! Rules, for a producer id on a partition:
-//!   1. Unknown: any first sequence is taken (its window may have been forgotten, or its records trimmed).
-//!   2. An older producer epoch than the last seen is fenced; a newer one must begin at sequence 0.
-//!   3. The next batch must begin where the last one ended, wrapping from `i32::MAX` to 0.
-//!   4. A batch equal to one of the last five is a repeat, answered with its first offset.
-//!   5. One that lies wholly before those five, but not before the first that was ever taken here, repeats what is forgotten;
-//!      anything else is out of sequence. (A client takes "a repeat" for success, so it is never said of what may not be there.)
+//! Rules for a producer id on a partition:
+//!   1. An unknown producer may start at any sequence, because its window may have expired or its records been trimmed.
+//!   2. An older producer epoch is fenced. A newer epoch must start at sequence 0.
+//!   3. Each batch must start where the previous batch ended, wrapping from `i32::MAX` to 0.
+//!   4. A batch equal to one of the last five is a duplicate and gets its original offset.
+//!   5. A batch wholly before those five, but not before the first accepted batch, is a forgotten duplicate.
+//!
+//! Anything else is out of sequence. Clients treat "duplicate" as success, so a batch that may be missing is never
+//! called a duplicate.
 
 use crate::error::PublishError;
 use crate::log::partition::Partition;
@@ -21,10 +24,10 @@ use model::planted::{Bug, planted};
 use model::{Offset, PartitionId, ProducerEpoch, ProducerId};
 use std::collections::BTreeMap;
 
-/// Batches remembered of a producer on a partition: as many as a Kafka producer keeps in flight.
+/// Size of the dedupe window in batches: as many as a Kafka producer keeps in flight.
 pub const SEQUENCED_MAX: usize = 5;
 
-/// A remembered batch.
+/// A batch in the dedupe window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sequenced {
     pub first: i32,
@@ -37,11 +40,11 @@ pub struct Sequenced {
 pub struct Producer {
     pub epoch: ProducerEpoch,
     count: u8,
-    /// When it last appended, by the wall clock then.
+    /// Wall-clock time of the last append.
     pub last_ms: u64,
-    /// Records taken in this epoch since it became known.
+    /// Records accepted in this epoch since the partition first saw the producer.
     pub accepted: u64,
-    /// Under which time it stands in the shard's index of the idle. Volatile.
+    /// The producer's key in the shard's idle index. Volatile.
     pub indexed_ms: u64,
     window: [Sequenced; SEQUENCED_MAX],
 }
@@ -58,7 +61,7 @@ impl Producer {
         }
     }
 
-    /// The remembered batches, oldest first.
+    /// The batches in the window, oldest first.
     pub fn sequenced(&self) -> &[Sequenced] {
         &self.window[..usize::from(self.count)]
     }
@@ -75,16 +78,16 @@ impl Producer {
     }
 }
 
-/// What to do with a numbered batch.
+/// The result of the sequence check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Append,
-    /// It is in the log already, from this offset on.
+    /// The batch is already in the log at this offset.
     Repeat(Offset),
     Refuse(PublishError),
 }
 
-/// Decides by the rules above.
+/// Applies the sequence rules to a batch.
 pub fn decide(producers: &PartitionProducers, header: &Header) -> Verdict {
     if !header.idempotent() {
         return Verdict::Append;
@@ -119,17 +122,17 @@ pub fn decide(producers: &PartitionProducers, header: &Header) -> Verdict {
     Verdict::Refuse(PublishError::OutOfSequence { expected })
 }
 
-/// How many steps it is from one sequence on to another.
+/// Forward distance between two sequence numbers, with wrapping.
 fn distance(from: i32, to: i32) -> i64 {
     (i64::from(to) - i64::from(from)).rem_euclid(i64::from(i32::MAX) + 1)
 }
 
-/// True when `sequence` comes before `other`, in the half circle behind it.
+/// True if `sequence` precedes `other` by less than half the sequence space.
 fn behind(sequence: i32, other: i32) -> bool {
     (1..1 << 30).contains(&distance(sequence, other))
 }
 
-/// The first of a partition's producers, by id.
+/// Describes up to `count_max` producers, lowest ids first.
 pub fn described(producers: &PartitionProducers, count_max: usize) -> Vec<DescribedProducer> {
     let describe = |(id, producer): (ProducerId, &Producer)| DescribedProducer {
         id,
@@ -140,7 +143,7 @@ pub fn described(producers: &PartitionProducers, count_max: usize) -> Vec<Descri
     producers.iter().take(count_max).map(describe).collect()
 }
 
-/// Folds an appended batch. True when its producer was not known; it is then to be indexed under the batch's time.
+/// Folds an appended batch. Returns true for a new producer, which the caller must add to the idle index.
 pub(crate) fn record(producers: &mut PartitionProducers, header: &Header, appended_ms: u64) -> bool {
     if !header.idempotent() {
         return false;
@@ -160,10 +163,13 @@ pub(crate) fn record(producers: &mut PartitionProducers, header: &Header, append
     false
 }
 
-/// Batches of unknown producers that were refused for want of room, or because their partition is not placed yet. Until the refused one comes again, later ones of the same
-/// producer are out of sequence: rule 1 would take them, and the refused batch could then never follow.
+/// Remembers batches of unknown producers that were rejected for lack of space or because the partition was not placed
+/// yet.
 ///
-/// Volatile: after a restart clients send again in order. At most `GAPS_MAX`; beyond, a refusal is not remembered.
+/// The producer's later batches are out of sequence until the rejected batch is retried. Otherwise rule 1 would accept
+/// them, and the retry could never succeed.
+///
+/// Volatile, because clients resend in order after a restart. Rejections beyond `GAPS_MAX` are not remembered.
 #[derive(Debug, Default)]
 pub struct Gaps {
     by_producer: BTreeMap<(PartitionId, ProducerId), (ProducerEpoch, i32)>,
@@ -172,7 +178,7 @@ pub struct Gaps {
 const GAPS_MAX: usize = 100_000;
 
 impl Gaps {
-    /// A numbered batch was refused though nothing is wrong with it. `here` is its partition, if that is placed already.
+    /// Records the rejection of a valid sequenced batch. `here` is the partition, if it is already placed.
     pub fn refused(&mut self, partition: PartitionId, here: Option<&Partition>, header: &Header) {
         let known = here.and_then(|here| here.producers.get(header.producer_id));
         let follows = known.is_some_and(|known| known.epoch >= header.producer_epoch);
@@ -187,12 +193,11 @@ impl Gaps {
         }
     }
 
-    /// How many are remembered.
     pub fn count(&self) -> usize {
         self.by_producer.len()
     }
 
-    /// The partition is gone: nothing is sent to it again.
+    /// Drops the entries of a deleted partition.
     pub fn forget(&mut self, partition: PartitionId) {
         if self.by_producer.is_empty() {
             return;
@@ -204,7 +209,7 @@ impl Gaps {
         });
     }
 
-    /// The sequence that must come before this batch, which by the rules alone could be appended.
+    /// The rejected sequence, if any, that must be retried before this otherwise valid batch.
     pub fn expected(&mut self, partition: &Partition, header: &Header) -> Option<i32> {
         if self.by_producer.is_empty() || !header.idempotent() {
             return None;
@@ -214,7 +219,7 @@ impl Gaps {
         if epoch == header.producer_epoch && behind(sequence, header.base_sequence) {
             return Some(sequence);
         }
-        // The refused one, or one before it (it waited while the other was refused): from now on the producer is known.
+        // This is the retry, or an earlier batch that was parked. Either way the producer is known from now on.
         self.by_producer.remove(&key);
         None
     }

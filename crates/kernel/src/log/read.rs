@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reading: whole batches from an offset on, out of the tail's frames or out of a segment's blocks.
+//! Reads whole batches from the tail's frames or a segment's blocks.
 //!
-//! Owns: which bytes answer a read, and that they never reach beyond what is durable. Must not know: who asked, how a medium is
-//! asked.
+//! Owns: choosing the bytes that answer a read, never beyond the durable mark.
+//! Must not know: who asked, or how operations reach a medium.
 //!
-//! A read has one source. The tail answers at once with a slice a batch. A segment answers with checked blocks of one run,
-//! `COLD_READ_BYTES_MAX` at most, or one block; they are fetched and checked off the shard (`block_read.rs`).
+//! Each read has one source. The tail answers immediately with one slice per batch. A segment answers with blocks of
+//! one run: at most `COLD_READ_BYTES_MAX`, but at least one block. `block_read.rs` fetches and verifies those blocks
+//! outside the shard.
 
 use crate::auth::Action;
 use crate::command::{Ctx, Isolation, Read};
@@ -25,10 +26,10 @@ use model::{Corrupt, Offset, PartitionId, ShardEpoch};
 
 pub use crate::log::block_read::{BlockRange, BlockRead, Checked, Piece};
 
-/// A read of a segment asks for at most this, or for one block, whatever the reader would take.
+/// Size limit of one segment read, regardless of the reader's limit. A single block may exceed it.
 pub const COLD_READ_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Where a read's answer comes from.
+/// The source of a read's reply.
 #[derive(Debug)]
 pub enum Source {
     Now(ReadReply),
@@ -36,7 +37,7 @@ pub enum Source {
     Blocks(BlockRange),
 }
 
-/// Where the reader's view ends.
+/// The end offset visible at this isolation level.
 pub fn end_of(partition: &Partition, isolation: Isolation) -> Offset {
     match isolation {
         Isolation::High => partition.high,
@@ -73,13 +74,13 @@ pub fn plan(
     Ok(Source::Now(from_tail(partition, tail, read)))
 }
 
-/// The answer of the tail.
+/// Serves a read from the tail.
 pub fn from_tail(partition: &Partition, tail: &Tail, read: &Read) -> ReadReply {
     let end = end_of(partition, read.isolation);
     reply(partition, tail_batches(partition, tail, read.from, end, read.bytes_max as usize))
 }
 
-/// An answer with these pieces and the watermarks of now.
+/// Builds a reply from these pieces and the current watermarks.
 pub fn reply(partition: &Partition, pieces: Vec<Bytes>) -> ReadReply {
     ReadReply {
         bytes: pieces.iter().map(Bytes::len).sum(),
@@ -99,7 +100,7 @@ fn tail_batches(partition: &Partition, tail: &Tail, from: Offset, end: Offset, b
         if entry.end() > end || over {
             break;
         }
-        // A batch below `high` is durable, so its frame is closed and here.
+        // A batch below `high` is durable, so its frame is closed and in the tail.
         let Some(batch) = tail.batch(entry) else { break };
         bytes += batch.len();
         pieces.push(batch);
@@ -107,15 +108,14 @@ fn tail_batches(partition: &Partition, tail: &Tail, from: Offset, end: Offset, b
     pieces
 }
 
-/// The blocks to fetch for a read from `from` on: of the run that holds it, or the first after it.
+/// The blocks to fetch for a read at `from`, taken from the first run that ends after `from`.
 pub fn blocks_from(partition: &Partition, segments: &Segments, from: Offset, bytes_max: u64) -> Option<BlockRange> {
     let run_ref = partition.runs.get(partition.run_index(from))?;
     let (index, run) = segments.run(run_ref)?;
     Some(blocks_of_run(partition.id, run_ref, index, run, from, bytes_max.min(COLD_READ_BYTES_MAX)))
 }
 
-/// The blocks of a run from the one that `from` may stand in: as many as fit into `bytes_max`, so that none is read for nothing, and
-/// one at least.
+/// A run's blocks, starting with the block that may contain `from`: as many as fit into `bytes_max`, and at least one.
 pub fn blocks_of_run(
     partition: PartitionId,
     run_ref: &RunRef,
@@ -132,7 +132,7 @@ pub fn blocks_of_run(
     let mut bytes = 0;
     let mut count = 0;
     for block in blocks {
-        // A block that begins before `from` may hold little from there on, so its bytes do not count.
+        // A block that starts before `from` may hold little useful data, so it does not count against the limit.
         if block.first_offset >= from {
             bytes += u64::from(block.bytes);
         }
@@ -145,7 +145,7 @@ pub fn blocks_of_run(
     BlockRange { partition, segment: run_ref.segment, blocks: blocks[..count].to_vec(), end, shift: run.shift() }
 }
 
-/// Batches of fetched blocks, one by one: where each stands, and its header. Ends at the first that is not well formed.
+/// Iterates over the position and header of each batch in fetched blocks. Ends at the first malformed batch.
 pub struct Walk<'a> {
     bytes: &'a [u8],
     pos: usize,
@@ -176,7 +176,7 @@ impl Iterator for Walk<'_> {
     }
 }
 
-/// The same of bytes fetched from a segment, from position `at` on: what is not well formed is reported with its place.
+/// Iterates over batches fetched from position `at` of a file. Reports a malformed batch with its file position.
 pub fn batches(at: u64, name: BlobName, bytes: &[u8]) -> impl Iterator<Item = Result<(usize, Header), Corrupt>> {
     Walk::of(bytes).map(move |batch| {
         batch.map_err(|pos| Corrupt {
@@ -187,7 +187,7 @@ pub fn batches(at: u64, name: BlobName, bytes: &[u8]) -> impl Iterator<Item = Re
     })
 }
 
-/// The whole batches of fetched, checked blocks that answer a read, and the offset after the last of them.
+/// Trims verified blocks to the whole batches that answer a read. Also returns the offset after the last batch.
 pub fn trim_to(pieces: &[Piece], from: Offset, bytes_max: usize) -> Result<(Vec<Bytes>, Offset), Corrupt> {
     let mut trimmed = Vec::new();
     let mut bytes = 0;

@@ -1,30 +1,31 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Looking into batches, off the shard: a few hundred kilobytes there may inflate to 64 MiB, and take a tenth of a second.
+//! Scans records outside the shard, because a few hundred kilobytes can decompress to 64 MiB and take 100 ms.
 //!
-//! Owns: what can be looked for. Pure. Must not know: who waits for it (`shard/looks.rs`).
+//! Owns: the kinds of scans, as pure functions.
+//! Must not know: who waits for the result.
 
 use crate::log::locate::{self, Found, Time};
 use bytes::Bytes;
 use model::Offset;
 use model::batch::{Batch, Header, Keys, look_for_keys};
 
-/// Something to be looked for.
+/// A background scan job.
 #[derive(Debug)]
 pub struct Scan {
-    /// Comes back with what was found.
+    /// Correlates the job with its result.
     pub number: u64,
     pub task: ScanFor,
 }
 
 #[derive(Debug)]
 pub enum ScanFor {
-    /// Whether each record of a batch has a key.
+    /// Checks that every record of a batch has a key.
     Keys(Batch),
-    /// A record by its time, from an offset on, in whole batches.
+    /// Finds a record by timestamp in whole batches, starting at an offset.
     Time { batches: Vec<(Bytes, Header)>, time: Time, from: Offset },
 }
 
-/// What was found.
+/// The result of a scan job.
 #[derive(Debug)]
 pub struct Scanned {
     pub number: u64,
@@ -34,7 +35,7 @@ pub struct Scanned {
 #[derive(Debug)]
 pub enum Findings {
     Keys(Keys),
-    /// `time` goes on with the search if nothing was found. So many batches were not well formed.
+    /// `time` continues the search if nothing was found. `malformed` counts the malformed batches.
     Time {
         time: Time,
         found: Option<Found>,
@@ -43,7 +44,6 @@ pub enum Findings {
 }
 
 impl Scan {
-    /// Does it.
     pub fn run(self) -> Scanned {
         let findings = match self.task {
             ScanFor::Keys(batch) => {

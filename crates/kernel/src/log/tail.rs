@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The memory tail: the frames of the log that are not in a segment yet. They are the log's bytes, not a copy of them.
+//! The memory tail: the WAL frames that have not been spilled yet. The tail shares the WAL's buffers instead of copying
+//! them.
 //!
-//! Owns: frames in memory by number, and the small entries that point into them. Must not know: what is durable, what is visible.
+//! Owns: in-memory frames by number, and the small entries that point into them.
+//! Must not know: what is durable or visible.
 //!
-//! Bytes are counted as the log counts them: a frame takes its 64-byte header and its body, rounded up to a page. So a full tail is
-//! full in memory and on the medium at once.
+//! The tail counts bytes as the WAL does: a 64-byte header plus the body, rounded up to a page. One limit therefore
+//! bounds both memory and WAL space.
 
 use crate::format::v1::entry::{ENTRY_HEADER_BYTES, KIND_AT, ORIGIN_AT, SHARE, batch_of};
 use crate::origin::Origin;
@@ -13,19 +15,19 @@ use model::limits::PAGE_BYTES;
 use model::{Lsn, Offset};
 use std::collections::VecDeque;
 
-/// What a medium puts before a body.
+/// The header that a medium writes before each body.
 const FRAME_HEADER_BYTES: u64 = 64;
 
-/// What a frame with a body of so many bytes counts for.
+/// The accounted size of a frame with this body size.
 pub fn frame_bytes(body_bytes: usize) -> u64 {
     (FRAME_HEADER_BYTES + body_bytes as u64).next_multiple_of(PAGE_BYTES as u64)
 }
 
-/// A batch in the tail. 24 bytes, because there may be a million.
+/// A batch in the tail. Kept to 24 bytes, because there may be a million.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TailEntry {
     pub base: Offset,
-    /// The low half of its frame's number; the tail never spans so many frames that this could be misread.
+    /// The low 32 bits of the frame number. The tail never spans enough frames to make them ambiguous.
     frame: u32,
     pos: u32,
     pub bytes: u32,
@@ -39,7 +41,7 @@ impl TailEntry {
         TailEntry { base, frame: lsn.0 as u32, pos, bytes, last_delta }
     }
 
-    /// Where it stands in its frame's body.
+    /// Position of the batch in its frame body.
     pub fn pos(&self) -> u32 {
         self.pos
     }
@@ -50,18 +52,18 @@ impl TailEntry {
     }
 }
 
-/// When the batch at `pos` of a frame's body was appended, and through which head it came: both stand in its entry's header.
+/// Reads the append time and origin from the entry header of the batch at `pos`.
 pub fn of_entry(body: &[u8], pos: usize) -> Option<(u64, Origin)> {
     let header = body.get(pos.checked_sub(ENTRY_HEADER_BYTES)?..pos)?;
     let appended_ms = u64::from_le_bytes(*header.last_chunk()?);
     Some((appended_ms, Origin(header[ORIGIN_AT])))
 }
 
-/// See the module.
+/// The closed frames that have not been spilled yet.
 #[derive(Debug)]
 pub struct Tail {
     frames: VecDeque<Frame>,
-    /// Number of the front frame; of the next one, while there is none.
+    /// Number of the oldest frame, or of the next frame if the tail is empty.
     first: Lsn,
     bytes: u64,
     batches: u64,
@@ -84,12 +86,12 @@ impl Tail {
         Lsn(self.first.0 + self.frames.len() as u64)
     }
 
-    /// The first frame still here.
+    /// The oldest frame in the tail.
     pub fn first(&self) -> Lsn {
         self.first
     }
 
-    /// Bytes of all frames, as the log counts them.
+    /// Total size of all frames, counted as the WAL counts it.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -114,18 +116,18 @@ impl Tail {
         self.frames.get(number as usize).map(|frame| &frame.body)
     }
 
-    /// The frame that an entry points into. Entries of frames still open, or let go of, point to a number out of range.
+    /// The frame that an entry points into. The number is outside the tail if that frame is open or freed.
     pub fn lsn(&self, entry: &TailEntry) -> Lsn {
         Lsn(self.first.0 + u64::from(entry.frame.wrapping_sub(self.first.0 as u32)))
     }
 
-    /// A frame's body; `None` when it is not here.
+    /// A frame's body, or `None` if the frame is not in the tail.
     pub fn frame(&self, lsn: Lsn) -> Option<&Bytes> {
         let number = lsn.0.checked_sub(self.first.0)?;
         self.frames.get(usize::try_from(number).ok()?).map(|frame| &frame.body)
     }
 
-    /// How long a frame's body is; `None` when it is not here.
+    /// Length of a frame's body, or `None` if the frame is not in the tail.
     pub fn body_bytes(&self, lsn: Lsn) -> Option<u64> {
         let number = lsn.0.checked_sub(self.first.0)?;
         self.frames.get(usize::try_from(number).ok()?).map(|frame| frame.body.len() as u64)
@@ -136,46 +138,46 @@ impl Tail {
         batch_of(self.body(entry)?, entry.pos as usize, entry.bytes as usize, entry.base)
     }
 
-    /// The same, for who does not look at the batch's own offset: where several queues share it, it may be that of another.
+    /// Like `batch`, but never copies. A shared batch may carry another queue's base offset.
     pub fn batch_as_logged(&self, entry: &TailEntry) -> Option<Bytes> {
         let body = self.body(entry)?;
         let (from, to) = (entry.pos as usize, entry.pos as usize + entry.bytes as usize);
         (to <= body.len()).then(|| body.slice(from..to))
     }
 
-    /// A batch that several queues share has the same name in each; 0: it is one's alone.
+    /// Identifies a shared batch across its queues. Returns 0 for an unshared batch.
     pub fn shared_name(&self, entry: &TailEntry) -> u64 {
         let kind = (entry.pos as usize).checked_sub(ENTRY_HEADER_BYTES - KIND_AT);
         let is_shared = kind.and_then(|at| self.body(entry)?.get(at)) == Some(&SHARE);
         if is_shared { u64::from(entry.frame) << 32 | u64::from(entry.pos) } else { 0 }
     }
 
-    /// The batch stands in the log as it is here.
+    /// True if the logged bytes carry this entry's base offset.
     pub fn is_own(&self, entry: &TailEntry) -> bool {
         self.peek(entry).is_some_and(|batch| batch.starts_with(&entry.base.0.to_be_bytes()))
     }
 
-    /// The same, only to be looked at.
+    /// Borrows a batch's bytes as logged.
     pub fn peek(&self, entry: &TailEntry) -> Option<&[u8]> {
         let body = self.body(entry)?;
         body.get(entry.pos as usize..entry.pos as usize + entry.bytes as usize)
     }
 
-    /// The wall clock when the batch was appended: it stands in the entry's header, 8 bytes before the batch.
+    /// Wall-clock time of the append, read from the last 8 bytes of the entry header.
     pub fn appended_ms(&self, entry: &TailEntry) -> Option<u64> {
         let body = self.body(entry)?;
         let at = (entry.pos as usize).checked_sub(8)?;
         Some(u64::from_le_bytes(*body.get(at..)?.first_chunk()?))
     }
 
-    /// Through which head the batch came, as its entry's header says.
+    /// The batch's origin, read from the entry header.
     pub fn origin(&self, entry: &TailEntry) -> Origin {
         let at = (entry.pos as usize).checked_sub(ENTRY_HEADER_BYTES - ORIGIN_AT);
         let number = at.and_then(|at| self.body(entry)?.get(at).copied());
         number.map_or(Origin::VERBATIM, Origin)
     }
 
-    /// Lets go of frames up to and including `through`, of about so many bytes at once. True when none of them is left.
+    /// Frees frames up to and including `through`, about `bytes_max` per call. Returns true once all of them are freed.
     pub fn free(&mut self, through: Lsn, bytes_max: u64) -> bool {
         let bytes = self.bytes;
         while self.first <= through

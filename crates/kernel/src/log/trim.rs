@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Trimming: by command, and what retention removes.
+//! Trimming, by command and by retention.
 //!
-//! Owns: how far a partition's start may move. Must not know: who asked; when retention is looked at.
+//! Owns: how far a partition's start may move.
+//! Must not know: who asked, or when retention runs.
 //!
-//! Retention removes whole pieces, oldest first: batches of the tail, blocks of a segment. A record that claims to be from the
-//! future stays longer, and with it what comes after it; a batch without times (Kafka's -1) counts from when it was appended.
+//! Retention removes whole pieces, oldest first: tail batches and segment blocks. A record with a future timestamp
+//! delays its own removal and that of all later records. A batch without timestamps (Kafka's -1) ages from its append
+//! time.
 
 use crate::error::TrimError;
 use crate::log::partition::Partition;
@@ -14,23 +16,23 @@ use model::Offset;
 use model::batch::Header;
 use model::planted::{Bug, planted};
 
-/// Where a trim moves the start to. `before: None` means everything visible now.
+/// The new start offset of a trim. `before: None` trims all visible records.
 pub fn decide(partition: &Partition, before: Option<Offset>) -> Result<Offset, TrimError> {
     let before = before.unwrap_or(partition.high);
     if before > partition.high { Err(TrimError::OutOfRange { high: partition.high }) } else { Ok(before) }
 }
 
-/// What retention takes off the front of a partition.
+/// The prefix that retention removes from a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Removal {
     /// The new start.
     pub before: Offset,
-    /// What went, as stored.
+    /// Stored size of the removed records.
     pub bytes: u64,
 }
 
-/// What retention removes now, if anything. Looks at no more than `pieces` pieces, and takes from it what it has looked at: with
-/// none left there may be more to remove.
+/// Computes the prefix that retention removes now, if any. Each removed piece decrements the budget `pieces`; at zero,
+/// more may be due.
 pub fn retention(
     partition: &Partition,
     tail: &Tail,
@@ -48,12 +50,12 @@ pub fn retention(
     let kept_ms = hosted.retention_ms.map(|ms| if planted(Bug::RetentionTakesLive) { ms / 2 } else { ms });
     let oldest_kept_ms = kept_ms.map(|ms| i64::try_from(wall_ms.saturating_sub(ms)).unwrap_or(i64::MAX));
     let mut surplus = hosted.retention_bytes.map(|bytes_max| {
-        // What is counted whole is never too little, and for most partitions says that nothing is due.
+        // This cheap upper bound shows for most partitions that nothing is due.
         let whole = partition.run_bytes + partition.tail_bytes;
         if whole <= bytes_max { 0 } else { stored_bytes(partition, segments).saturating_sub(bytes_max) }
     });
     let mut removal = Removal { before: partition.start, bytes: 0 };
-    // Takes one more piece off the front, if its age or the partition's size says so.
+    // Removes the next piece if it is too old or the partition is too large.
     let mut removes = |max_timestamp_ms: i64, bytes: u32, end: Offset| {
         let bytes = u64::from(bytes);
         let is_old = oldest_kept_ms.is_some_and(|oldest_ms| max_timestamp_ms < oldest_ms);
@@ -86,10 +88,10 @@ pub fn retention(
     (removal.before > partition.start).then_some(removal)
 }
 
-/// What the partition's records take, as stored.
+/// Stored size of the partition's untrimmed records.
 pub fn stored_bytes(partition: &Partition, segments: &Segments) -> u64 {
-    // What a trim has taken of a run lies in its segment as long as the rest does, but is stored no more: counted, it would make
-    // every pass find the same surplus again. Runs that a trim has taken whole are still here until it is durable.
+    // Exclude the trimmed part of a run, or every pass would find the same surplus again. Wholly trimmed runs also stay
+    // listed until the trim is durable.
     let at = partition.run_index(partition.start);
     let gone = partition.runs[..at].iter().filter_map(|run_ref| Some(segments.run(run_ref)?.1.bytes)).sum::<u64>();
     let begun = partition.runs.get(at).filter(|run_ref| run_ref.first < partition.start);
@@ -101,7 +103,7 @@ pub fn stored_bytes(partition: &Partition, segments: &Segments) -> u64 {
     partition.run_bytes - gone - begun + partition.tail_bytes - trimmed
 }
 
-/// What cannot be freed yet because of the partition (`reply::Described::pinned_bytes`).
+/// Dead bytes that the partition keeps from being freed (`reply::Described::pinned_bytes`).
 pub fn pinned_bytes(partition: &Partition, segments: &Segments) -> u64 {
     let trimmed = (partition.run_bytes + partition.tail_bytes).saturating_sub(stored_bytes(partition, segments));
     trimmed + partition.runs.iter().map(|run| segments.pinned_by(run)).sum::<u64>()

@@ -1,14 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Admission: how fast publishes may fill the memory tail, and who waits for room in it.
+//! Admission control: paces publishes into the memory tail and parks those that must wait.
 //!
-//! Owns: the publishes that wait, and for how long. Must not know: what is in them, how the tail is emptied.
+//! Owns: the parked publishes and their deadlines.
+//! Must not know: their contents, or how the tail is emptied.
 //!
-//! Up to three quarters of the tail a publish goes through at once. From there each waits, longer the fuller the tail is (linear, up
-//! to `DELAY_MS_MAX`), so that senders slow down before there is a wall; a full tail lets nothing through until a spill has made
-//! room. Who waits, waits in order: nothing overtakes. The waiting have a bound, `parked_bytes_max`; beyond it a publish is refused
-//! with a time to come back. What was acknowledged is never dropped.
+//! A publish passes immediately while the tail is at most three quarters full. Above that, its delay grows linearly up
+//! to `DELAY_MS_MAX`, so senders slow down before they hit the limit. A full tail admits nothing until a spill frees
+//! space.
 //!
-//! Changes of queues wait for room, too, and so does whatever their holder asks behind them: it may be about that.
+//! Parked commands leave in FIFO order. Beyond `parked_bytes_max`, a publish is rejected with a retry delay.
+//! Acknowledged data is never dropped.
+//!
+//! Queue changes also wait for space. The holder's later commands wait behind them, because they may depend on the
+//! change.
 
 use crate::command::{Command, Ctx};
 use crate::error::PublishError;
@@ -18,9 +22,9 @@ use model::{HolderId, Now, Ticket};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Longest wait for pacing (a full tail makes publishes wait longer).
+/// Maximum pacing delay. A full tail can make publishes wait longer.
 pub const DELAY_MS_MAX: u64 = 50;
-/// What is counted for a waiting publish beside its batch.
+/// Bytes charged per parked publish in addition to its batch.
 const PARKED_OVERHEAD_BYTES: u64 = 256;
 
 /// The bytes of the batches in a command, or `None` if the command carries no records.
@@ -66,7 +70,7 @@ impl Refusal {
     }
 }
 
-/// Something that waits.
+/// A command that waits for admission.
 #[derive(Debug)]
 pub struct Parked {
     pub ctx: Ctx,
@@ -75,7 +79,7 @@ pub struct Parked {
     due_us: u64,
 }
 
-/// See the module.
+/// The FIFO of parked commands, and its limits.
 #[derive(Debug)]
 pub struct Admission {
     tail_bytes_max: u64,
@@ -86,13 +90,13 @@ pub struct Admission {
     asked: BTreeMap<HolderId, u32>,
 }
 
-/// What to do with a publish.
+/// The admission verdict on a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admit {
     Now,
-    /// Into the queue; look again at this time (`None`: when there is room).
+    /// Park until this time, or until there is space if `None`.
     Park(Option<u64>),
-    /// The waiting have reached their bound.
+    /// The parked commands have reached their bound.
     Refuse {
         retry_after_ms: u32,
     },
@@ -100,17 +104,17 @@ pub enum Admit {
 
 impl Admission {
     pub fn new(tail_bytes_max: u64) -> Admission {
-        // Ten requests of a MiB each are what two producers send at once, and are not worth a refusal.
+        // Two producers alone can have ten 1 MiB requests in flight, which should not cause rejections.
         let parked_bytes_max = (tail_bytes_max / 2).max(4 * 1024 * 1024);
         Admission { tail_bytes_max, parked_bytes_max, parked: VecDeque::new(), parked_bytes: 0, asked: BTreeMap::new() }
     }
 
-    /// Does a publish of so many frame bytes fit into a tail that has `tail_bytes` by now? An empty tail takes anything.
+    /// True if `bytes` more fit into a tail that holds `tail_bytes`. An empty tail accepts any size.
     pub fn fits(&self, tail_bytes: u64, bytes: u64) -> bool {
         tail_bytes == 0 || tail_bytes + bytes <= self.tail_bytes_max
     }
 
-    /// How long a publish waits at this fill.
+    /// The pacing delay at this fill level.
     fn delay_us(&self, tail_bytes: u64) -> u64 {
         let threshold = self.tail_bytes_max / 4 * 3;
         let over = tail_bytes.saturating_sub(threshold);
@@ -118,7 +122,7 @@ impl Admission {
         DELAY_MS_MAX * 1000 * over.min(range) / range
     }
 
-    /// Decides for a publish that arrives now.
+    /// Decides whether to admit, park or reject a publish.
     pub fn decide(&self, now: Now, tail_bytes: u64, frame_bytes: u64, batch_bytes: usize) -> Admit {
         let delay_us = self.delay_us(tail_bytes);
         let fits = self.fits(tail_bytes, frame_bytes);
@@ -131,7 +135,7 @@ impl Admission {
         Admit::Park(fits.then_some(now.mono_us + delay_us))
     }
 
-    /// Puts it at the end of the queue.
+    /// Appends a command to the FIFO.
     pub fn park(&mut self, ctx: Ctx, ticket: Ticket, command: Command, due_us: Option<u64>) {
         self.parked_bytes += batch_bytes(&command).unwrap_or(0) as u64 + PARKED_OVERHEAD_BYTES;
         if batch_bytes(&command).is_none() {
@@ -140,25 +144,25 @@ impl Admission {
         self.parked.push_back(Parked { ctx, ticket, command, due_us: due_us.unwrap_or(0) });
     }
 
-    /// The next in the queue.
+    /// The oldest parked command.
     pub fn front(&self) -> Option<&Command> {
         self.parked.front().map(|parked| &parked.command)
     }
 
-    /// Takes the next out of the queue if its time has come.
+    /// Removes the oldest command if its deadline has passed.
     pub fn take_due(&mut self, now: Now) -> Option<Parked> {
         self.parked.front().filter(|parked| parked.due_us <= now.mono_us)?;
         self.take()
     }
 
-    /// Takes the next out of the queue whatever its time.
+    /// Removes the oldest command regardless of its deadline.
     pub fn take(&mut self) -> Option<Parked> {
         let parked = self.parked.pop_front()?;
         self.uncount(&parked);
         Some(parked)
     }
 
-    /// It waits no more.
+    /// Updates the counters for a command that has left the FIFO.
     fn uncount(&mut self, parked: &Parked) {
         self.parked_bytes -= batch_bytes(&parked.command).unwrap_or(0) as u64 + PARKED_OVERHEAD_BYTES;
         if batch_bytes(&parked.command).is_none()
@@ -171,12 +175,12 @@ impl Admission {
         }
     }
 
-    /// Does something wait that this holder has asked?
+    /// True if this holder has a parked command without records.
     pub fn has_asked(&self, holder: HolderId) -> bool {
         self.asked.contains_key(&holder)
     }
 
-    /// Takes out what a holder has asked: it is gone, and nobody's question any more. What it sent stays.
+    /// Removes a disconnected holder's parked commands, except its publishes.
     pub fn take_asked(&mut self, holder: HolderId) -> Vec<Parked> {
         let mut asked = Vec::new();
         if !self.has_asked(holder) {
@@ -194,7 +198,7 @@ impl Admission {
         asked
     }
 
-    /// When the next one's time comes.
+    /// The deadline of the oldest parked command.
     pub fn due_us(&self) -> Option<u64> {
         self.parked.front().map(|parked| parked.due_us)
     }

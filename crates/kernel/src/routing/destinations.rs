@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Sets of queues that messages go to, each known by one number, and the routes that were found already.
+//! The route cache, and interned sets of destination queues.
 //!
-//! Owns: the numbering of sets, what is remembered of routes. Must not know: how a route is found.
+//! Owns: set ids and cached routes.
+//! Must not know: how a route is computed.
 //!
-//! A route by key alone is looked up in a map while the router's version stays; the next version begins with an empty one. Sets are kept
-//! over versions: most changes leave most sets as they were. Numbers are volatile and never used again.
-//! Bounds: `ROUTES_MAX` routes and `ROUTES_BYTES_MAX` of their keys, then all are forgotten; `SETS_MAX` sets, then those that nobody else
-//! holds.
+//! Routes that depend only on the key are cached until the routing version changes. Sets survive version changes,
+//! because most changes leave most sets intact. Set ids are volatile and never reused.
+//!
+//! Bounds: the cache is cleared at `ROUTES_MAX` routes or `ROUTES_BYTES_MAX` of keys. At `SETS_MAX` sets, unreferenced
+//! sets are evicted.
 
 use crate::routing::{Message, RouteError, Router};
 use foldhash::fast::FixedState;
@@ -18,11 +20,11 @@ const ROUTES_MAX: usize = 16_384;
 const ROUTES_BYTES_MAX: usize = 4 * 1024 * 1024;
 const SETS_MAX: usize = 65_536;
 
-/// Queues that some message goes to.
+/// The destination queues of a message.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Set {
     pub id: u64,
-    /// Ascending, each once; none for a message that goes nowhere.
+    /// Sorted and unique. Empty for an unroutable message.
     pub queues: Box<[PartitionId]>,
 }
 
@@ -35,7 +37,7 @@ impl Equivalent<(TopicId, Box<[u8]>)> for RouteKey<'_> {
     }
 }
 
-/// See the module.
+/// Caches routes and interns their destination sets.
 #[derive(Debug)]
 pub struct Destinations {
     version: u64,
@@ -60,7 +62,7 @@ impl Default for Destinations {
 }
 
 impl Destinations {
-    /// The same as [`Router::route`], remembered.
+    /// A cached [`Router::route`].
     pub fn route(&mut self, router: &Router, topic: TopicId, message: &Message<'_>) -> Result<Arc<Set>, RouteError> {
         if self.version != router.version() {
             self.forget_routes();
@@ -92,7 +94,7 @@ impl Destinations {
         self.routes_bytes = 0;
     }
 
-    /// The set of these queues, which are ascending, each once.
+    /// Interns a set of queues, which must be sorted and unique.
     pub fn set(&mut self, queues: &[PartitionId]) -> Arc<Set> {
         if let Some(set) = self.sets.get(queues) {
             return set.clone();

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One topic's routing: its bindings, and the table that finds those that a message meets.
+//! One topic's routing state: its bindings, and the index that matches messages against them.
 //!
-//! Owns: which table a kind has, the bindings by destination and key. Must not know: other topics.
+//! Owns: the index for each routing kind, and the bindings by destination and key.
+//! Must not know: other topics.
 //!
-//! Invariant: the table is a function of the bindings.
+//! Invariant: the index is a function of the bindings.
 
 use crate::routing::hash::HashTable;
 use crate::routing::headers::HeaderTable;
@@ -17,7 +18,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 type ByKey = HashTrieMapSync<Arc<[u8]>, Members, FixedState>;
-/// Bindings that differ in nothing but their arguments.
+/// Bindings that differ only in their arguments.
 type Row = Arc<[Arc<Binding>]>;
 
 #[derive(Clone, Debug)]
@@ -29,14 +30,14 @@ enum Table {
     Hash(HashTable),
 }
 
-/// See the module. A clone costs nothing.
+/// A topic's bindings and their index. Cloning is O(1).
 #[derive(Clone, Debug)]
 pub(super) struct Facet {
     pub(super) name: (NamespaceId, Arc<str>),
     pub(super) kind: Kind,
-    /// Where messages go that meet no binding here; that topic need not exist.
+    /// Receives messages that match no binding. That topic need not exist.
     pub(super) alternate: Option<(NamespaceId, Arc<str>)>,
-    /// Where every message stands too, whatever the bindings say.
+    /// The log that also receives every message, regardless of bindings.
     pub(super) log: Option<PartitionId>,
     /// By destination and key.
     bindings: RedBlackTreeMapSync<Place, Row>,
@@ -60,7 +61,7 @@ impl Facet {
         self.count
     }
 
-    /// Bindings that are alike but for their arguments.
+    /// All bindings with this destination and key.
     pub(super) fn alike(&self, destination: Destination, key: &Arc<[u8]>) -> &[Arc<Binding>] {
         self.bindings.get(&(destination, key.clone())).map_or(&[], |row| row)
     }
@@ -74,24 +75,24 @@ impl Facet {
         self.alike(destination, key).iter().find(|binding| binding.arguments.stored == arguments.stored)
     }
 
-    /// All of them, by destination and key.
+    /// All bindings, sorted by destination and key.
     pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Binding>> {
         self.bindings.values().flat_map(|row| row.iter())
     }
 
-    /// Those that stand there.
+    /// The bindings from this position on.
     pub(super) fn range(&self, places: Bound<Place>) -> impl Iterator<Item = &Arc<Binding>> {
         self.bindings.range((places, Bound::Unbounded)).flat_map(|(_, row)| row.iter())
     }
 
-    /// Those that lead there.
+    /// The bindings that lead to `destination`.
     pub(super) fn leading_to(&self, destination: Destination) -> Vec<Arc<Binding>> {
         let from = (destination, Arc::<[u8]>::default());
         let rows = self.bindings.range(from..).take_while(|((to, _), _)| *to == destination);
         rows.flat_map(|(_, row)| row.iter().cloned()).collect()
     }
 
-    /// Takes one in that is not there.
+    /// Adds a binding, which must not exist yet.
     pub(super) fn add(&mut self, binding: &Arc<Binding>) {
         let place = (binding.destination, binding.key.clone());
         let row = [self.alike(binding.destination, &binding.key), std::slice::from_ref(binding)].concat();
@@ -107,7 +108,7 @@ impl Facet {
         }
     }
 
-    /// Takes one out that is there.
+    /// Removes a binding, which must exist.
     pub(super) fn remove(&mut self, binding: &Arc<Binding>) {
         let place = (binding.destination, binding.key.clone());
         let row = self.alike(binding.destination, &binding.key);
@@ -128,13 +129,13 @@ impl Facet {
         }
     }
 
-    /// Sees nothing of a message but its keys.
+    /// True if routing depends only on a message's keys.
     pub(super) fn by_key_alone(&self) -> bool {
         matches!(self.kind, Kind::Direct | Kind::Fanout | Kind::Pattern | Kind::Hash(HashOf::Key))
     }
 
-    /// Gives out where the bindings lead that the message meets, some perhaps more than once. Takes its steps from those that are left;
-    /// when there are none, something may be missing.
+    /// Visits the destination of each matching binding, possibly more than once. The result may be incomplete if
+    /// `steps_left` reaches zero.
     pub(super) fn each(&self, message: &Message<'_>, steps_left: &mut usize, take: &mut impl FnMut(Destination)) {
         *steps_left = steps_left.saturating_sub(1);
         match &self.table {
@@ -160,7 +161,7 @@ impl Facet {
         }
     }
 
-    /// How many bindings share out by hash.
+    /// Number of bindings in the hash index.
     pub(super) fn hash_len(&self) -> usize {
         match &self.table {
             Table::Hash(hash) => hash.len(),

@@ -1,32 +1,34 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Sharing messages out by a hash: the same value to the same destination, each destination by its weight.
+//! Consistent-hash routing: equal values go to the same destination, and destinations are weighted.
 //!
-//! Owns: the hash, the buckets. Must not know: where the value comes from.
+//! Owns: the hash function and the buckets.
+//! Must not know: where the hashed value comes from.
 //!
-//! A binding has as many buckets as its weight says, in the order of the bindings. Which bucket a value belongs to is decided by jump
-//! hashing (Lamping and Veach, "A Fast, Minimal Memory, Consistent Hash Algorithm"): even to a percent, and a binding more at the end
-//! takes values from the others without moving any between them. One that goes from the middle moves up those behind it. Both as in
-//! RabbitMQ, whose own hash sends a value to another queue than this one.
-//! Stable: the hash is written down here, it changes with no library.
+//! Each binding gets as many buckets as its weight, in binding order. Jump hashing picks the bucket, evenly to within a
+//! percent (Lamping and Veach, "A Fast, Minimal Memory, Consistent Hash Algorithm"). A new binding takes values from
+//! the others without moving any between them. Removing a binding from the middle shifts the later ones. RabbitMQ
+//! behaves the same, but its hash picks different queues.
+//!
+//! The hash is defined here, so no library update can change it.
 
 use crate::routing::{Binding, Destination};
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
-/// Most bindings that share out by hash at one topic: a change makes the row of buckets anew. Beyond, binding is refused.
+/// Maximum bindings of one hash topic, because each change rebuilds the buckets. Further bindings are rejected.
 pub(super) const BINDINGS_MAX: usize = 10_000;
 /// Largest weight.
 pub(super) const WEIGHT_MAX: u32 = 1_000_000;
 
-/// See the module.
+/// The weighted buckets of one hash topic.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HashTable {
     bindings: RedBlackTreeMapSync<u64, Arc<Binding>>,
-    /// The bucket behind the last of each, ascending.
+    /// The exclusive end bucket of each binding, ascending.
     ends: Arc<[(u64, Destination)]>,
 }
 
-/// The weight that a binding's key says.
+/// Parses the weight from a binding's key.
 pub(super) fn weight(key: &[u8]) -> Option<u32> {
     let text = std::str::from_utf8(key).ok()?;
     text.parse().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight))
@@ -64,7 +66,7 @@ impl HashTable {
     }
 }
 
-/// FNV-1a, then mixed, because its high bits are poor for short values.
+/// FNV-1a with a final mix, because FNV's high bits are poor for short values.
 fn hash(value: &[u8]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in value {

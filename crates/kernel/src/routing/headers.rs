@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Bindings that ask for headers: which of many a message satisfies, without looking at each.
+//! Header routing: finds the bindings that a message satisfies without testing each binding.
 //!
-//! Owns: when a header's value is another's, what a binding asks for, the index. Must not know: how a protocol writes a table.
+//! Owns: value equality, a binding's conditions, and the index.
+//! Must not know: how a protocol encodes a table.
 //!
-//! Two values are the same as RabbitMQ compares them: numbers by value, whatever their width and also an integer with a
-//! float; texts and bytes by their bytes; anything nested only if it is written the same, types included. A binding's void value asks for
-//! presence alone. Names beginning with `x-` are not asked for unless the binding says so, and `x-match` never is. A binding that asks
-//! for all of nothing takes every message; for any of nothing, none.
+//! Values compare as in RabbitMQ. Numbers compare by value, across widths and between integers and floats. Text and
+//! bytes compare bytewise. Nested values are equal only if their encodings are, types included.
 //!
-//! The index: a binding that wants all is found under one of its pairs, that under which fewest were when it came, and then looked at
-//! whole; one that wants any, under each. So a route costs a look-up or two a header of the message and a look at each binding that
-//! shares the pair it is found under.
+//! A void value in a binding tests only for presence. Names starting with `x-` are ignored unless the binding opts in,
+//! and `x-match` is always ignored. Without conditions, "all" matches every message and "any" matches none.
+//!
+//! An "all" binding is indexed under its rarest pair at bind time and checked in full on a hit. An "any" binding is
+//! indexed under every pair. A route costs two lookups per message header, plus one check per candidate binding.
 
 use crate::routing::{Binding, Destination};
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use model::varint;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use std::sync::Arc;
 
-/// Most headers that one binding asks for. Beyond, binding is refused.
+/// Maximum header conditions in one binding. Larger bindings are rejected.
 pub const PAIRS_MAX: usize = 1_000;
 
 /// A header's value.
@@ -27,12 +28,12 @@ pub const PAIRS_MAX: usize = 1_000;
 pub enum Value<'a> {
     Void,
     Bool(bool),
-    /// Integers of any width, times.
+    /// An integer of any width, or a timestamp.
     Int(i64),
     Float(f64),
     /// Text or bytes.
     Bytes(&'a [u8]),
-    /// A decimal, a list, a table: a byte for its type, then as it is written.
+    /// A decimal, list or table: a type byte followed by the encoded value.
     Other(&'a [u8]),
 }
 
@@ -42,12 +43,11 @@ const INT: u8 = 2;
 const FLOAT: u8 = 3;
 const BYTES: u8 = 4;
 const OTHER: u8 = 5;
-/// Instead of a value: any.
+/// Replaces the value in a presence test.
 const PRESENT: u8 = 255;
 
 impl Value<'_> {
-    /// The same bytes for values that are the same. (The one that is not the same as itself, no number, does no harm: it only
-    /// meets what was bound to it.)
+    /// Writes a canonical encoding, so that equal values give equal bytes. NaN matches only a binding to the same NaN.
     fn put(&self, out: &mut Vec<u8>) {
         match *self {
             Value::Void => out.push(VOID),
@@ -77,7 +77,7 @@ impl Value<'_> {
 }
 
 impl Value<'_> {
-    /// The same bytes for values that are the same.
+    /// The canonical encoding of the value.
     pub(super) fn as_bytes(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.put(&mut out);
@@ -90,7 +90,7 @@ fn put_int(out: &mut Vec<u8>, value: i64) {
     out.extend_from_slice(&value.to_le_bytes());
 }
 
-/// A name and a value (`None`: any) as the index has them.
+/// Encodes an index key from a name and a value. `None` stands for any value.
 fn put_pair(out: &mut Vec<u8>, name: &[u8], value: Option<&Value<'_>>) {
     varint::write_u64(out, name.len() as u64);
     out.extend_from_slice(name);
@@ -100,7 +100,7 @@ fn put_pair(out: &mut Vec<u8>, name: &[u8], value: Option<&Value<'_>>) {
     }
 }
 
-/// How many of the headers a binding wants, and whether those beginning with `x-` count.
+/// Selects whether all or any conditions must match, and whether `x-` names count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Matching {
     #[default]
@@ -121,16 +121,16 @@ impl Matching {
     }
 }
 
-/// What a binding asks for.
+/// A binding's header conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Asked {
     is_any: bool,
-    /// Each as the index has it, sorted, once.
+    /// Encoded as index keys; sorted and unique.
     pairs: Box<[Bytes]>,
 }
 
 impl Asked {
-    /// Of a binding with these arguments.
+    /// Builds the conditions from a binding's arguments.
     pub fn of<'a>(matching: Matching, arguments: impl Iterator<Item = (&'a [u8], Value<'a>)>) -> Asked {
         let mut pairs: Vec<Bytes> = Vec::new();
         let mut pair = Vec::new();
@@ -144,36 +144,35 @@ impl Asked {
         Asked { is_any: matching.is_any(), pairs: pairs.into() }
     }
 
-    /// What [`Asked::parts`] gave; `None` if it cannot have.
+    /// The inverse of `parts`. `None` if the pairs are not sorted and unique.
     pub(crate) fn of_parts(is_any: bool, pairs: Vec<Bytes>) -> Option<Asked> {
         pairs.is_sorted_by(|one, other| one < other).then(|| Asked { is_any, pairs: pairs.into() })
     }
 
-    /// Does one do, and the pairs.
+    /// Returns whether one match suffices, and the encoded pairs.
     pub(crate) fn parts(&self) -> (bool, &[Bytes]) {
         (self.is_any, &self.pairs)
     }
 
-    /// How many headers it asks for.
+    /// Number of conditions.
     pub fn len(&self) -> usize {
         self.pairs.len()
     }
 
-    /// It asks for none.
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
     }
 }
 
-/// A message's headers as pairs, each with its value and without.
+/// A message's headers as index keys, each with and without its value.
 struct Offered {
     bytes: Vec<u8>,
-    /// From where to where, sorted by what stands there.
+    /// Ranges of `bytes`, sorted by content.
     pairs: Vec<(usize, usize)>,
 }
 
 impl Offered {
-    /// Of a name that stands more than once the last counts.
+    /// The last value of a repeated name wins.
     fn of(headers: &[(&[u8], Value<'_>)]) -> Offered {
         let mut by_name: Vec<usize> = (0..headers.len()).collect();
         by_name.sort_by_key(|at| headers[*at].0);
@@ -205,11 +204,11 @@ impl Offered {
 
 type Found = RedBlackTreeMapSync<u64, Arc<Binding>>;
 
-/// See the module.
+/// The index of a topic's header bindings.
 #[derive(Clone, Debug)]
 pub(super) struct HeaderTable {
     by_pair: HashTrieMapSync<Bytes, Found, FixedState>,
-    /// Those that want all of nothing.
+    /// "All" bindings without conditions, which match every message.
     always: Found,
 }
 
@@ -236,7 +235,7 @@ impl HeaderTable {
 
     fn put(&mut self, pair: &Bytes, binding: &Arc<Binding>) {
         let mut found = self.by_pair.get(pair).cloned().unwrap_or_default();
-        // Taken out meanwhile, so that what no snapshot shares is not copied.
+        // Remove the entry first, so that it is copied only if a snapshot shares it.
         self.by_pair.remove_mut(pair);
         found.insert_mut(binding.number, binding.clone());
         self.by_pair.insert_mut(pair.clone(), found);
@@ -262,8 +261,8 @@ impl HeaderTable {
         self.by_pair.is_empty() && self.always.is_empty()
     }
 
-    /// Gives out where the bindings lead that the message satisfies, some perhaps more than once. Takes its steps from those that are
-    /// left; when there are none, something may be missing.
+    /// Visits the destination of each matching binding, possibly more than once. The result may be incomplete if
+    /// `steps_left` reaches zero.
     pub(super) fn each(
         &self,
         headers: &[(&[u8], Value<'_>)],
@@ -280,7 +279,7 @@ impl HeaderTable {
             for binding in found.values() {
                 let asked = &binding.arguments.asked;
                 let is_met = asked.is_any || asked.pairs.iter().all(|pair| offered.has(pair));
-                // One that is met is what the message goes to; it costs a step where it may be found again and again.
+                // A match is useful work and costs no step, unless the binding can be hit under several pairs.
                 if !is_met || (asked.is_any && asked.len() > 1) {
                     *steps_left = steps_left.saturating_sub(1);
                     if *steps_left == 0 {

@@ -1,27 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Where bindings of one place lead: destinations, each with how many bindings lead there.
+//! A multiset of destinations: each destination with the number of bindings that lead to it.
 //!
-//! Owns: how they are kept. Must not know: why a message comes here.
+//! Owns: the container.
+//! Must not know: how a message was matched.
 //!
-//! One binding a place is the usual case, a hundred thousand (a fanout) the other. Few stand in a row that is copied on a change; more in
-//! a persistent tree of rows, so that a walk over all of them goes along rows. Either way a clone costs nothing.
-//! Invariant: no row is empty or longer than `ROW_MAX`; all rows one after the other ascend.
+//! A set usually has one member, but a fanout may have a hundred thousand. A small set is one copy-on-write row. A
+//! large set is a persistent tree of rows, so iteration stays sequential. Cloning is O(1) in both forms.
+//!
+//! Invariant: rows in the tree are non-empty and at most `ROW_MAX` long, and the concatenated rows are sorted.
 
 use crate::routing::Destination;
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
-/// A longer row is parted: a change of a row copies all of it, 4 KiB.
+/// A longer row is split, because each change copies the whole row (4 KiB).
 const ROW_MAX: usize = 128;
 
-/// Ascending, each with how many bindings lead there.
+/// Sorted destinations with their binding counts.
 type Row = Arc<[(Destination, u32)]>;
 
-/// See the module.
+/// The destinations of one key or pattern.
 #[derive(Clone, Debug)]
 pub(super) enum Members {
     Few(Row),
-    /// By their first.
+    /// Rows keyed by their first destination.
     Many(RedBlackTreeMapSync<Destination, Row>),
 }
 
@@ -67,7 +69,7 @@ impl Members {
         }
     }
 
-    /// One binding more.
+    /// Counts one more binding to `destination`.
     pub(super) fn add(&mut self, destination: Destination) {
         match self {
             Members::Few(row) => {
@@ -86,7 +88,7 @@ impl Members {
         }
     }
 
-    /// One binding less.
+    /// Counts one fewer binding to `destination`.
     pub(super) fn remove(&mut self, destination: Destination) {
         match self {
             Members::Few(row) => *row = without(row, destination).into(),
@@ -101,7 +103,7 @@ impl Members {
     }
 }
 
-/// Takes out the row that a destination stands in, or would.
+/// Removes and returns the row where `destination` belongs.
 fn take_row(rows: &mut RedBlackTreeMapSync<Destination, Row>, destination: Destination) -> Row {
     let found = rows.range(..=destination).next_back().or_else(|| rows.first());
     let Some((first, row)) = found.map(|(first, row)| (*first, row.clone())) else { return Row::default() };

@@ -1,26 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Routing: which queues a message goes to, decided before it is appended anywhere.
+//! Routing decides which queues receive a message, before anything is appended.
 //!
-//! Owns: topics with a routing facet, their bindings, the walk from topic to topic. Must not know: what a queue is, whether it takes
-//! the message, how a protocol writes its arguments.
+//! Owns: routed topics, their bindings, and the traversal from topic to topic.
+//! Must not know: what a queue is, whether it accepts the message, or how a protocol encodes arguments.
 //!
-//! A topic's facet is of one kind: `Direct` (the key is the binding's), `Fanout` (always), `Pattern` (`trie.rs`), `Headers` (`headers.rs`),
-//! `Hash` (`hash.rs`). A binding leads to a queue or to another topic, which then routes the same message in its own way.
+//! A topic's routing state, its *facet*, has one kind: `Direct` (equal key), `Fanout` (always), `Pattern` (`trie.rs`),
+//! `Headers` (`headers.rs`) or `Hash` (`hash.rs`). A binding leads to a queue or to another topic, which routes the
+//! same message by its own rules.
 //!
 //! ```text
 //! route(topic) -> its facet -> queues              each queue once, however many bindings lead there
 //!                           -> topics not yet seen -> their facets ...      so cycles end
-//!                           -> nothing at all here: its alternate, by name, if there is such a topic
+//!                           -> no match: the alternate topic, if it exists
 //! ```
-//! Whether a topic's alternate is asked depends on that topic's own bindings alone: one that leads to a topic which finds nothing counts
-//! as met. That, and everything else here, is how RabbitMQ has it. What RabbitMQ has not is a topic's own log, where each of its messages stands too.
+//! Only a topic's own bindings decide whether its alternate is used. A matching binding counts even if its destination
+//! topic matches nothing. All of this follows RabbitMQ. The one addition is a topic's own log, which also receives each
+//! message.
 //!
-//! Everything is a persistent map: a clone costs nothing and is a snapshot. Whoever decides, decides against one; what was decided stands
-//! in the log, so routing is never asked at replay. Changes are total: a binding from nowhere is no binding.
+//! All tables are persistent maps, so a clone is an O(1) snapshot. The WAL stores routing results, so replay never
+//! routes. Changes cannot fail: a binding from an unknown topic is ignored.
 //!
 //! Invariants:
 //!   1. `version` grows with every change. The same version, topic and message always give the same queues.
-//!   2. A facet's table is a function of its bindings (`facet.rs`).
+//!   2. A facet's index is a function of its bindings (`facet.rs`).
 
 mod destinations;
 mod facet;
@@ -43,25 +45,25 @@ use std::borrow::Cow;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Longest key of a binding. Beyond, binding is refused. (A message's may be longer: it costs by its words.)
+/// Maximum length of a binding key. A message's key may be longer; each of its words costs steps.
 pub const KEY_BYTES_MAX: usize = 255;
-/// Most bindings of one router, about 500 bytes each. Beyond, binding is refused.
+/// Maximum bindings in one `Router`, at about 500 bytes each. Further bindings are rejected.
 pub const BINDINGS_MAX: usize = 4_000_000;
-/// Most bindings that differ in their arguments alone: they stand in one row. Beyond, binding is refused.
+/// Maximum bindings that differ only in their arguments, because they share one row. Further bindings are rejected.
 pub const ALIKE_MAX: usize = 10_000;
 
-/// Most steps of one route: nodes of patterns reached word by word, bindings looked at for their headers, topics. A step takes some tens of
-/// nanoseconds. Beyond, the message is refused: it is never sent to some of the queues that it should go to.
+/// Step budget of one route. A step visits a pattern node, a header binding or a topic, and takes tens of nanoseconds.
+/// A message over budget is rejected, never partially routed.
 pub const STEPS_MAX: usize = 32_768;
 
-/// Where a binding leads.
+/// The target of a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Destination {
     Queue(PartitionId),
     Topic(TopicId),
 }
 
-/// How a topic routes.
+/// A topic's routing algorithm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     Direct,
@@ -71,10 +73,10 @@ pub enum Kind {
     Hash(HashOf),
 }
 
-/// What of a message is hashed.
+/// The message field to hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HashOf {
-    /// The first.
+    /// The first routing key.
     Key,
     Header(Arc<[u8]>),
     MessageId,
@@ -83,7 +85,7 @@ pub enum HashOf {
 }
 
 impl HashOf {
-    /// What is missing counts as empty: all messages without it go to the same place.
+    /// A missing field counts as empty, so all messages without it go to the same destination.
     fn value<'a>(&self, message: &Message<'a>) -> Cow<'a, [u8]> {
         let value = match self {
             HashOf::Key => message.keys.first().copied(),
@@ -99,25 +101,25 @@ impl HashOf {
     }
 }
 
-/// What routing sees of a message.
+/// The routing inputs of a message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Message<'a> {
     /// At least one, usually one.
     pub keys: &'a [&'a [u8]],
-    /// Of a name that stands more than once the last counts.
+    /// The last value of a repeated name wins.
     pub headers: &'a [(&'a [u8], Value<'a>)],
     pub message_id: Option<&'a [u8]>,
     pub correlation_id: Option<&'a [u8]>,
-    /// In decimal.
+    /// As decimal text.
     pub timestamp: Option<&'a [u8]>,
 }
 
-/// What a binding was made with, beside its key.
+/// A binding's arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arguments {
-    /// As the head that set them writes them: bindings that differ here are two.
+    /// The head's own encoding of the arguments, which is part of the binding's identity.
     pub stored: Bytes,
-    /// What they ask for, where headers are asked for.
+    /// The conditions for header routing.
     pub asked: Asked,
 }
 
@@ -128,16 +130,16 @@ pub struct Binding {
     pub destination: Destination,
     pub key: Arc<[u8]>,
     pub arguments: Arguments,
-    /// The user who made it, if a user did.
+    /// The user who created the binding, if any.
     pub user: Option<Arc<str>>,
-    /// In the order in which they were made.
+    /// Creation order.
     pub number: u64,
 }
 
-/// Where bindings stand among those of a topic; several that differ in their arguments have the same.
+/// The sort key of a topic's bindings. Bindings that differ only in their arguments share it.
 pub type Place = (Destination, Arc<[u8]>);
 
-/// Why a binding is refused.
+/// The reason why a binding is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BindError {
     NoSource,
@@ -151,14 +153,14 @@ pub enum BindError {
     TooManyHeaders {
         max: usize,
     },
-    /// The key is not a weight from 1 to this.
+    /// The key is not a weight between 1 and `max`.
     NotAWeight {
         max: u32,
     },
     TooMany {
         max: usize,
     },
-    /// The destination is a topic with partitions, and these are in other shards.
+    /// The partitioned topic has partitions on other shards.
     Elsewhere,
     /// The source topic has partitions outside the cell. Their records would never reach the binding.
     SourceSpread,
@@ -171,25 +173,25 @@ pub enum BindError {
 pub enum RouteError {
     /// There is no such topic.
     NotFound,
-    /// Its bindings are such that this message takes too long.
+    /// Routing this message exceeds the step budget.
     TooCostly { steps_max: usize },
 }
 
-/// What came of a route.
+/// The result of routing a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routed {
-    /// Ascending, each once.
+    /// Sorted and unique.
     pub queues: Vec<PartitionId>,
-    /// Whatever else the message says, its keys alone decide at this version.
+    /// At this version the result depends only on the keys, so it can be cached.
     pub by_key_alone: bool,
 }
 
-/// See the module.
+/// The routing tables of all topics in a shard.
 #[derive(Clone, Debug)]
 pub struct Router {
     topics: HashTrieMapSync<TopicId, Arc<Facet>, FixedState>,
     by_name: HashTrieMapSync<(NamespaceId, Arc<str>), TopicId, FixedState>,
-    /// From where bindings lead to a destination, and how many.
+    /// Reverse index: the number of bindings per destination and source.
     into: RedBlackTreeMapSync<(Destination, TopicId), usize>,
     bindings: usize,
     number_next: u64,
@@ -218,23 +220,23 @@ impl Router {
         self.bindings
     }
 
-    /// How many bindings there are from a topic.
+    /// Number of bindings from a topic.
     pub fn bindings_from(&self, topic: TopicId) -> usize {
         self.topics.get(&topic).map_or(0, |facet| facet.len())
     }
 
-    /// Those bindings, by destination and key.
+    /// The bindings from a topic, sorted by destination and key.
     pub fn from(&self, topic: TopicId) -> impl Iterator<Item = &Arc<Binding>> {
         self.topics.get(&topic).into_iter().flat_map(|facet| facet.all())
     }
 
-    /// The same, of those behind this destination and key.
+    /// Like `from`, but starts after this destination and key.
     pub fn from_behind(&self, topic: TopicId, place: Option<&Place>) -> impl Iterator<Item = &Arc<Binding>> {
         let behind = place.cloned().map_or(Bound::Unbounded, Bound::Excluded);
         self.topics.get(&topic).into_iter().flat_map(move |facet| facet.range(behind.clone()))
     }
 
-    /// From which topics bindings lead to a destination.
+    /// The topics that have a binding to `destination`.
     pub fn sources(&self, destination: Destination) -> Vec<TopicId> {
         let from = (destination, TopicId([0; 16]));
         let known = self.into.range(from..).take_while(|((to, _), _)| *to == destination);
@@ -247,7 +249,7 @@ impl Router {
         sources.filter_map(|source| self.topics.get(&source)).flat_map(|facet| facet.leading_to(destination)).collect()
     }
 
-    /// A topic with a facet is there from now on; or its alternate is another now. Of another kind than before it begins without bindings.
+    /// Adds a topic or updates its alternate. Changing the kind drops the topic's bindings.
     pub fn put_topic(
         &mut self,
         topic: TopicId,
@@ -270,7 +272,8 @@ impl Router {
         self.topics.insert_mut(topic, Arc::new(facet));
     }
 
-    /// What comes to a topic stands in this log too from now on, whatever its bindings say; unless one of them leads there, which then says what does.
+    /// Sets the log that also receives every message of the topic. Explicit bindings to that log override this and
+    /// filter instead.
     pub fn set_log(&mut self, topic: TopicId, log: Option<PartitionId>) {
         let Some(facet) = self.topics.get(&topic).filter(|facet| facet.log != log) else { return };
         let mut facet = Facet::clone(facet);
@@ -279,12 +282,12 @@ impl Router {
         self.topics.insert_mut(topic, Arc::new(facet));
     }
 
-    /// A topic is gone, and with it every binding from it and to it: these.
+    /// Removes a topic and all bindings from and to it. Returns those bindings.
     pub fn remove_topic(&mut self, topic: TopicId) -> Vec<Arc<Binding>> {
         let Some(facet) = self.topics.get(&topic).cloned() else { return Vec::new() };
         self.version += 1;
         let mut gone = self.remove_destination(Destination::Topic(topic));
-        // One may have led to itself.
+        // Look the bindings up again, because a binding to the topic itself was just removed.
         let own: Vec<Arc<Binding>> = self.from(topic).cloned().collect();
         for binding in own {
             self.forget(&binding);
@@ -297,7 +300,7 @@ impl Router {
         gone
     }
 
-    /// A queue is gone (or a topic going), and with it every binding to it: these.
+    /// Removes and returns all bindings to a queue or topic.
     pub fn remove_destination(&mut self, destination: Destination) -> Vec<Arc<Binding>> {
         let mut gone = Vec::new();
         for source in self.sources(destination) {
@@ -314,7 +317,7 @@ impl Router {
         gone
     }
 
-    /// Takes a facet out to change it, so that what no snapshot shares is not copied.
+    /// Removes a facet for editing, so that it is copied only if a snapshot shares it.
     fn take(&mut self, topic: TopicId) -> Option<Arc<Facet>> {
         let facet = self.topics.get(&topic)?.clone();
         self.topics.remove_mut(&topic);
@@ -332,7 +335,8 @@ impl Router {
         }
     }
 
-    /// May this binding be made? True: it exists already. Whether a queue exists is not known here.
+    /// Validates a new binding and returns true if it already exists. The caller checks that a destination queue
+    /// exists.
     pub fn check(
         &self,
         source: TopicId,
@@ -376,7 +380,7 @@ impl Router {
         self.number_next + 1
     }
 
-    /// A binding is there from now on. True: it was not before.
+    /// Adds a binding. Returns true if it is new.
     pub fn bind(&mut self, binding: Arc<Binding>) -> bool {
         let Binding { source, destination, key, arguments, number, .. } = &*binding;
         if self.topics.get(source).is_none_or(|facet| facet.find(*destination, key, arguments).is_some()) {
@@ -393,7 +397,7 @@ impl Router {
         true
     }
 
-    /// The binding that is the same in all but who made it when.
+    /// Finds a binding by its identity, which excludes its user and number.
     pub fn find(
         &self,
         source: TopicId,
@@ -404,7 +408,7 @@ impl Router {
         self.topics.get(&source)?.find(destination, key, arguments)
     }
 
-    /// A binding is gone. True: it was there.
+    /// Removes a binding. Returns true if it existed.
     pub fn unbind(
         &mut self,
         source: TopicId,
@@ -421,12 +425,12 @@ impl Router {
         true
     }
 
-    /// Where a message to this topic goes.
+    /// Computes the destination queues of a message published to `topic`.
     pub fn route(&self, topic: TopicId, message: &Message<'_>) -> Result<Routed, RouteError> {
         let mut steps_left = STEPS_MAX;
         let mut routed = Routed { queues: Vec::new(), by_key_alone: true };
         let mut queues = Vec::new();
-        // Most routes see one topic, few see ten.
+        // Most routes visit one topic, and few visit ten.
         let mut seen = vec![topic];
         let mut seen_many = hashbrown::HashSet::with_hasher(FixedState::with_seed(0));
         let mut first = Some(self.topics.get(&topic).ok_or(RouteError::NotFound)?);

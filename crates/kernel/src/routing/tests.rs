@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Routing against the rule written down plainly, as text scripts, and how long it takes.
+//! Routing tests: a naive reference model, text scripts and timings.
 use super::*;
 use crate::tests::measured::{Started, resident_bytes};
 use proptest::prelude::*;
@@ -13,7 +13,7 @@ const TOPICS: u8 = 7;
 const WORDS: [&str; 6] = ["a", "b", "a.b", "a.b.c", "", "a..b"];
 
 impl Router {
-    /// Decides and folds.
+    /// Numbers and adds a binding.
     fn make(&mut self, source: TopicId, destination: Destination, key: Arc<[u8]>, arguments: Arguments) {
         let number = self.number_next();
         self.bind(Arc::new(Binding { source, destination, key, arguments, user: None, number }));
@@ -68,7 +68,7 @@ impl Made {
         Arguments { stored, asked: Asked::of(self.matching, pairs) }
     }
 
-    /// The rule, word by word.
+    /// The naive matching rule.
     fn is_met(&self, kind: &Kind, keys: &[&str], headers: &Pairs) -> bool {
         match kind {
             Kind::Direct => keys.contains(&self.key),
@@ -153,7 +153,7 @@ fn pairs() -> impl Strategy<Value = Pairs> {
     prop::collection::vec((name, value()), 0..4)
 }
 
-/// A table has a name once: a binding's, that is, which is checked by its head.
+/// Deduplicates names, as a head does for a binding's arguments.
 fn once(mut pairs: Pairs) -> Pairs {
     pairs.sort_by_key(|(name, _)| *name);
     pairs.dedup_by_key(|(name, _)| *name);
@@ -281,7 +281,7 @@ proptest! {
 
     #[test]
     fn no_change_from_a_medium_is_refused_or_miscounted(made in prop::collection::vec((0..3u8, 0..3u64, any::<bool>()), 1..40)) {
-        // Bindings from topics that are not there, of hash topics without a weight.
+        // Includes bindings from unknown topics and hash bindings without a weight.
         let mut router = Router::default();
         router.put_topic(topic(0), NamespaceId(0), &name(0), Kind::Hash(HashOf::Key), None);
         for (source, queue, unbinds) in made {
@@ -333,7 +333,7 @@ fn a_hash_shares_out_by_weight_and_stays_where_it_was() {
     let key = Arc::from(&b"4"[..]);
     assert!(router.unbind(topic(0), Destination::Queue(PartitionId(3)), &key, &Arguments::default()));
     assert_eq!((0..10_000).map(|value| place(&router, value)).collect::<Vec<_>>(), before);
-    // Without the header all go to one place.
+    // Messages without the header all go to one queue.
     let message = Message { keys: &[b"k"], ..Message::default() };
     assert_eq!(router.route(topic(0), &message).map(|routed| routed.queues.len()), Ok(1));
 }
@@ -358,7 +358,7 @@ fn a_ring_of_many_topics_ends() {
     assert_eq!(router.route(id(0), &message).map(|routed| routed.queues), Ok(vec![PartitionId(7)]));
 }
 
-/// `testdata/routing.txt`: what is bound and sent, and under each route the queues.
+/// Runs `testdata/routing.txt`, which lists the expected queues under each route.
 #[test]
 fn routing_reads_as_it_behaves() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/testdata/routing.txt");
@@ -382,7 +382,7 @@ fn routing_reads_as_it_behaves() {
 struct Script {
     router: Router,
     names: BTreeMap<String, Destination>,
-    /// How many names there have been.
+    /// Number of names assigned so far.
     named: u8,
 }
 
@@ -496,8 +496,8 @@ impl Script {
     }
 }
 
-/// How long a route takes by the number of bindings. Run by name, optimised: `cargo test --release -p kernel routing_figures -- --ignored
-/// --nocapture`.
+/// Measures routing time by binding count:
+/// `cargo test --release -p kernel routing_figures -- --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 fn routing_figures() {
@@ -517,7 +517,7 @@ fn routing_figures() {
             router.put_topic(topic(0), NamespaceId(0), &name(0), kind.clone(), None);
             let memory_before = resident_bytes();
             let started = Started::now();
-            // A row of buckets is made anew with every binding: bound by the thousand where that is all that is waited for.
+            // Each hash binding rebuilds the buckets, so binding dominates the run time for hash topics.
             for at in 0..count {
                 let (key, pairs) = make(at);
                 let pairs = pairs
@@ -577,7 +577,7 @@ fn routing_figures() {
         let ns = started.elapsed().as_nanos() / rounds as u128;
         println!("fanout          {count:7} bindings: {ns:5} ns a route, {} queues each", found / rounds);
     }
-    // The worst that patterns can be made to cost.
+    // The worst case for patterns.
     let (router, key) = bombs(10_000);
     let message = Message { keys: &[key.as_bytes()], ..Message::default() };
     let started = Started::now();
@@ -585,7 +585,7 @@ fn routing_figures() {
     println!("10,000 bombs: refused after {} us", started.elapsed().as_micros());
 }
 
-/// Patterns each a little different, all with many `#`, and a key that reaches nearly all of their nodes.
+/// Many similar patterns full of `#`, and a key that reaches nearly all of their nodes.
 fn bombs(count: u64) -> (Router, String) {
     let mut router = Router::default();
     router.put_topic(topic(0), NamespaceId(0), &name(0), Kind::Pattern, None);
@@ -607,7 +607,7 @@ fn what_takes_too_long_is_refused_and_others_are_not() {
     };
     assert_eq!(route(&router, &key), Err(RouteError::TooCostly { steps_max: STEPS_MAX }));
     assert_eq!(route(&router, "a.c.a"), Ok(0));
-    // Not in silence through another topic either.
+    // The error also surfaces when the route passes through another topic.
     router.put_topic(topic(1), NamespaceId(0), &name(1), Kind::Fanout, None);
     for to in [Destination::Queue(PartitionId(0)), Destination::Topic(topic(0))] {
         router.make(topic(1), to, Arc::default(), Arguments::default());
@@ -615,7 +615,7 @@ fn what_takes_too_long_is_refused_and_others_are_not() {
     let message = Message { keys: &[key.as_bytes()], ..Message::default() };
     assert!(router.route(topic(1), &message).is_err());
     assert_eq!(route(&router, &["a"; 16].join(".")), Ok(1));
-    // Nor by headers: bindings that are found under each of many pairs.
+    // Header bindings indexed under many pairs hit the budget too.
     router.put_topic(topic(2), NamespaceId(0), &name(2), Kind::Headers, None);
     let names: Vec<String> = (0..40).map(|number| format!("n{number}")).collect();
     let pairs: Vec<_> = names.iter().map(|name| (name.as_bytes(), Value::Int(1))).collect();

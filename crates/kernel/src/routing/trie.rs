@@ -1,19 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Patterns of words: which of many match a key, without looking at each.
+//! Pattern routing: finds the patterns that match a key without testing each pattern.
 //!
-//! Owns: the trie, how patterns and keys are cut into words. Must not know: who is bound.
+//! Owns: the trie, and splitting patterns and keys into words.
+//! Must not know: what the destinations are.
 //!
-//! Words stand between dots and may be empty; the empty key has none. `*` is one word, `#` any number of words, none included, wherever
-//! it stands. A run of wildcards is put in order first (`#.*.#` is `*.#`), so no `#` follows another.
+//! Dots separate words. A word may be empty, and the empty key has no words. `*` matches one word, and `#` matches zero
+//! or more words at any position. Consecutive wildcards are normalized first (`#.*.#` becomes `*.#`), so no `#` follows
+//! another.
 //!
 //! ```text
 //! a.#.b   a.*    root -a-> . -#-> . -b-> (a.#.b)
 //!                           \-*-> (a.*)
 //! ```
-//! A key is walked word by word with all the nodes that can be reached so far. What stands behind a `#` stays reached to the end, and is
-//! entered once; any other node has one parent, so it is reached at most once a word. Hence the cost: at most one step for each
-//! reached node and word, never more than nodes times words, whatever the patterns: `#.a.#.a.#.a...` is 129 nodes. Ten thousand patterns
-//! like it, each a little different, are still too much for one route: it ends after as many steps as its asker allows.
+//! Matching advances a set of active nodes word by word. A `#` node is entered once and stays active to the end. Any
+//! other node has one parent, so each word reaches it at most once. The cost is therefore at most nodes times words for
+//! any patterns: the longest `#.a.#.a...` has 129 nodes. Ten thousand variants of that pattern are still too expensive,
+//! so matching stops at the caller's step budget.
 
 use crate::routing::Destination;
 use crate::routing::members::Members;
@@ -23,10 +25,10 @@ use rpds::HashTrieMapSync;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// Entered `#` nodes are searched in a row up to here.
+/// Up to this many active `#` nodes are deduplicated by linear search.
 const SCANNED_MAX: usize = 16;
 
-/// See the module.
+/// The index of a topic's pattern bindings.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trie {
     root: Node,
@@ -58,7 +60,7 @@ impl Words {
         }
     }
 
-    /// Takes out the child; an empty one if there is none.
+    /// Removes and returns the child, or an empty node if there is none.
     fn take(&mut self, word: &[u8]) -> Arc<Node> {
         match self {
             Words::One(known, _) if **known == *word => match std::mem::take(self) {
@@ -126,7 +128,7 @@ impl Node {
                 }
             }
             None => {
-                // Taken out meanwhile, so that a child which no snapshot shares is not copied.
+                // Remove the child first, so that it is copied only if a snapshot shares it.
                 let mut node = self.words.take(word);
                 Arc::make_mut(&mut node).change(rest, change);
                 if node.is_empty() {
@@ -145,7 +147,7 @@ fn words(key: &[u8]) -> impl Iterator<Item = &[u8]> {
     key.split(|byte| *byte == b'.').take(count)
 }
 
-/// A pattern's words, runs of wildcards in order.
+/// A pattern's words, with consecutive wildcards normalized.
 pub(super) fn ordered(pattern: &[u8]) -> Vec<&[u8]> {
     let mut out: Vec<&[u8]> = Vec::new();
     let mut hash = false;
@@ -167,10 +169,10 @@ pub(super) fn ordered(pattern: &[u8]) -> Vec<&[u8]> {
     out
 }
 
-/// The nodes reached at one place of the key.
+/// The active nodes at one position in the key.
 struct Reached<'a> {
     nodes: Vec<&'a Node>,
-    /// Behind a `#`: reached to the end.
+    /// `#` nodes, which stay active to the end of the key.
     staying: Vec<&'a Node>,
     entered: HashSet<*const Node, FixedState>,
 }
@@ -207,8 +209,8 @@ impl Trie {
         self.root.is_empty()
     }
 
-    /// Gives out where the patterns that match lead, some perhaps more than once. Takes its steps from those that are left; when there
-    /// are none, nothing was given out.
+    /// Visits the destination of each matching pattern, possibly more than once. Visits nothing if `steps_left` reaches
+    /// zero.
     pub(super) fn each(&self, key: &[u8], steps_left: &mut usize, take: &mut impl FnMut(Destination)) {
         let mut reached = Reached {
             nodes: vec![&self.root],
@@ -242,7 +244,7 @@ impl Trie {
     }
 }
 
-/// As the rule is written down, for tests: slow, and exponential in the `#` of a pattern.
+/// The naive matcher for tests. Exponential in the number of `#` wildcards.
 #[cfg(test)]
 pub(super) fn matches_plainly(pattern: &[u8], key: &[u8]) -> bool {
     fn rest(pattern: &[&[u8]], key: &[&[u8]]) -> bool {
@@ -307,7 +309,7 @@ mod tests {
                     matching.map(|(number, _)| queue(number)).collect()
                 };
                 prop_assert_eq!(found(&trie, key), expected(&|stays| stays), "{}", key);
-                // A snapshot is not changed by what comes later.
+                // Later changes do not affect a snapshot.
                 prop_assert_eq!(found(&all, key), expected(&|_| true), "{}", key);
             }
             for (number, (pattern, stays)) in patterns.iter().enumerate() {
@@ -328,7 +330,7 @@ mod tests {
         let mut found = 0;
         let mut steps_left = 129 * 129;
         trie.each(key.as_bytes(), &mut steps_left, &mut |_| found += 1);
-        // 129 nodes, 128 words. Tried one way after the other it would be about 10^37.
+        // 129 nodes and 128 words. Backtracking would take about 10^37 steps.
         assert_eq!(found, 1);
         trie.each(format!("{key}.b").as_bytes(), &mut (129 * 129), &mut |_| found += 1);
         assert_eq!(found, 1);

@@ -90,7 +90,7 @@ impl Gate {
         }
     }
 
-    /// Must a command without records wait in line?
+    /// Whether a command without records must queue behind waiting commands.
     fn must_wait(&self, journal: &Journal, queues: &Queues, ctx: &Ctx, command: &Command) -> bool {
         let state = journal.state();
         let is_change = match command {

@@ -42,7 +42,7 @@ impl CoordinatorOps<'_> {
         self.journal.reply_now(ctx.holder, ticket, Reply::Coordinated(Err(error)));
     }
 
-    /// Logs what a coordinator decided, all of it in one frame.
+    /// Logs a coordinator's decision in a single frame.
     fn decided(&mut self, which: u8, decision: Decision) {
         let Decision { notes, replies } = decision;
         let records: Vec<Record> = notes.into_iter().map(|note| Record::Note { which, note }).collect();

@@ -1,14 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Declaring and deleting topics, and the shards that own their partitions.
+//! Creates, changes and deletes topics across the shards that own their partitions.
 //!
-//! Owns: the cell's side (what peers must still confirm, when the catalog is published) and the owner's side (making and dropping
-//! partitions). Must not know: how messages travel; they arrive in order, or both sides restart.
+//! Owns: the cell's side (pending confirmations, publishing the catalog) and the owner's side (creating and dropping
+//! partitions).
+//! Must not know: how messages travel. They arrive in order, or both sides restart.
 //!
-//! A topic is visible, and its declare answered, when it and all its partitions are durable; a change of it likewise, and until
-//! then heads see the topic as it was. A message leaves when what it rests on is durable, so a peer never makes, changes or drops a
-//! partition on account of something a crash takes back. No outbox is kept: after a start the cell sends every peer all topics
-//! (`Reconcile`), and the peer makes what is missing, takes the settings that are new, and drops what is not named.
-//! Each `Place` is confirmed by one `Placed`, so that what confirms an earlier change is not taken for the confirmation of a later.
+//! A new or changed topic becomes visible, and its command is answered, once the topic and all its partitions are
+//! durable. Until then heads see the old topic. A message leaves only once its cause is durable, so a crash never
+//! revokes something that a peer acted on.
+//!
+//! There is no stored outbox. At startup the cell sends each peer its topics (`Reconcile`). The peer creates missing
+//! partitions, updates settings and drops unlisted partitions.
+//!
+//! Each `Place` gets exactly one `Placed`, so an earlier confirmation is never mistaken for a later one.
 
 use crate::auth::cells::Cells;
 use crate::catalog::{Catalog, Topic, cell};
@@ -27,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// See the module.
+/// The topic changes that wait for other shards or for publication.
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     /// The namespace rows that the meta shard announced last.
@@ -37,16 +41,16 @@ pub(super) struct Peers {
     shard_epochs: Option<Arc<[ShardEpoch]>>,
     /// Topics whose partitions or settings are not all confirmed.
     pending: BTreeMap<TopicId, Pending>,
-    /// The visible catalog must be published anew at the end of this drain, with these replies behind it.
+    /// The end of this drain must publish the catalog, followed by the replies in `after_catalog`.
     catalog_changed: bool,
     after_catalog: Vec<(HolderId, Ticket, Reply)>,
 }
 
 #[derive(Debug)]
 struct Pending {
-    /// What heads go on seeing: the topic before it was changed, nothing while it is new.
+    /// The version that heads still see. `None` for a new topic.
     visible: Option<Arc<Topic>>,
-    /// How often each peer must still confirm.
+    /// Outstanding confirmations per peer.
     unconfirmed: BTreeMap<ShardId, u32>,
     replies: Vec<(HolderId, Ticket, Reply)>,
 }
@@ -97,7 +101,7 @@ impl PeerOps<'_> {
 
     pub(super) fn declare_topic(&mut self, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) {
         if let Err(error) = self.try_declare(ctx, ticket, declare) {
-            // Who is told that it exists may use it at once, so it must be visible by then.
+            // A client may use the topic as soon as it gets `Exists`, so the topic must be visible first.
             let existing =
                 self.journal.state().topics.catalog.named(ctx.namespace, &declare.name).map(|topic| topic.id);
             let existing = existing.filter(|_| error == DeclareError::Exists);
@@ -105,7 +109,7 @@ impl PeerOps<'_> {
         }
     }
 
-    /// Answers something about a topic when heads see the topic as the answer has it.
+    /// Sends a reply once the heads' catalog shows the topic state that the reply reflects.
     fn reply_with_topic(&mut self, id: Option<TopicId>, holder: HolderId, ticket: Ticket, reply: Reply) {
         if self.journal.has_failed() {
             self.journal.reply_now(holder, ticket, reply);
@@ -156,7 +160,7 @@ impl PeerOps<'_> {
 
     pub(super) fn alter_topic(&mut self, ctx: &Ctx, ticket: Ticket, alter: &AlterTopic) {
         if let Err(error) = self.try_alter(ctx, ticket, alter) {
-            // Who is told that it has changed looks again, and must then see it.
+            // A client rereads the topic after `Changed`, so the change must be visible first.
             let changed = (error == AlterError::Changed).then_some(alter.topic);
             self.reply_with_topic(changed, ctx.holder, ticket, Reply::Altered(Err(error)));
         }
@@ -192,8 +196,8 @@ impl PeerOps<'_> {
         Ok(())
     }
 
-    /// Logs a topic as it is from now on, with the partitions that are to be made here, and has its other shards follow. The reply
-    /// leaves when they have.
+    /// Logs a topic and its new local partitions, and notifies its other shards. The reply waits for their
+    /// confirmations.
     fn put_topic(
         &mut self,
         before: Option<Arc<Topic>>,
@@ -213,7 +217,7 @@ impl PeerOps<'_> {
             let message = ShardMessage::Place { epoch: self.journal.epoch(), topic: topic.clone() };
             self.journal.emit_after(lsn, Effect::Send { shard: *shard, message });
         }
-        // What was pending before is still what heads see; it has a say in nothing else.
+        // With no peer to wait for, publish at the end of this drain.
         if peers.is_empty() {
             return self.catalog_changed(vec![reply]);
         }
@@ -226,12 +230,12 @@ impl PeerOps<'_> {
         }
     }
 
-    /// Partitions of the topic are here under other settings.
+    /// True if this shard hosts the topic with different settings.
     fn hosts_otherwise(&self, hosted: &Hosted) -> bool {
         self.journal.state().hosted.get(&hosted.topic).is_some_and(|here| *here.hosted != *hosted)
     }
 
-    /// The partitions of a topic that belong here and are not here.
+    /// The topic's partitions that are placed on this shard but do not exist yet.
     fn missing_rows(&self, topic: &Topic) -> Vec<HostedRow> {
         let mut rows = rows_of(topic, self.journal.config().shard);
         rows.retain(|row| self.journal.state().partitions.get(row.partition).is_none());
@@ -271,13 +275,13 @@ impl PeerOps<'_> {
         self.catalog_changed(replies);
     }
 
-    /// Heads are to see something else from now on, and then these replies.
+    /// Schedules a catalog update, followed by these replies.
     pub(super) fn catalog_changed(&mut self, replies: Vec<(HolderId, Ticket, Reply)>) {
         self.peers.catalog_changed = true;
         self.peers.after_catalog.extend(replies);
     }
 
-    /// Ends a drain: if what heads should see has changed, they get it when it is durable, before the replies that rest on it.
+    /// At the end of a drain, emits a changed catalog once it is durable, ahead of the replies that depend on it.
     pub(super) fn publish_catalog(&mut self) {
         if !std::mem::take(&mut self.peers.catalog_changed) {
             return;
@@ -299,7 +303,8 @@ impl PeerOps<'_> {
         }
     }
 
-    /// Sends changed namespace rows from the meta shard to every peer, ahead of the catalog that shows the rows to heads.
+    /// Sends changed namespace rows from the meta shard to every peer, ahead of the catalog that shows the rows to
+    /// heads.
     fn announce_cells(&mut self) {
         let cells = self.journal.state().topics.catalog.access.cells();
         if self.journal.config().shard != ShardId::META || cells.is_clone_of(&self.peers.cells) {
@@ -335,7 +340,7 @@ impl PeerOps<'_> {
                 let placed = state.hosted.iter().filter(|(topic, _)| state.topics.get(**topic).is_none());
                 let here = placed.flat_map(|(_, topic)| topic.partitions.iter().copied());
                 let partitions: Vec<PartitionId> = here.filter(|id| !named.contains(id)).collect();
-                // In pieces, because a frame has a bound.
+                // Log in chunks, because frames have a size limit.
                 for partitions in partitions.chunks(PARTITIONS_PER_TOPIC_MAX as usize) {
                     self.journal.log(Record::PartitionDrop { partitions: partitions.to_vec() });
                 }
@@ -358,7 +363,7 @@ impl PeerOps<'_> {
         }
     }
 
-    /// Makes the partitions of a topic that belong here and are missing, and has those that are here follow its settings.
+    /// Creates a topic's missing local partitions and updates the settings of the existing ones.
     fn place(&mut self, topic: &Topic) {
         let hosted = hosted_of(topic);
         let rows = self.missing_rows(topic);

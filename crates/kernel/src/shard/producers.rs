@@ -25,10 +25,10 @@ use model::planted::{Bug, planted};
 use model::{Lsn, Now, PartitionId, ProducerEpoch, ProducerId, Ticket};
 use std::collections::BTreeMap;
 
-/// Batches whose keys are looked for.
+/// Maximum total size of the batches in key checks.
 const KEYS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// When a publish that found no room there should come again.
+/// Retry delay for a publish rejected at that limit.
 const RETRY_AFTER_MS: u32 = 100;
 
 /// A shard's volatile knowledge of producers.
@@ -92,7 +92,7 @@ impl Producers {
 impl ProducerOps<'_> {
     pub(super) fn publish(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: &Publish) {
         let Some(partition) = self.journal.state().partitions.get(publish.partition) else {
-            // With one shard, what is not here is nowhere. With more, its owner may hear of it only now.
+            // With several shards, the partition's placement may still be in flight.
             if self.journal.config().shard_count > 1 {
                 self.producers.gaps.refused(publish.partition, None, publish.batch.header());
             }
@@ -100,7 +100,7 @@ impl ProducerOps<'_> {
             return self.journal.reply_after(self.journal.state().placement_lsn, ctx.holder, ticket, reply);
         };
         let (start, visible_start) = (partition.start, partition.visible_start);
-        // What refuses may be the settings, which came with the placement.
+        // A rejection may depend on settings, which are logged with the placement.
         let last_lsn = partition.last_lsn.max(self.journal.state().placement_lsn);
         let mut decision = append::decide(partition, self.journal.epoch(), ctx, publish);
         if matches!(decision, append::Decision::Append(..))
@@ -116,20 +116,20 @@ impl ProducerOps<'_> {
                 self.journal.published_after(after, ctx.holder, ticket, published);
             }
             append::Decision::Repeat(base_offset) => {
-                // The first copy may not be durable yet; then it still stands in the tail.
+                // If the original is not durable yet, it is still in the tail.
                 let original = partition.tail.get(partition.tail_index(base_offset));
                 let after = match original {
                     Some(entry) if base_offset >= partition.high => self.journal.tail().lsn(entry),
                     _ => Lsn(0),
                 };
                 self.producers.duplicate_count += 1;
-                // Nothing is waited for that moved the start since.
+                // Report the visible start, because this reply does not wait for later trims.
                 let published = Published { base_offset, start: visible_start, duplicate: true };
                 self.journal.published_after(after, ctx.holder, ticket, published);
             }
             append::Decision::Refuse(error) => {
                 if error == PublishError::KeysUnknown {
-                    // It will come again, before later ones of its producer.
+                    // The retry must be appended before the producer's later batches.
                     self.producers.gaps.refused(publish.partition, Some(partition), publish.batch.header());
                 }
                 self.journal.reply_after(last_lsn, ctx.holder, ticket, Reply::Published(Err(error)));
@@ -137,7 +137,7 @@ impl ProducerOps<'_> {
         }
     }
 
-    /// Answers a publish that is in the log already, or that is refused here whatever its head thinks of it. Appends nothing.
+    /// Handles `Condition::Stored`: acknowledges a duplicate and rejects anything else. Never appends.
     pub(super) fn publish_stored(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, publish: &Publish) {
         use append::Decision::{Append, Refuse};
         if self.journal.has_failed() {
@@ -224,8 +224,8 @@ impl ProducerOps<'_> {
     }
 }
 
-/// Its answer is known whatever the tail has room for: it stands in the log already, or is refused for its size. A repeat that
-/// was made to wait while later batches got in would leave its window, and its offset be forgotten.
+/// True if the publish is a duplicate or too large, and so needs no tail space. A parked duplicate could fall out of
+/// the dedupe window and lose its offset.
 pub(super) fn needs_no_room(journal: &Journal, ctx: &Ctx, publish: &Publish) -> bool {
     let partition = journal.state().partitions.get(publish.partition);
     partition.is_some_and(|partition| {

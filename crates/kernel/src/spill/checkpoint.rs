@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Finds and folds a shard's checkpoints at open.
+//! Finds and merges a shard's checkpoints during recovery.
 //!
-//! Owns: which files are read, which may be passed over, and how deltas fold into their base. Must not know: the layout
-//! (`format/v1/checkpoint.rs`), what an object is, where the log begins.
+//! Owns: which files are read or skipped, and how deltas apply to their base.
+//! Must not know: the layout (`format/v1/checkpoint.rs`), what an object means, or where the WAL starts.
 
 use crate::error::OpenError;
 use crate::format::FormatError;
@@ -16,26 +16,26 @@ use std::collections::BTreeMap;
 /// The newest state that could be read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoadedCheckpoints {
-    /// The newest good checkpoint; `None`: there is none, and the state is the empty one before frame 1.
+    /// The newest valid checkpoint. `None` means the empty state before frame 1.
     pub number: Option<u64>,
     /// Base first, then its deltas; the last is `number`.
     pub chain: Vec<u64>,
-    /// The base's file length, for deciding when a new base is due; and that of all deltas after it.
+    /// File size of the base. Together with `delta_bytes`, it decides when a new base is due.
     pub base_bytes: u64,
     pub delta_bytes: u64,
-    /// State is as of the end of this frame: the log is needed from the next on.
+    /// The last frame included in the state. Replay starts at the next frame.
     pub lsn: Lsn,
     pub epoch: ShardEpoch,
     /// Live segments, ascending.
     pub segments: Vec<u64>,
-    /// Base and deltas folded.
+    /// The base with all deltas applied.
     pub objects: BTreeMap<ObjectKey, Vec<u8>>,
-    /// No checkpoint has a higher number, good or bad: the next one must.
+    /// The highest number of any checkpoint file, valid or not. The next checkpoint must exceed it.
     pub highest_number: u64,
-    /// Files that are part of nothing (an earlier chain): they may be deleted.
+    /// Files of earlier chains, which may be deleted.
     pub leftovers: Vec<u64>,
-    /// The newest file, if it is damaged. Legal only if the log still holds frame `lsn + 1` and on, and so all that the file held;
-    /// otherwise the start is refused with `corrupt`. (If accepted, the file may be deleted.)
+    /// The newest file, if it is damaged. It may be skipped and deleted only if the WAL still reaches back to `lsn +
+    /// 1`. Otherwise startup fails with `corrupt`.
     pub passed_over: Option<PassedOver>,
 }
 
@@ -85,7 +85,7 @@ pub fn load(blobs: &mut dyn Blobs, shard: ShardId) -> Result<LoadedCheckpoints, 
     {
         let (name, lsn, base_number) = (above.state.name, above.state.lsn, above.state.base_number);
         let broken = |why: String| FormatError::damaged(HEAD_BYTES as u64, why).named(name);
-        // A delta without predecessor, or one that does not go down, was refused by the decoder.
+        // The decoder guarantees that a delta has a lower-numbered predecessor.
         let previous = name_of(above.state.previous.unwrap_or(0));
         let Some(read) = files.remove(&previous) else {
             return Err(broken(format!("the delta builds on {previous}, which is not there")));

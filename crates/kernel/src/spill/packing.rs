@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Packing: neighbouring batches that heads made, often of one message, become one compressed batch when they are spilled.
+//! Packing combines adjacent head-built batches, often of one message each, into one compressed batch during a spill.
 //!
-//! Owns: which batches may be packed, and their bytes as one. Must not know: when something is spilled, where it goes.
+//! Owns: which batches may be packed, and the packed encoding.
+//! Must not know: when a spill happens, or where its output goes.
 //!
-//! A batch through the Kafka head is its client's and stays byte for byte. So does one that says more than its records do:
-//! compressed, numbered, of a transaction, stamped by a broker's clock, or without times. The others keep offset, time, key, value
-//! and headers of every record, and its order; what they have no more is that they were several. The result is a v2 batch in lz4,
-//! which every client of Kafka reads, or is left uncompressed where that makes it no smaller.
-//! Bounds: `RECORDS_MAX` records and `BYTES_MAX` bytes of records a packed batch, so a read of one record inflates no more.
+//! A client-built batch is kept byte for byte. So is a batch that is compressed, sequenced, transactional,
+//! broker-stamped or without timestamps. Packing preserves the order, offset, timestamp, key, value and headers of
+//! every record; only batch boundaries are lost. The result is a v2 batch that every Kafka client can read, compressed
+//! with lz4 if that makes it smaller.
+//!
+//! Bounds: `RECORDS_MAX` records and `BYTES_MAX` uncompressed bytes per packed batch, which limits the cost of reading
+//! one record.
 
 use crate::origin::Origin;
 use crate::spill::plan::PlannedBatch;
@@ -16,11 +19,11 @@ use model::compression::{self, Compression};
 use model::planted::{Bug, planted};
 use model::{crc, varint};
 
-/// Of one packed batch.
+/// Limits of one packed batch.
 const RECORDS_MAX: i64 = 256;
 const BYTES_MAX: usize = 64 * 1024;
 
-/// How many batches from the first on become one: 1 where it stays as it is, 0 without any.
+/// The number of leading batches that pack together: 1 if the first stays alone, 0 for empty input.
 pub(super) fn neighbours(batches: &[PlannedBatch]) -> usize {
     let Some(first) = batches.first() else { return 0 };
     let Some(mut before) = packable(first) else { return 1 };
@@ -61,7 +64,7 @@ fn packable(batch: &PlannedBatch) -> Option<Header> {
     })
 }
 
-/// These batches, which are [`neighbours`], as one. `None` for a single one, and where a record is not well formed.
+/// Packs [`neighbours`] into one batch. `None` for a single batch or a malformed record.
 pub(super) fn packed(batches: &[PlannedBatch]) -> Option<PlannedBatch> {
     let [first_batch, _, ..] = batches else { return None };
     let first = Header::read(&first_batch.bytes)?;
@@ -99,7 +102,7 @@ pub(super) fn packed(batches: &[PlannedBatch]) -> Option<PlannedBatch> {
     let records = compressed.unwrap_or(records);
     let last_delta = u32::try_from(count).ok()? - 1;
     let mut bytes = Vec::with_capacity(HEADER_BYTES + records.len());
-    // What is the same of all, numbering included, as it stands in the first.
+    // The first header supplies the fields that all batches share, including the producer fields.
     bytes.extend_from_slice(&first_batch.bytes[..HEADER_BYTES]);
     bytes.extend_from_slice(&records);
     let length = i32::try_from(bytes.len() - LENGTH_END).ok()?;
@@ -145,7 +148,7 @@ mod tests {
         }
     }
 
-    /// All that a reader can tell of a record.
+    /// Everything that a reader can observe of a record.
     type Told = (u64, i32, i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
     fn told(batch: &PlannedBatch) -> Vec<Told> {
@@ -236,7 +239,7 @@ mod tests {
             let told_before: Vec<Told> = batches.iter().flat_map(told).collect();
             prop_assert_eq!(out.iter().flat_map(told).collect::<Vec<Told>>(), told_before);
             for batch in &out {
-                // Kafka's own check passes, and the times say what the records do.
+                // The batch passes produce validation, and its maximum timestamp matches its records.
                 let checked = Batch::check(batch.bytes.clone(), BATCH_BYTES_MAX).expect("a valid batch");
                 let times = told(batch).into_iter().map(|record| record.2);
                 prop_assert_eq!(times.max(), Some(checked.header().max_timestamp_ms));

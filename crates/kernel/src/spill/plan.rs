@@ -9,40 +9,41 @@ use bytes::Bytes;
 use model::{Offset, PartitionId, ShardEpoch, ShardId};
 use std::collections::BTreeMap;
 
-/// What shall stand in a segment.
+/// The contents of a segment to build.
 #[derive(Clone, Debug)]
 pub struct SegmentPlan {
     pub shard: ShardId,
     pub epoch: ShardEpoch,
     pub number: u64,
-    /// In any order. One without batches is left out; those of one partition do not join up, and other segments may have what stands between.
+    /// In any order; empty pieces are skipped. Pieces of one partition become separate runs, because other segments may
+    /// hold the offsets between them.
     pub pieces: Vec<PartitionPiece>,
-    /// Batches that stand in slots of the log, and stay there.
+    /// Batches that stay in their WAL slots.
     pub lent: BTreeMap<(PartitionId, Offset), Place>,
     /// See [`crate::config::ShardConfig::shared_bytes_min`].
     pub shared_bytes_min: u64,
 }
 
-/// One partition's part of it.
+/// One partition's batches in a segment plan.
 #[derive(Clone, Debug)]
 pub struct PartitionPiece {
     pub partition: PartitionId,
-    /// By offset, ascending, not overlapping; gaps are allowed.
+    /// Sorted by offset, without overlap. Gaps are allowed.
     pub batches: Vec<PlannedBatch>,
 }
 
-/// One whole batch, leader epoch in place.
+/// One whole batch with its final leader epoch.
 #[derive(Clone, Debug)]
 pub struct PlannedBatch {
-    /// The same in all queues that share it; 0: none does.
+    /// Identifies a shared batch across queues; 0 if unshared.
     pub name: u64,
-    /// If others share it, they may state an offset that it has there.
+    /// A shared batch may carry another queue's base offset.
     pub bytes: Bytes,
     pub base_offset: Offset,
     /// The last record's offset is `base_offset + last_delta`.
     pub last_delta: u32,
     pub max_timestamp_ms: i64,
-    /// Those that a head made are packed with their neighbours.
+    /// Head-built batches are packed with their neighbours.
     pub origin: Origin,
 }
 
@@ -56,7 +57,7 @@ impl PlannedBatch {
         self.last_offset().plus(1)
     }
 
-    /// Its bytes with its own offset.
+    /// The bytes, patched with this partition's base offset if necessary.
     pub(super) fn own_bytes(&self) -> Bytes {
         let base_offset = self.base_offset.0.to_be_bytes();
         if self.bytes.starts_with(&base_offset) {

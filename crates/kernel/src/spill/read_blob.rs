@@ -10,7 +10,7 @@ use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, MediaEr
 use model::{ShardId, media};
 use std::collections::BTreeMap;
 
-/// One read.
+/// Size of one read.
 const PIECE_BYTES: u64 = 4 * 1024 * 1024;
 /// The most reads in flight. At 40 ms a read, a start makes 1,600 reads a second and opens 800 segments.
 pub const READS_MAX: usize = 64;
@@ -23,7 +23,7 @@ pub struct Range {
     pub bytes: u64,
 }
 
-/// Lists the blobs of one kind of a shard with their lengths, ascending by number.
+/// Lists a shard's blobs of one kind with their lengths, sorted by number.
 pub fn list(blobs: &mut dyn Blobs, shard: ShardId, kind: BlobKind) -> Result<Vec<(BlobName, u64)>, OpenError> {
     blobs.submit(BlobTag(0), BlobOp::List { shard, kind });
     match blobs.wait_done() {

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Reads a segment's index from its medium.
 //!
-//! Owns: which parts of the file are read, in which order. Must not know: the layout (`format/v1/segment.rs`), the records.
+//! Owns: which parts of the file are read, in which order. Must not know: the layout (`format/v1/segment.rs`), the
+//! records.
 
 use crate::error::OpenError;
 use crate::format::FormatError;
@@ -12,13 +13,13 @@ use model::media::{BlobName, Blobs};
 use model::planted::{Bug, planted};
 use std::collections::BTreeMap;
 
-/// A footer is read in one piece with the trailer when it fits in this.
+/// The first read covers this many bytes at the end, which usually includes the whole footer.
 const TAIL_BYTES: u64 = 64 * 1024;
 
-/// Reads and checks head, trailer and footer of a segment of `length` bytes. The records are not read.
+/// Reads and verifies the header, trailer and footer of a segment of `length` bytes, but not its records.
 ///
 /// # Errors
-/// `Corrupt`: file and byte of the damage. `Newer`: it has a feature that this version does not know.
+/// `Corrupt` names the file and position of damage. `Newer` names an unknown feature.
 pub fn load(blobs: &mut dyn Blobs, name: BlobName, length: u64) -> Result<SegmentIndex, OpenError> {
     Ok(load_all(blobs, &[(name, length)])?.remove(0))
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The live segments: their indexes, and which of them still hold something.
+//! The table of live segments.
 //!
-//! Owns: segment indexes in memory, a count of the runs that partitions still refer to and of their bytes. Must not know: how a
-//! segment is written.
+//! Owns: the in-memory segment indexes, and the count and size of the runs that partitions refer to.
+//! Must not know: how a segment is written.
 
 use crate::format::v1::segment::{Run, SegmentIndex};
 use crate::log::partition::RunRef;
@@ -10,13 +10,13 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module.
+/// Segment indexes by number, with reference counts.
 #[derive(Debug, Default)]
 pub struct Segments {
     live: BTreeMap<u64, Live>,
     bytes: u64,
     lent_slots: u64,
-    /// Of all runs that a partition refers to; what several repeat counts once.
+    /// Total size of the referenced runs. A shared run counts once.
     live_bytes: u64,
 }
 
@@ -26,12 +26,12 @@ struct Live {
     /// Runs that a partition refers to, and their bytes.
     runs: u64,
     run_bytes: u64,
-    /// By shared run, how many of them repeat it.
+    /// Reference count of each shared run.
     shared: HashMap<u32, u32, FixedState>,
 }
 
 impl Live {
-    /// A run is referred to, or is no more: its bytes, and how many of the segment's are alive for that, or dead.
+    /// Adds or drops a reference to a run. Returns the run's size and the change in the segment's live bytes.
     fn count(&mut self, number: u32, is_retained: bool) -> (u64, u64) {
         let Some(run) = self.index.runs.get(number as usize) else { return (0, 0) };
         let Some(shared) = run.repeats() else { return (run.bytes, run.bytes) };
@@ -46,12 +46,12 @@ impl Live {
     }
 }
 
-/// What of a segment is in use.
+/// The space usage of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// Of the data area, and of slots of the log that it keeps from being used again.
+    /// Size of the data area plus the pinned WAL slots.
     pub data_bytes: u64,
-    /// Of runs that a partition refers to (whole, also where a trim has taken some of one); what several repeat counts once.
+    /// Total size of the referenced runs, including trimmed prefixes. A shared run counts once.
     pub live_bytes: u64,
     pub live_runs: u64,
 }
@@ -81,7 +81,7 @@ impl Segments {
         self.live.insert(index.number, Live { index, runs: 0, run_bytes: 0, shared: HashMap::default() });
     }
 
-    /// A partition refers to this run. Tells its bytes.
+    /// Adds a reference to a run and returns its size.
     pub fn retain(&mut self, run: &RunRef) -> u64 {
         let Some(live) = self.live.get_mut(&run.segment) else { return 0 };
         let (bytes, more) = live.count(run.run, true);
@@ -91,7 +91,7 @@ impl Segments {
         bytes
     }
 
-    /// A partition refers to this run no more. Tells its bytes.
+    /// Drops a reference to a run and returns its size.
     pub fn release(&mut self, run: &RunRef) -> u64 {
         let Some(live) = self.live.get_mut(&run.segment) else { return 0 };
         let (bytes, fewer) = live.count(run.run, false);
@@ -101,17 +101,17 @@ impl Segments {
         bytes
     }
 
-    /// Shared runs of a segment of which a partition has some, in their order.
+    /// Indexes of a segment's referenced shared runs.
     pub fn shared_runs(&self, number: u64) -> BTreeSet<u32> {
         self.live.get(&number).map_or_else(BTreeSet::new, |live| live.shared.keys().copied().collect())
     }
 
-    /// Runs of a segment that a partition refers to.
+    /// Number of referenced runs in a segment.
     pub fn live_runs(&self, number: u64) -> u64 {
         self.live.get(&number).map_or(0, |live| live.runs)
     }
 
-    /// Every segment, by number, and what of it is in use.
+    /// The usage of every segment, sorted by number.
     pub fn usages(&self) -> impl Iterator<Item = (u64, Usage)> {
         self.live.iter().map(|(number, live)| {
             let (data_bytes, live_bytes, live_runs) = (data_bytes(&live.index), live.run_bytes, live.runs);
@@ -124,7 +124,7 @@ impl Segments {
         self.live.iter().filter(|(_, live)| live.runs > 0).map(|(number, _)| *number).collect()
     }
 
-    /// What nobody refers to, nor reads, ascending.
+    /// Numbers of the segments without references or readers, ascending.
     pub fn dead(&self, is_read: impl Fn(u64) -> bool) -> Vec<u64> {
         self.live
             .iter()
@@ -133,14 +133,14 @@ impl Segments {
             .collect()
     }
 
-    /// Takes out what is neither referred to, nor in `listed` (ascending), nor being read: numbers, and the slots of each.
+    /// Removes dead segments that are not in the sorted list `listed`. Returns their numbers and slots.
     pub fn take_dead(&mut self, listed: &[u64], is_read: impl Fn(u64) -> bool) -> Vec<(u64, Vec<u32>)> {
         let mut dead = self.dead(is_read);
         dead.retain(|number| listed.binary_search(number).is_err());
         dead.into_iter().map(|number| (number, self.remove(number))).collect()
     }
 
-    /// Takes out one that nobody refers to. Tells the slots of the log that it has.
+    /// Removes a dead segment and returns its WAL slots.
     pub fn remove(&mut self, number: u64) -> Vec<u32> {
         let Some(live) = self.live.remove(&number) else { return Vec::new() };
         self.bytes -= stored_bytes(&live.index);
@@ -152,22 +152,22 @@ impl Segments {
         self.live.len() as u64
     }
 
-    /// Of their files, and of slots of the log that they keep from being used again.
+    /// Total size of the segment files and their pinned WAL slots.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Slots of the log that they have.
+    /// Number of WAL slots lent to segments.
     pub fn lent_slots(&self) -> u64 {
         self.lent_slots
     }
 
-    /// Of all runs that a partition refers to (whole, also where a trim has taken some of one); what several repeat counts once.
+    /// Total size of the referenced runs, including trimmed prefixes. A shared run counts once.
     pub fn live_bytes(&self) -> u64 {
         self.live_bytes
     }
 
-    /// Of a segment's dead bytes, the part that this run keeps there: as large as its part of what is alive.
+    /// The run's share of its segment's dead bytes, in proportion to its share of the live bytes.
     pub fn pinned_by(&self, run: &RunRef) -> u64 {
         let Some(live) = self.live.get(&run.segment) else { return 0 };
         let bytes = live.index.runs.get(run.run as usize).map_or(0, |run| run.bytes);
@@ -175,7 +175,7 @@ impl Segments {
         (u128::from(dead) * u128::from(bytes) / u128::from(live.run_bytes.max(1))) as u64
     }
 
-    /// Of segments that no partition refers to: the next checkpoint sets them free.
+    /// Total size of the dead segments, which the next checkpoint frees.
     pub fn unreferred_bytes(&self) -> u64 {
         self.live.values().filter(|live| live.runs == 0).map(|live| stored_bytes(&live.index)).sum()
     }

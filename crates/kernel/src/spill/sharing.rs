@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What several queues have is written into a segment once.
+//! Deduplicates fan-out in a segment: records that several queues hold are written once.
 //!
-//! Owns: which records that is worth it for, and their order. Must not know: how a run says that it repeats another (`format/v1/segment.rs`).
+//! Owns: which records are worth sharing, and their order.
+//! Must not know: how a repeating run is encoded (`format/v1/segment.rs`).
 //!
-//! In the log queues share a batch, and each has it under the same name: its entry's place. Those that most queues have one after another stand so in shared
-//! runs, which are no queue's. A queue has stretches of these, and its own records in between. A stretch takes memory as long as it waits, however short it is,
-//! and keeps the whole run. So short ones are copied (`ShardConfig::shared_bytes_min`).
+//! A shared batch has the same name in every queue: its WAL position. Batches that are consecutive in most queues form
+//! shared runs, which belong to no queue. A queue refers to *stretches* of these runs, between its own records. Every
+//! stretch takes memory and pins its whole run, so short stretches are copied instead
+//! (`ShardConfig::shared_bytes_min`).
 
 use crate::format::v1::segment::Place;
 use crate::spill::plan::{PartitionPiece, PlannedBatch, SegmentPlan};
@@ -14,39 +16,39 @@ use hashbrown::HashMap;
 use model::Offset;
 use std::ops::Range;
 
-/// A shared run is kept for whoever needs some of it, so it ends after so many times the shortest stretch.
+/// Size limit of a shared run, in multiples of the shortest stretch, because any reference pins the whole run.
 const RUN_STRETCHES_MAX: u64 = 16;
 
-/// See the module.
+/// The shared runs of one segment, and the references to them.
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
     pub runs: Vec<SharedRun>,
-    /// By piece, and by batch.
+    /// Sorted by piece, then by batch.
     pub stretches: Vec<Stretch>,
 }
 
-/// Records that several queues have one after another.
+/// Records that are consecutive in several queues.
 #[derive(Debug, Default)]
 pub(super) struct SharedRun {
-    /// With offsets that count from the first.
+    /// Offsets are relative to the start of the run.
     pub batches: Vec<PlannedBatch>,
-    /// Where some queue's stretch begins or ends: batches before and behind are not packed into one. Ascending.
+    /// Ascending batch indexes at which a stretch starts or ends. Packing must not cross them.
     pub cuts: Vec<usize>,
-    /// It is a single batch, which stands in a slot of the log, with the offset that it has there.
+    /// Set if the run is a single batch in a WAL slot, which keeps its logged offset.
     pub place: Option<Place>,
 }
 
-/// Batches of a piece that stand in a shared run.
+/// A range of a piece's batches that is stored in a shared run.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Stretch {
     pub piece: usize,
     pub batches: Range<usize>,
     pub run: u32,
-    /// Records of the run before it.
+    /// Number of records in the run before the stretch.
     pub skipped: u64,
 }
 
-/// What is most often said. Right if most say the same.
+/// A Boyer-Moore majority vote, which is exact if a majority exists.
 #[derive(Clone, Copy, Debug, Default)]
 struct Vote {
     name: u64,
@@ -63,20 +65,20 @@ impl Vote {
     }
 }
 
-/// A batch that several queues may have.
+/// A batch that is a candidate for sharing.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     queues: u32,
-    /// Its piece, and its number there: where it stands in a slot, if it does anywhere.
+    /// Piece and batch index of one copy, preferring the copy in a lent slot.
     at: (usize, usize),
     lent: Option<Place>,
     before: Vote,
     after: Vote,
-    /// Stretches that have it.
+    /// Number of stretches that contain the batch.
     stretches: u32,
     begins: bool,
     ends: bool,
-    /// The run that it stands in, and records before it there.
+    /// The assigned shared run, and the number of records before the batch there.
     placed: Option<(u32, u64)>,
 }
 
@@ -86,7 +88,7 @@ fn follows(before: &PlannedBatch, next: &PlannedBatch) -> bool {
     before.name != 0 && next.name != 0 && before.end() == next.base_offset
 }
 
-/// Do most that have both have the second right behind the first?
+/// True if `next` directly follows `before` in most queues.
 fn is_linked(known: &ByName, before: u64, next: u64) -> bool {
     known.get(&before).is_some_and(|known| known.after.name == next)
         && known.get(&next).is_some_and(|known| known.before.name == before)
@@ -126,7 +128,7 @@ impl Sharing {
         for name in stretches.iter().flat_map(names) {
             known.entry(name).and_modify(|known| known.stretches += 1);
         }
-        // What a single queue has so is its own as well.
+        // A stretch that no other stretch overlaps is stored unshared.
         stretches.retain(|stretch| {
             let is_shared = names(stretch).any(|name| known.get(&name).is_some_and(|known| known.stretches > 1));
             for name in names(stretch).filter(|_| !is_shared) {
@@ -141,7 +143,7 @@ impl Sharing {
         }
         let mut sharing = Sharing::default();
         for (number, batches) in stretches {
-            // The run and the place in it at which the stretch so far goes on.
+            // The run and position that would extend the current stretch.
             let mut goes_on = None;
             for at in batches {
                 let batch = &pieces[number].batches[at];
@@ -159,7 +161,7 @@ impl Sharing {
         sharing
     }
 
-    /// Puts a batch into a run, with all that are linked to it.
+    /// Assigns a batch and its whole chain of linked batches to shared runs.
     fn place(&mut self, plan: &SegmentPlan, known: &mut ByName, name: u64) {
         let is_free = |known: &ByName, name: u64| {
             known.get(&name).is_some_and(|known| known.stretches > 0 && known.placed.is_none())
@@ -202,7 +204,7 @@ impl Sharing {
     }
 }
 
-/// What of each piece is shared: batches that are linked, of so many bytes in all.
+/// Finds each piece's sequences of linked batches that reach `bytes_min`.
 fn stretches(pieces: &[PartitionPiece], known: &ByName, bytes_min: u64) -> Vec<(usize, Range<usize>)> {
     let mut found = Vec::new();
     for (number, piece) in pieces.iter().enumerate() {

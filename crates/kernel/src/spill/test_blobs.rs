@@ -45,7 +45,7 @@ impl TestBlobs {
 impl Blobs for TestBlobs {
     fn submit(&mut self, tag: BlobTag, op: BlobOp) {
         let done = self.answer(op);
-        // Answers come in the opposite order, which is any order.
+        // Complete in reverse order, because callers must accept any order.
         self.done.push_front((tag, done));
     }
 

@@ -13,30 +13,30 @@ use model::planted::{Bug, planted};
 use model::{Corrupt, Offset};
 use std::hash::{DefaultHasher, Hasher};
 
-/// Keys that one compaction knows, a batch's more or less: 32 bytes each. A partition with more is compacted piece by piece.
+/// Approximate key limit of one compaction, at 32 bytes per key. A partition with more keys takes several compactions.
 const KEYS_MAX: usize = 1 << 20;
 
 /// The last offset of each key.
 #[derive(Debug, Default)]
 pub struct Keys {
     last: HashMap<u128, u64, FixedState>,
-    /// There was no room for the keys of what begins here.
+    /// The offset at which the index became full.
     pub(crate) full_at: Option<Offset>,
 }
 
-/// Which records stay.
+/// Decides which records a compaction keeps.
 #[derive(Clone, Copy, Debug)]
 pub struct Rule {
-    /// What begins here or later stays.
+    /// Batches from this offset on are kept unchanged.
     pub(crate) until: Offset,
-    /// The record before stays.
+    /// The last record before this offset is always kept.
     pub(crate) replaced: Offset,
     pub(crate) wall_ms: u64,
-    /// Stamped on tombstones that have no such stamp yet.
+    /// The delete horizon for tombstones that have none yet.
     pub(crate) horizon_ms: u64,
 }
 
-/// Two keys are the same when this is: 128 bits of a keyed hash, for which no pair with the same ones is known or likely.
+/// Identifies a key by 128 bits of SipHash with a fixed seed. Accidental collisions are negligible.
 fn hash(key: &[u8]) -> u128 {
     let half = |which: u8| {
         let mut hasher = DefaultHasher::new();
@@ -48,10 +48,10 @@ fn hash(key: &[u8]) -> u128 {
 }
 
 impl Keys {
-    /// Notes the keys of these blocks, up to an offset.
+    /// Indexes the keys in these blocks, up to offset `until`.
     ///
     /// # Errors
-    /// Damage, or records that cannot be read: nothing is known of their keys.
+    /// A block is damaged or its records are malformed.
     pub(crate) fn note(
         &mut self,
         name: BlobName,
@@ -81,10 +81,10 @@ impl Keys {
         Ok(())
     }
 
-    /// What of a batch stays, and when its first tombstone may go.
+    /// Filters a batch. Also returns the time at which its first tombstone may be removed.
     ///
     /// # Errors
-    /// Its records cannot be read.
+    /// The records are malformed.
     fn thin(&self, rule: &Rule, batch: &Bytes, header: &Header) -> Result<(Thinned, Option<u64>), ()> {
         if header.base_offset >= rule.until || is_left_as_it_is(header) {
             return Ok((Thinned::Whole, None));
@@ -123,10 +123,10 @@ impl Keys {
         Ok((thinned, tombstones_due_ms))
     }
 
-    /// What of these blocks stays: batches one by one, with the time that the index keeps, and when the first tombstone among them may go.
+    /// Passes each surviving batch and its index timestamp to `keep`. Returns the earliest tombstone horizon.
     ///
     /// # Errors
-    /// Damage, or records that cannot be read.
+    /// A block is damaged or its records are malformed.
     pub(crate) fn thin_blocks(
         &self,
         rule: &Rule,
@@ -153,22 +153,22 @@ impl Keys {
     }
 }
 
-/// Nothing is known of what is decided about it, or it is no record of anybody.
+/// Transactional batches may be undecided, and control batches hold no user records.
 fn is_left_as_it_is(header: &Header) -> bool {
     header.control() || header.transactional()
 }
 
-/// A batch as it stands in a segment.
+/// A batch read from a segment.
 pub(crate) struct Stored {
     /// Its position in the file.
     pub pos: u64,
     pub bytes: Bytes,
     pub header: Header,
-    /// The largest time of its block.
+    /// The maximum timestamp of the batch's block.
     pub block_timestamp_ms: i64,
 }
 
-/// The batches of fetched blocks, whose checksums are looked at first.
+/// Verifies fetched blocks and splits them into batches.
 pub(crate) fn whole_batches(name: BlobName, range: &BlockRange, bytes: &Bytes) -> Result<Vec<Stored>, Corrupt> {
     let mut batches = Vec::new();
     let mut at = 0;
@@ -191,7 +191,7 @@ pub(crate) fn whole_batches(name: BlobName, range: &BlockRange, bytes: &Bytes) -
     Ok(batches)
 }
 
-/// For a batch whose records are not well formed.
+/// The error for a batch with malformed records.
 pub(crate) fn unreadable(name: BlobName, at: u64) -> Corrupt {
     Corrupt { name: name.to_string(), at, why: "the records of the batch here cannot be read".to_owned() }
 }

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What spills, merges and compactions compute off the shard: laying out a segment, copying into one, noting keys, encoding a checkpoint.
-//! Pure: plan in, bytes out.
+//! Background computations of spills, merges and compactions: building segments, copying blocks, indexing keys and
+//! encoding checkpoints. Each is a pure function from a plan to bytes.
 //!
-//! Owns: the plans, their outcome, the order of bytes. Must not know: when a spill is due, or whether it went well.
+//! Owns: the plans, their results, and the output order.
+//! Must not know: when a spill is due, or whether it succeeds.
 
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::segment::{Place, SHARED, SegmentIndex, SegmentWriter};
@@ -18,7 +19,7 @@ use model::batch::Header;
 use model::media::{BlobKind, BlobName};
 use model::{Corrupt, Lsn, Offset, PartitionId, ShardEpoch, ShardId};
 
-/// Pure computation to be run off the shard.
+/// A pure computation that runs outside the shard.
 #[derive(Debug)]
 pub enum Work {
     BuildSegment(SegmentPlan),
@@ -33,14 +34,14 @@ pub enum Work {
     MergeFinish(Box<SegmentWriter>),
     CompactNote(CompactNote),
     CompactCopy(CompactCopy),
-    /// Nothing of a spill's: somebody waits for it, so it does not belong behind these.
+    /// A record scan. A client waits for it, so the driver must not queue it behind spill work.
     Scan(Scan),
 }
 
-/// Its result.
+/// The result of a [`Work`].
 #[derive(Debug)]
 pub enum WorkDone {
-    /// `parts` one after another are the file; `index` is what loading it would give.
+    /// The concatenated `parts` form the file. `index` equals the result of loading that file.
     Segment {
         number: u64,
         parts: Vec<Bytes>,
@@ -57,32 +58,32 @@ pub enum WorkDone {
     Scanned(Scanned),
 }
 
-/// Blocks whose keys are to be noted.
+/// Input of compaction pass 1: blocks whose keys to index.
 #[derive(Debug)]
 pub struct CompactNote {
     pub keys: Box<Keys>,
-    /// Where they were read from.
+    /// The source file.
     pub name: BlobName,
     pub range: BlockRange,
     pub bytes: Bytes,
-    /// Only what begins before.
+    /// Only batches that start before this offset are indexed.
     pub until: Offset,
 }
 
-/// What became of it.
+/// Result of compaction pass 1.
 #[derive(Debug)]
 pub struct CompactNoted {
     pub keys: Box<Keys>,
     pub source: u64,
-    /// Damage: this partition is not to be compacted.
+    /// An error excludes the partition from compaction.
     pub outcome: Result<(), Corrupt>,
 }
 
-/// Blocks to be copied without what is superseded.
+/// Input of compaction pass 2: blocks to copy without superseded records.
 #[derive(Debug)]
 pub struct CompactCopy {
     pub writer: Box<SegmentWriter>,
-    /// Where they were read from.
+    /// The source file.
     pub name: BlobName,
     pub range: BlockRange,
     pub bytes: Bytes,
@@ -90,22 +91,21 @@ pub struct CompactCopy {
     pub rule: Rule,
 }
 
-/// What became of it.
+/// Result of compaction pass 2.
 #[derive(Debug)]
 pub struct CompactCopied {
     pub copied: MergeCopied,
     pub keys: Box<Keys>,
-    /// When the first of the tombstones among them may go.
+    /// The earliest tombstone horizon in these blocks.
     pub tombstones_due_ms: Option<u64>,
 }
 
-/// Blocks of segments to be copied into another one.
+/// Input of one merge round.
 #[derive(Debug)]
 pub struct MergeCopy {
     pub writer: Box<SegmentWriter>,
-    /// Whose segments they are.
     pub shard: ShardId,
-    /// By partition and offset.
+    /// Sorted by partition and offset.
     pub steps: Vec<MergeStep>,
     pub pieces: Vec<MergePiece>,
 }
@@ -113,48 +113,48 @@ pub struct MergeCopy {
 /// The next records of a partition.
 #[derive(Debug)]
 pub struct MergeStep {
-    /// They go on with the run of those before.
+    /// The records extend the previous step's run.
     pub joined: bool,
     pub from: MergeFrom,
 }
 
-/// Where they are.
+/// The source of a merge step.
 #[derive(Debug)]
 pub enum MergeFrom {
-    /// In these blocks of one run, and those in the piece of that number.
+    /// Blocks of one run, and the index of the piece that holds their bytes.
     Piece(BlockRange, usize),
-    /// In a shared run.
+    /// A reference to a shared run.
     Shared(Repeat),
 }
 
-/// Records of a partition that stand in a shared run.
+/// Records of a partition that are stored in a shared run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Repeat {
     pub partition: PartitionId,
-    /// Of its first record and of its last.
+    /// First and last offset, inclusive.
     pub offsets: (Offset, Offset),
-    /// The shared run's number among those of the new segment, and how many of its records come before.
+    /// The shared run's index in the new segment, and the number of records to skip in it.
     pub shared: (u32, u64),
 }
 
-/// What was read of a segment in one go, from one file.
+/// The bytes of one read from a source.
 #[derive(Debug)]
 pub struct MergePiece {
     pub segment: u64,
-    /// Its own file, or a slot of the log.
+    /// The segment file or a WAL slot.
     pub file: BlobName,
     pub at: u64,
     pub end: u64,
     pub bytes: Bytes,
 }
 
-/// What became of it.
+/// Result of one merge round.
 #[derive(Debug)]
 pub struct MergeCopied {
     pub writer: Box<SegmentWriter>,
-    /// To be put next; often none.
+    /// Output to write next; often empty.
     pub parts: Vec<Bytes>,
-    /// In this source damage was found: nothing of this may be used.
+    /// The source that was found damaged. The whole result is then invalid.
     pub rotten: Option<u64>,
 }
 
@@ -165,14 +165,14 @@ pub struct MergeFinished {
     pub index: SegmentIndex,
 }
 
-/// What shall stand in a checkpoint.
+/// The contents of a checkpoint to encode.
 #[derive(Clone, Debug)]
 pub struct CheckpointPlan {
     pub shard: ShardId,
     pub number: u64,
-    /// All objects, or only what changed since `previous`.
+    /// A base holds all objects; a delta holds the changes since `previous`.
     pub is_base: bool,
-    /// The base it belongs to; its own number when it is one.
+    /// The base of the chain. A base names itself.
     pub base_number: u64,
     /// The checkpoint it builds on; `None` for a base.
     pub previous: Option<u64>,
@@ -181,15 +181,15 @@ pub struct CheckpointPlan {
     pub lsn: Lsn,
     /// All segments that are live at `lsn`.
     pub segments: Vec<u64>,
-    /// In any order, an object at most once. `None`: it is gone.
+    /// Unique keys in any order. `None` deletes the object.
     pub objects: Vec<(ObjectKey, Option<Vec<u8>>)>,
 }
 
 impl Work {
-    /// Does it. Takes milliseconds to tens of milliseconds of CPU.
+    /// Runs the computation, which takes up to tens of milliseconds of CPU.
     ///
     /// # Panics
-    /// When a plan breaks its own rules (order, overlap): better no file than one that lies.
+    /// If a plan is unsorted or overlapping, because no file is better than a wrong file.
     pub fn run(self) -> WorkDone {
         match self {
             Work::BuildSegment(plan) => build_segment(plan),
@@ -247,7 +247,7 @@ fn build_segment(mut plan: SegmentPlan) -> WorkDone {
     WorkDone::Segment { number: plan.number, parts, index }
 }
 
-/// Writes batches that follow one another, neighbours as one. `place`: where one stands that has no neighbour, if not here.
+/// Packs and writes consecutive batches. `place` returns the WAL location of a batch that stays in its slot.
 fn write(
     writer: &mut SegmentWriter,
     partition: PartitionId,
@@ -257,7 +257,7 @@ fn write(
     while !rest.is_empty() {
         let (neighbours, after) = rest.split_at(packing::neighbours(rest));
         rest = after;
-        // A large batch has no neighbour that it is packed with.
+        // A large batch is never packed.
         if let [batch] = neighbours
             && let Some(place) = place(batch)
         {
@@ -297,7 +297,7 @@ fn merge_copy(copy: MergeCopy) -> MergeCopied {
     MergeCopied { parts: writer.take_parts(), writer, rotten }
 }
 
-/// Only bytes that their checksum proves are copied: damage must not get a new checksum.
+/// Copies only verified bytes, so that damage never gets a fresh checksum.
 fn copy_blocks(writer: &mut SegmentWriter, name: BlobName, range: &BlockRange, bytes: &Bytes) -> Result<(), Corrupt> {
     for stored in whole_batches(name, range, bytes)? {
         push(writer, range.partition, &stored.bytes, &stored.header, stored.block_timestamp_ms);
@@ -305,7 +305,7 @@ fn copy_blocks(writer: &mut SegmentWriter, name: BlobName, range: &BlockRange, b
     Ok(())
 }
 
-/// A batch without times has that of its block, which counts from when it was appended.
+/// A batch without timestamps inherits its block's timestamp, which derives from the append time.
 fn push(writer: &mut SegmentWriter, partition: PartitionId, batch: &Bytes, header: &Header, block_timestamp_ms: i64) {
     let stated = header.max_timestamp_ms;
     let max_timestamp_ms = if stated >= 0 { stated } else { block_timestamp_ms };
@@ -334,7 +334,7 @@ fn encode_checkpoint(mut plan: CheckpointPlan) -> WorkDone {
     plan.objects.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
     plan.segments.sort_unstable();
     if plan.is_base {
-        // Nothing lies below a base that would have to be hidden.
+        // A base has no earlier objects to delete.
         plan.objects.retain(|(_, value)| value.is_some());
     }
     let state = CheckpointState {

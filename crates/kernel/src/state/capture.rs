@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The state at one frame, written down while later frames go on changing it.
+//! Captures the state at one frame while later frames keep changing it.
 //!
-//! Owns: which objects changed since the last checkpoint, and the capture under way. Must not know: what becomes of it.
+//! Owns: the objects changed since the last checkpoint, and the running capture.
+//! Must not know: what happens to the result.
 //!
-//! A cut bumps the generation. From then on an object that is to be written and has not been is written *before* it changes; the
-//! rest is written in slices, whenever there is time. So what is captured is the state at the cut, exactly, without a stop.
-//! Topics, hosted topics and notes are few and small: they are taken at the cut itself (shared, not copied, where they can be). So is what
-//! routes, which may be much, but costs nothing to share: it is written in slices.
+//! A cut increments the generation. An uncaptured object is then encoded *before* its next change, and the rest are
+//! encoded in slices. The capture therefore equals the state at the cut, without a pause.
+//!
+//! Topics, hosted topics and notes are few and small, so the cut takes them immediately, by reference where possible.
+//! Routing state may be large, but its snapshot is O(1) and is encoded in slices.
 
 use crate::catalog::Topic;
 use crate::coordinator::{Coordinator, Note};
@@ -23,10 +25,10 @@ use model::{PartitionId, TopicId};
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
 
-/// An object's new value; `None`: it is gone.
+/// An object's new value. `None` deletes the object.
 pub type Captured = (ObjectKey, Option<Vec<u8>>);
 
-/// What changed since the last cut, and the capture under way.
+/// The objects changed since the last cut, and the running capture.
 #[derive(Debug, Default)]
 pub struct Changes {
     generation: u32,
@@ -39,18 +41,18 @@ pub struct Changes {
     capture: Option<Capture>,
 }
 
-/// A capture under way.
+/// A running capture.
 #[derive(Debug)]
 struct Capture {
     is_base: bool,
-    /// Partitions still to be visited: all of them, or those that had changed.
+    /// A base's cursor over all partitions. A delta visits `changed` instead.
     all_from: Option<PartitionId>,
     changed: Vec<PartitionId>,
     topics: Vec<Arc<Topic>>,
     hosted: Vec<Arc<Hosted>>,
-    /// Everything that routes.
+    /// A base's cursor over all routing state.
     routes: Option<RoutesWalk>,
-    /// Bindings that came or went.
+    /// A delta's added and removed bindings.
     bindings: btree_map::IntoIter<u64, Option<Arc<Binding>>>,
     out: Vec<Captured>,
 }
@@ -60,7 +62,7 @@ fn written(partition: &Partition) -> Captured {
     (object::key_partition(partition.id), Some(object::encode_partition(partition, with_producers)))
 }
 
-/// An object of what routes.
+/// Encodes a routed topic or a binding.
 pub(super) fn written_route(survivor: &Survivor<'_>) -> (ObjectKey, Vec<u8>) {
     match survivor {
         Survivor::RoutedTopic(namespace, routed_topic) => {
@@ -94,14 +96,14 @@ impl Changes {
         }
     }
 
-    /// Called with a partition that did not exist before.
+    /// Called for a new partition.
     pub(crate) fn made(&mut self, partition: &mut Partition) {
         partition.captured = self.generation;
         partition.dirty = true;
         self.partitions.push(partition.id);
     }
 
-    /// Called with a partition that is going.
+    /// Called before a partition is dropped.
     pub(crate) fn dropped(&mut self, partition: &mut Partition) {
         self.before_change(partition);
         self.gone.push(partition.id);
@@ -120,7 +122,7 @@ impl Changes {
     }
 }
 
-/// A coordinator's notes by key, whatever order it gives them out in.
+/// A coordinator's notes, sorted by key.
 pub(crate) fn notes_of(machine: &dyn Coordinator) -> BTreeMap<Bytes, Bytes> {
     let mut notes = BTreeMap::new();
     machine.snapshot(&mut |note: Note| {
@@ -132,10 +134,10 @@ pub(crate) fn notes_of(machine: &dyn Coordinator) -> BTreeMap<Bytes, Bytes> {
 }
 
 impl State {
-    /// Begins to capture the state as it is now: all of it, or what changed since the last capture began.
+    /// Starts capturing the current state: everything for a base, or the changes since the previous cut.
     ///
     /// # Panics
-    /// While a capture is under way.
+    /// If a capture is already running.
     pub(crate) fn begin_capture(&mut self, is_base: bool) {
         assert!(self.changes.capture.is_none(), "one capture at a time");
         let changes = &mut self.changes;
@@ -195,7 +197,7 @@ impl State {
         self.changes.capture = Some(capture);
     }
 
-    /// Writes at most `objects_max` more objects. The capture, when it is complete.
+    /// Encodes up to `objects_max` more objects. Returns the capture once it is complete.
     pub(crate) fn continue_capture(&mut self, objects_max: usize) -> Option<Vec<Captured>> {
         let generation = self.changes.generation;
         let capture = self.changes.capture.as_mut()?;

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Durable queues: each is a partition with its ledger fused to it, and found by name.
+//! Durable queues: each is a partition with an embedded ledger, indexed by name.
 //!
-//! Owns: the fold of what is decided about them. Must not know: who decides, consumers, volatile queues (`shard/queues/`).
+//! Owns: applying queue records to the state.
+//! Must not know: who decides, consumers, or volatile queues (`shard/queues/`).
 //!
-//! A ledger folds what it decides by itself, at once, and hands it out. So there are two ways here: live, [`State::queue_mut`] before it
-//! decides, and [`State::decided`] when what it handed out stands in a frame; at replay, `State::apply` folds what the frame says. Both
-//! end in the same place: the partition starts at the ledger's floor, which frees what lies below as a trim does.
+//! A live ledger applies its own outcomes immediately. The shard calls [`State::queue_mut`] before the decision and
+//! [`State::decided`] after logging it. During replay, `State::apply` applies the logged outcomes instead. Both paths
+//! move the partition's start to the ledger's floor, which frees space as a trim does.
 //!
 //! Invariant: a queue's partition and its ledger end at the same offset.
 
@@ -25,15 +26,15 @@ use std::collections::VecDeque;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-/// Settings that queues are compared with, to share them.
+/// Number of recent settings kept for interning.
 const SETTINGS_KEPT_MAX: usize = 16;
 
-/// What the last queues were made with: most are made alike, and a million of them need it once.
+/// Interns recent queue settings, so that a million identical queues share one copy.
 #[derive(Debug, Default)]
 pub struct Alike(VecDeque<Arc<QueueSettings>>);
 
 impl Alike {
-    /// The same settings as other queues have, if they are the same.
+    /// Returns an existing equal copy, or remembers this one.
     pub fn shared(&mut self, settings: Arc<QueueSettings>) -> Arc<QueueSettings> {
         if let Some(known) = self.0.iter().find(|known| Arc::ptr_eq(known, &settings) || **known == settings) {
             return known.clone();
@@ -46,11 +47,11 @@ impl Alike {
     }
 }
 
-/// Queues by name, eight bytes each: the names stand in the queues.
+/// The queue name index. It stores only 8-byte ids, because each queue holds its own name.
 #[derive(Debug, Default)]
 pub struct QueueNames {
     ids: HashTable<PartitionId>,
-    /// The last frame that changed them.
+    /// The last frame that created, changed or deleted a queue.
     pub last_lsn: Lsn,
 }
 
@@ -71,7 +72,7 @@ impl QueueNames {
         self.ids.is_empty()
     }
 
-    /// For so many, while there are none.
+    /// Reserves capacity. The index must be empty.
     pub(super) fn make_room(&mut self, count: usize) {
         self.ids.reserve(count, |_| 0);
     }
@@ -95,7 +96,7 @@ impl QueueNames {
     }
 }
 
-/// What partitions of queues have where others have their topic.
+/// The placeholder topic of queue partitions.
 pub(super) fn no_topic() -> Arc<Hosted> {
     Arc::new(Hosted {
         topic: TopicId::NONE,
@@ -114,14 +115,14 @@ impl State {
         self.queue_names.find(&self.partitions, namespace, name)
     }
 
-    /// A queue's partition, about which something is going to be decided: what a running capture has not written yet is written first.
+    /// Borrows a queue's partition for a change. A running capture encodes the partition first.
     pub(crate) fn queue_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
         let partition = self.partitions.by_id.get_mut(&id).filter(|partition| partition.queue.is_some())?;
         self.changes.before_change(partition);
         Some(partition)
     }
 
-    /// What the queue's ledger has decided, and folded by itself, stands in frame `lsn`.
+    /// Records that frame `lsn` holds outcomes that the ledger has already applied, and advances the partition's start.
     pub(crate) fn decided(&mut self, lsn: Lsn, id: PartitionId) {
         self.applied = lsn;
         if let Some(partition) = self.change(id, lsn)
@@ -145,7 +146,7 @@ impl State {
         let settings = self.queues_alike.shared(queue.settings.clone());
         let queue = &match Arc::ptr_eq(&settings, &queue.settings) {
             true => queue.clone(),
-            // Read from the log, which has them with each.
+            // Replayed records each carry their own copy of the settings.
             false => Arc::new(Queue { settings, ..Queue::clone(queue) }),
         };
         if let Some(live) = self.change(queue.id, lsn).and_then(|partition| partition.queue.as_mut()) {
@@ -157,7 +158,7 @@ impl State {
         let mut partition = Partition::new(self.no_topic.clone(), row);
         partition.queue = Some(Box::new(LiveQueue::new(namespace, queue.clone())));
         partition.last_lsn = lsn;
-        // What is appended to it in this frame becomes visible with the frame.
+        // Appends in this same frame must become visible with the frame.
         self.touched.push(queue.id);
         self.changes.made(&mut partition);
         self.partitions.insert(partition);
@@ -166,7 +167,7 @@ impl State {
     }
 
     pub(super) fn delete_queue(&mut self, lsn: Lsn, id: PartitionId) {
-        // A checkpoint that does not see it any more must not be there before the log says that it is gone.
+        // A checkpoint that omits the queue's records must wait until this deletion is durable.
         (self.placement_lsn, self.queue_names.last_lsn) = (lsn, lsn);
         if let Some(live) = live(&self.partitions, id) {
             self.queue_names.remove(id, live);
@@ -176,7 +177,7 @@ impl State {
         }
     }
 
-    /// This log has the queue's name now, or none has.
+    /// Sets or clears the log that has the queue's name.
     pub(super) fn join_queue(&mut self, queue: PartitionId, log: Option<PartitionId>) {
         match log {
             Some(log) => self.queue_logs.insert(queue, log),
@@ -184,7 +185,7 @@ impl State {
         };
     }
 
-    /// The same for all that were read.
+    /// Links all queues to their logs after a checkpoint is loaded.
     pub(crate) fn join_queues(&mut self) {
         let topics = self.topics.catalog.all();
         let logs = topics.filter_map(|topic| {
@@ -193,7 +194,7 @@ impl State {
         self.queue_logs = logs.collect();
     }
 
-    /// These queues, which ascend, and the logs that have what comes to them.
+    /// Adds the logs that mirror these sorted queues, and keeps the result sorted.
     pub(crate) fn with_logs(&self, mut queues: Vec<PartitionId>) -> Vec<PartitionId> {
         if !self.queue_logs.is_empty() {
             let logs: Vec<PartitionId> =
@@ -207,7 +208,7 @@ impl State {
         queues
     }
 
-    /// Takes a queue of a checkpoint.
+    /// Loads a queue from a checkpoint.
     pub(super) fn load_queue(&mut self, object: QueueObject, mut partition: Partition) -> Result<(), FormatError> {
         let id = partition.id;
         let settings = self.queues_alike.shared(object.queue.settings);

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Topics that route, and their bindings: the part of a shard's state that says which queues a record goes to.
+//! The routing part of a shard's state: routed topics and their bindings.
 //!
-//! Owns: their names, how they change together, what of them survives. Must not know: how a route is found (`routing/`), why something
-//! changes (`shard/queues/routes.rs`).
+//! Owns: their names, cascading changes, and which of them are durable.
+//! Must not know: how a route is computed (`routing/`), or why something changes (`shard/queues/routes.rs`).
 //!
-//! A binding survives if both its ends do; what does not is changed by the same functions, and never logged. A topic or queue that goes takes
-//! its bindings along, in the same fold: no record each. (That a topic goes with its last binding has been decided, and has a record.)
+//! A binding is durable if both of its ends are. Volatile objects use the same functions but are never logged. Deleting
+//! a topic or queue removes its bindings without separate records. An auto-delete is a decision and has its own record.
 //!
-//! Everything is a persistent map: a clone costs nothing.
+//! All tables are persistent maps, so a clone is O(1).
 //!
-//! Invariant: `router` knows the topics that stand here, and no others.
+//! Invariant: `router` contains exactly the topics in these tables.
 
 use crate::queue::{Life, RoutedTopic, VOLATILE_FROM};
 use crate::routing::{Binding, Destination, Place, Router};
@@ -19,32 +19,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// One change, as a record has it.
+/// One routing change, as logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteChange {
-    /// A topic that routes is there from now on, or has other settings.
+    /// Creates a routed topic or changes its settings.
     Put(NamespaceId, Arc<RoutedTopic>),
-    /// It is gone, and with it every binding from it and to it.
+    /// Deletes a routed topic and all bindings from and to it.
     Delete(TopicId),
     Bind(Arc<Binding>),
     Unbind(Arc<Binding>),
 }
 
-/// What changed of what survives, since somebody took it.
+/// The durable routing objects changed since the last checkpoint cut.
 #[derive(Debug, Default)]
 pub struct RoutesChanged {
     pub routed_topics: BTreeSet<TopicId>,
-    /// By number; `None`: it is gone.
+    /// By binding number. `None` marks a removal.
     pub bindings: BTreeMap<u64, Option<Arc<Binding>>>,
 }
 
-/// See the module.
+/// The routed topics by name and id, and their routing tables.
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
     by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<RoutedTopic>>,
     by_id: RedBlackTreeMapSync<TopicId, (NamespaceId, Arc<RoutedTopic>)>,
     router: Router,
-    /// The last frame that changed them.
+    /// The last frame that changed routing.
     pub last_lsn: Lsn,
 }
 
@@ -61,7 +61,7 @@ impl Routes {
         self.by_id.get(&id).map(|(_, routed_topic)| routed_topic)
     }
 
-    /// How many topics that route there are, in all namespaces.
+    /// Number of routed topics in all namespaces.
     pub fn len(&self) -> usize {
         self.by_id.size()
     }
@@ -70,14 +70,14 @@ impl Routes {
         self.by_id.is_empty()
     }
 
-    /// Those of one namespace, by name.
+    /// A namespace's routed topics, sorted by name.
     pub fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<RoutedTopic>> {
         let from = (namespace, Arc::from(""));
         let of = self.by_name.range(from..).take_while(move |((known, _), _)| *known == namespace);
         of.map(|(_, routed_topic)| routed_topic)
     }
 
-    /// Those of one namespace, by name, from behind this one on.
+    /// Like `of`, but starts after `name`.
     pub fn behind(&self, namespace: NamespaceId, name: &Option<Arc<str>>) -> impl Iterator<Item = &Arc<RoutedTopic>> {
         let from =
             name.clone().map_or(Bound::Included((namespace, Arc::from(""))), |name| Bound::Excluded((namespace, name)));
@@ -89,13 +89,13 @@ impl Routes {
         self.get(id).is_some_and(|routed_topic| routed_topic.settings.life == Life::Durable)
     }
 
-    /// The topic, if it survives.
+    /// The topic, if it is durable.
     pub fn survivor(&self, id: TopicId) -> Option<Survivor<'_>> {
         let (namespace, routed_topic) = self.by_id.get(&id).filter(|_| self.survives(id))?;
         Some(Survivor::RoutedTopic(*namespace, routed_topic))
     }
 
-    /// Does a binding from there to there survive a restart?
+    /// True if a binding between these ends is durable.
     pub fn binding_survives(&self, source: TopicId, destination: Destination) -> bool {
         let there = match destination {
             Destination::Queue(queue) => queue.0 < VOLATILE_FROM,
@@ -104,7 +104,7 @@ impl Routes {
         there && self.survives(source)
     }
 
-    /// Is it such that it must be logged?
+    /// True if the change must be logged.
     pub fn is_logged(&self, change: &RouteChange) -> bool {
         match change {
             RouteChange::Put(_, routed_topic) => routed_topic.settings.life == Life::Durable,
@@ -115,7 +115,7 @@ impl Routes {
         }
     }
 
-    /// Folds a change. Total.
+    /// Applies a change. Never fails.
     pub fn apply(&mut self, change: &RouteChange, changed: &mut RoutesChanged) {
         match change {
             RouteChange::Put(namespace, routed_topic) => {
@@ -130,7 +130,7 @@ impl Routes {
             RouteChange::Delete(id) => {
                 let Some((namespace, routed_topic)) = self.by_id.get(id).cloned() else { return };
                 let survived = self.survives(*id);
-                // While both ends are known.
+                // Remove the bindings first, because their durability depends on both ends.
                 for binding in self.router.remove_topic(*id) {
                     self.gone(&binding, changed);
                 }
@@ -154,12 +154,12 @@ impl Routes {
         }
     }
 
-    /// What comes to a topic stands in this log too from now on, or in none.
+    /// Sets or clears the log that also receives the topic's records.
     pub fn set_log(&mut self, topic: TopicId, log: Option<PartitionId>) {
         self.router.set_log(topic, log);
     }
 
-    /// Folds the end of a queue: its bindings go with it.
+    /// Removes the bindings of a deleted queue.
     pub fn queue_gone(&mut self, queue: PartitionId, changed: &mut RoutesChanged) {
         for binding in self.router.remove_destination(Destination::Queue(queue)) {
             self.gone(&binding, changed);
@@ -172,11 +172,11 @@ impl Routes {
         }
     }
 
-    /// What else goes, if a queue or a topic does: topics that go with their last binding, and lose it so, one after the other.
+    /// The auto-delete topics that lose their last binding, directly or in cascade, when `gone` is deleted.
     pub fn goes_along(&self, gone: Destination) -> Vec<TopicId> {
         let goes_with_last = |id: &TopicId| self.get(*id).is_some_and(|routed_topic| routed_topic.settings.auto_delete);
         let mut along: Vec<TopicId> = Vec::new();
-        // A copy to try it on, once it is known to be needed.
+        // A scratch copy for simulating the cascade, made only when needed.
         let mut after: Option<Router> = None;
         let mut next = Some(gone);
         let mut at = 0;
@@ -202,16 +202,16 @@ impl Routes {
     }
 }
 
-/// Goes over everything that survives, as it was when this was made, piece by piece.
+/// Iterates in slices over a snapshot of all durable routing objects.
 #[derive(Debug)]
 pub struct RoutesWalk {
     routes: Routes,
-    /// The topic whose bindings come next, and behind which of them.
+    /// The current topic, and the last binding position visited in it.
     at: Option<(TopicId, Option<Place>)>,
     is_over: bool,
 }
 
-/// Something that survives.
+/// A durable routing object.
 #[derive(Debug)]
 pub enum Survivor<'a> {
     RoutedTopic(NamespaceId, &'a RoutedTopic),
@@ -223,7 +223,8 @@ impl RoutesWalk {
         RoutesWalk { routes: routes.clone(), at: None, is_over: false }
     }
 
-    /// Gives out so many more, and a few (those that stand in the last one's place). How many; less than asked for: these were the last.
+    /// Visits about `count_max` objects; bindings with the same destination and key stay together. Returns the count,
+    /// which is below `count_max` only at the end.
     pub fn next(&mut self, count_max: usize, take: &mut dyn FnMut(Survivor<'_>)) -> usize {
         let mut count = 0;
         while count < count_max && !self.is_over {
@@ -255,7 +256,7 @@ impl RoutesWalk {
         count
     }
 
-    /// Goes to the topic behind this one.
+    /// Advances to the topic after `before`.
     fn enter(&mut self, before: Option<TopicId>, count: &mut usize, take: &mut dyn FnMut(Survivor<'_>)) {
         use std::ops::Bound::{Excluded, Unbounded};
         let mut behind = self.routes.by_id.range((before.map_or(Unbounded, Excluded), Unbounded));

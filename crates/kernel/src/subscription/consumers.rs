@@ -1,59 +1,60 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Who is given records, and in which order.
+//! Chooses the consumer for each record.
 //!
-//! Owns: consumers, their credit, whose turn it is, which single one is active. Must not know: records.
+//! Owns: consumers, their credit, the round-robin order, and the single active consumer.
+//! Must not know: records.
 //!
-//! Turns are RabbitMQ's: of the highest priority that can take something, the one at the front; having been given a record it goes to the
-//! end. One that cannot take when its turn comes leaves the row, and comes back at the end when its credit has changed.
+//! The order follows RabbitMQ: round robin among the highest-priority consumers that have credit. A consumer without
+//! credit leaves the rotation when its turn comes, and rejoins at the back when its credit changes.
 //!
-//! With a single active consumer only that one is given records: the first that came; when it goes, that of the highest priority, then the first.
-//! Where a queue says so, one of a higher priority takes over as soon as the active one holds nothing, and the active one is
-//! given nothing more meanwhile.
+//! In single-active mode, the first consumer gets all records. Its successor is the oldest consumer of the highest
+//! priority. If the queue allows takeover, a higher-priority consumer pauses the active one and takes over once that
+//! holds no leases.
 
 use model::HolderId;
 use model::planted::{Bug, planted};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Most consumers of one ledger. Beyond, attaching is refused.
+/// Maximum consumers per ledger. Further consumers are rejected.
 pub const CONSUMERS_MAX: usize = 100_000;
 
-/// What is sent around a record takes about so much.
+/// Approximate protocol overhead of one delivery.
 const ROOM_OVERHEAD_BYTES: u32 = 256;
 
-/// What a record of so many bytes takes of a consumer's room.
+/// The byte credit that delivering a record of this size uses.
 pub fn room_bytes(bytes: u32) -> u32 {
     bytes.saturating_add(ROOM_OVERHEAD_BYTES)
 }
 
-/// A consumer of a ledger: chosen by who attaches it, once.
+/// Identifies a consumer of a ledger. The caller chooses the id and never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConsumerId(pub u64);
 
-/// How a consumer wants to be given records.
+/// A consumer's delivery options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attach {
     pub consumer: ConsumerId,
     pub holder: HolderId,
     pub priority: i32,
-    /// A record is settled when it is given.
+    /// Records are settled on delivery.
     pub no_ack: bool,
-    /// No other consumer may be there.
+    /// The consumer must be the only one.
     pub exclusive: bool,
-    /// It may hold so many leases; `None`: any number.
+    /// Prefetch limit in leases. `None` is unlimited.
     pub records_max: Option<u32>,
-    /// And of so many bytes, the last record not counted; `None`: any number.
+    /// Prefetch limit in bytes, which the last record may exceed. `None` is unlimited.
     pub bytes_max: Option<u64>,
-    /// There is room to send so many bytes, as [`room_bytes`] counts them, the last record not counted; `None`: any number.
+    /// Send-buffer credit as counted by [`room_bytes`], which the last record may exceed. `None` is unlimited.
     pub room_bytes: Option<u64>,
 }
 
 /// Why a consumer is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttachError {
-    /// Its number is taken.
+    /// The id is already in use.
     Exists,
-    /// Another has it for itself, or others are there.
+    /// An exclusive consumer exists, or this consumer is exclusive and others exist.
     Exclusive,
     TooMany,
 }
@@ -78,7 +79,7 @@ impl Consumer {
     }
 }
 
-/// See the module.
+/// A ledger's consumers and their rotation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Consumers {
     by_id: BTreeMap<ConsumerId, Consumer>,
@@ -149,12 +150,12 @@ impl Consumers {
         true
     }
 
-    /// Of the highest priority, the first that came.
+    /// The oldest consumer of the highest priority.
     fn best(&self) -> Option<&Consumer> {
         self.by_id.values().min_by_key(|consumer| (Reverse(consumer.attach.priority), consumer.came))
     }
 
-    /// It stands in the row from now on, behind those of its priority, unless it stands there already.
+    /// Adds a consumer at the back of its priority's rotation, unless it is already there.
     fn line_up(&mut self, id: ConsumerId) {
         let Some(consumer) = self.by_id.get_mut(&id).filter(|consumer| consumer.turn.is_none()) else { return };
         self.next += 1;
@@ -169,7 +170,7 @@ impl Consumers {
         }
     }
 
-    /// Who takes the next record. Whoever cannot take, and whose turn it would be, leaves the row.
+    /// The consumer for the next record. Removes consumers without credit from the front of the rotation.
     pub(super) fn turn(&mut self, is_single: bool, takes_over: bool) -> Option<ConsumerId> {
         if is_single && !planted(Bug::SingleActiveIgnored) {
             let active = self.by_id.get(&self.active?)?;
@@ -194,7 +195,7 @@ impl Consumers {
         None
     }
 
-    /// It was given a record: after this its turn is over.
+    /// Charges a delivery to a consumer and moves the consumer to the back.
     pub(super) fn given(&mut self, id: ConsumerId, bytes: u32) {
         let Some(consumer) = self.by_id.get_mut(&id) else { return };
         if !consumer.attach.no_ack {
@@ -211,7 +212,7 @@ impl Consumers {
         self.line_up(id);
     }
 
-    /// A lease of its has ended.
+    /// Returns the credit of an ended lease.
     pub(super) fn ended(&mut self, id: ConsumerId, bytes: u32) {
         if let Some(consumer) = self.by_id.get_mut(&id) {
             consumer.leases -= 1;
@@ -241,7 +242,7 @@ impl Consumers {
         }
     }
 
-    /// Who stands in the row stands there once, where it says.
+    /// Checks that the rotation and the consumers' recorded positions agree.
     pub(super) fn holds(&self) -> Result<(), String> {
         let turn = |(place, id): (&(Reverse<i32>, u64), &ConsumerId)| {
             self.by_id.get(id).is_some_and(|consumer| consumer.turn == Some(place.1))

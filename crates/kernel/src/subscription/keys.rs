@@ -1,32 +1,33 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A set of keys, of which there may be ten million, mostly in ranges.
+//! A compressed set of up to tens of millions of keys, most of them in ranges.
 //!
-//! Owns: how they are kept. Must not know: what is said of a key by its being here.
+//! Owns: the representation.
+//! Must not know: what membership means.
 //!
-//! Keys are kept by their upper 48 bits, a part each of up to 65,536 keys: as ranges, 4 bytes each, while there are no more than
-//! `RANGES_MAX`, else as a bitmap of 8 KiB. So a key costs at most a bit where they are many, and every second of ten million 1.3 MB.
+//! The upper 48 bits select a part of up to 65,536 keys. A part stores up to `RANGES_MAX` ranges of 4 bytes, or else an
+//! 8 KiB bitmap. A dense set costs at most one bit per possible key: every second key of ten million takes 1.3 MB.
 //!
-//! Invariants: no part is empty; ranges ascend and do not touch; `len` is the number of keys. The same keys are kept the same way
-//! unless a part's ranges were many before: equality is that of keys.
+//! Invariants: no part is empty; ranges are sorted and do not touch; `len` is the number of keys. The representation
+//! depends on history, so equality compares keys.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// A bitmap takes as much as 2,048 ranges. It becomes ranges again below an eighth, so that one key more or less does not turn it over.
+/// A bitmap is as large as 2,048 ranges. It converts back only below an eighth of that, to avoid flapping.
 const RANGES_MAX: usize = 2_048;
 const RANGES_AGAIN: usize = RANGES_MAX / 8;
 const WORDS: usize = 1_024;
-/// A part as a node of the tree has it: key, discriminant, a vector.
+/// Size of a part in a tree node: key, discriminant and vector.
 const PART_BYTES: usize = 48;
 
 #[derive(Clone, Debug)]
 enum Part {
-    /// First and last.
+    /// Inclusive ranges.
     Ranges(Vec<(u16, u16)>),
     Bits(Box<[u64; WORDS]>),
 }
 
-/// See the module.
+/// A set of `u64` keys, stored as ranges or bitmaps.
 #[derive(Clone, Debug, Default)]
 pub struct KeySet {
     parts: BTreeMap<u64, Part>,
@@ -58,7 +59,7 @@ impl Part {
         }
     }
 
-    /// Puts them in or takes them out. How many came or went.
+    /// Inserts or removes an inclusive range. Returns the number of changed keys.
     fn set(&mut self, first: u16, last: u16, is_in: bool) -> u64 {
         let changed = match self {
             Part::Bits(bits) => {
@@ -72,7 +73,7 @@ impl Part {
                 changed
             }
             Part::Ranges(ranges) => {
-                // Those that touch what is put in, or overlap what is taken out.
+                // An insert affects adjacent ranges too; a removal affects only overlapping ranges.
                 let reach = u16::from(is_in);
                 let from = ranges.partition_point(|(_, end)| end.saturating_add(reach) < first);
                 let to = from + ranges[from..].partition_point(|(start, _)| *start <= last.saturating_add(reach));
@@ -103,7 +104,7 @@ impl Part {
         changed
     }
 
-    /// Takes the form that needs less.
+    /// Converts to the smaller representation.
     fn fit(&mut self) {
         match self {
             Part::Ranges(ranges) if ranges.len() > RANGES_MAX => {
@@ -148,7 +149,7 @@ impl Part {
         }
     }
 
-    /// The first from here on that is in, or that is out.
+    /// The first key at or after `from` whose membership equals `is_in`.
     fn next(&self, from: u16, is_in: bool) -> Option<u16> {
         match self {
             Part::Ranges(ranges) => {
@@ -193,7 +194,7 @@ impl KeySet {
         self.len == 0
     }
 
-    /// About how much memory they take.
+    /// Approximate memory use.
     pub fn bytes(&self) -> usize {
         if self.parts.is_empty() {
             return 0;
@@ -205,7 +206,7 @@ impl KeySet {
         self.parts.values().map(|part| PART_BYTES + heap(part)).sum()
     }
 
-    /// How many parts there are: `bytes` is at most `PART_BYTES` and 8 KiB for each, without looking.
+    /// An O(1) upper bound on `bytes`.
     pub fn bytes_at_most(&self) -> usize {
         self.parts.len() * (PART_BYTES + WORDS * 8)
     }
@@ -214,7 +215,7 @@ impl KeySet {
         self.parts.get(&(key >> 16)).is_some_and(|part| part.contains(key as u16))
     }
 
-    /// Puts in all from `first` to before `end`. How many were not there.
+    /// Inserts `first..end`. Returns the number of new keys.
     pub fn insert(&mut self, first: u64, end: u64) -> u64 {
         let mut came = 0;
         each_part(first, end, |high, first, last| {
@@ -225,11 +226,11 @@ impl KeySet {
         came
     }
 
-    /// Takes out all from `first` to before `end`. How many were there.
+    /// Removes `first..end`. Returns the number of removed keys.
     pub fn remove(&mut self, first: u64, end: u64) -> u64 {
         let Some(last) = end.checked_sub(1).filter(|last| *last >= first) else { return 0 };
         let mut went = 0;
-        // Only parts that are there: the range may be all keys.
+        // Visit only existing parts, because the range may cover all keys.
         let mut from = first >> 16;
         while from <= last >> 16
             && let Some(high) = self.parts.range(from..=last >> 16).next().map(|(high, _)| *high)
@@ -248,7 +249,7 @@ impl KeySet {
         went
     }
 
-    /// The first key from here on that is in the set.
+    /// The first key at or after `from` that is in the set.
     pub fn next_in(&self, from: u64) -> Option<u64> {
         let high = from >> 16;
         if let Some(low) = self.parts.get(&high).and_then(|part| part.next(from as u16, true)) {
@@ -258,7 +259,7 @@ impl KeySet {
         part.next(0, true).map(|low| high << 16 | u64::from(low))
     }
 
-    /// The first key from here on that is not.
+    /// The first key at or after `from` that is not in the set.
     pub fn next_out(&self, from: u64) -> u64 {
         let (mut high, mut low) = (from >> 16, from as u16);
         while let Some(part) = self.parts.get(&high) {
@@ -271,7 +272,7 @@ impl KeySet {
         high << 16 | u64::from(low)
     }
 
-    /// Ranges from first to before end, ascending; two that touch are one.
+    /// The maximal half-open ranges, in ascending order.
     pub fn ranges(&self) -> impl Iterator<Item = (u64, u64)> {
         let mut from = self.next_in(0);
         std::iter::from_fn(move || {
@@ -283,7 +284,7 @@ impl KeySet {
     }
 }
 
-/// The pieces of a range by part: upper bits, first, last.
+/// Splits a range by part, as (upper bits, first, last).
 fn each_part(first: u64, end: u64, mut take: impl FnMut(u64, u16, u16)) {
     let Some(last) = end.checked_sub(1).filter(|last| *last >= first) else { return };
     for high in first >> 16..=last >> 16 {

@@ -1,20 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One lane: a sequence of keys, and the state that each is in.
+//! A lane: the keys of one priority, and the state of each key.
 //!
-//! Owns: which key is settled, leased, waiting, half or ready; the counts of them. Must not know: consumers, other lanes, limits.
+//! Owns: key states and their counts.
+//! Must not know: consumers, other lanes, or limits.
 //!
 //! ```text
 //!       floor                    frontier                          end
 //! keys ---|--------------------------|------------------------------|
-//! settled   settled  returned         ready, but for what is settled,
-//!           leased   waiting ...      waiting or half
+//! settled   settled, returned,         ready, unless settled
+//!           leased, waiting, ...       or held back
 //! ```
-//! Ready costs nothing: from the frontier on it is what is in none of the other states. Below, what came back stands in `returned`.
+//! Ready keys take no memory: from the frontier on, every key without another state is ready. Below the frontier,
+//! `returned` holds the requeued keys.
 //!
 //! Invariants (`invariants::ledger`):
-//!   1. Every key from floor to end is in exactly one state; `ready` is what the others leave over. The floor itself is not settled.
-//!   2. `floor <= frontier <= end`. A lease is below the frontier.
-//!   3. Durable: floor, end, bytes, granted, settled, failed, due, half. The rest begins empty, the frontier at the floor.
+//!   1. Every key in `floor..end` is in exactly one state. The floor itself is not settled.
+//!   2. `floor <= frontier <= end`, and every lease is below the frontier.
+//!   3. Leases, returned keys and the frontier are volatile; the frontier restarts at the floor. `stored.rs` lists the
+//!      durable fields.
 
 use crate::subscription::consumers::ConsumerId;
 use crate::subscription::keys::KeySet;
@@ -22,38 +25,38 @@ use crate::subscription::outcome::Why;
 use model::HolderId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Who has a record.
+/// The owner of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum By {
-    /// Until it is settled or released, also when the consumer has been detached meanwhile.
+    /// A consumer. The lease lasts until it is settled or released, even if the consumer is detached.
     Consumer(ConsumerId, HolderId),
-    /// Took it by itself.
+    /// A holder that took the record directly.
     Taken(HolderId),
-    /// The ledger, while somebody else makes its dead letter.
+    /// The ledger itself, while the shard dead-letters the record.
     Leaving(Why),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     pub(super) by: By,
-    /// Of its grant.
+    /// The grant number, which distinguishes leases of the same key.
     pub(super) number: u64,
     pub(super) bytes: u32,
 }
 
-/// See the module.
+/// The key states of one priority.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lane {
     pub(super) floor: u64,
     pub(super) end: u64,
-    /// Of all that is not settled.
+    /// Total size of the unsettled records.
     pub(super) bytes: u64,
-    /// Keys below may have been delivered.
+    /// The delivery watermark: keys below it may have been delivered.
     pub(super) granted: u64,
-    /// Keys below may have been delivered in an earlier life.
+    /// Keys below this may have been delivered before the restart.
     pub(super) granted_before: u64,
     pub(super) frontier: u64,
-    /// Most lanes have none of it.
+    /// Per-key state, which idle lanes do not allocate.
     pub(super) busy: Option<Box<Busy>>,
 }
 
@@ -61,14 +64,14 @@ pub(super) struct Lane {
 pub(super) struct Busy {
     pub(super) settled: KeySet,
     pub(super) failed: BTreeMap<u64, u32>,
-    /// Not before which time, and the record's bytes. Stays until the key is settled.
+    /// Due time and size of each delayed record, kept until the key is settled.
     pub(super) due: BTreeMap<u64, (u64, u32)>,
     pub(super) half: BTreeMap<u64, (u64, u32)>,
     pub(super) returned: KeySet,
     pub(super) leases: BTreeMap<u64, Lease>,
-    /// By due time: those of `due` whose time has not come.
+    /// The entries of `due` that are not due yet, sorted by time.
     pub(super) waiting: BTreeSet<(u64, u64)>,
-    /// Of what is neither settled nor ready.
+    /// Total size of the records that are neither settled nor ready.
     pub(super) held_bytes: u64,
 }
 
@@ -77,7 +80,7 @@ impl Lane {
         self.busy.get_or_insert_default()
     }
 
-    /// How many are not settled.
+    /// Number of unsettled keys.
     pub(super) fn unsettled(&self) -> u64 {
         self.end - self.floor - self.busy.as_ref().map_or(0, |busy| busy.settled.len())
     }
@@ -95,7 +98,7 @@ impl Lane {
         self.bytes.saturating_sub(self.busy.as_ref().map_or(0, |busy| busy.held_bytes))
     }
 
-    /// The next that is ready: what came back first, since it is below all others.
+    /// The lowest ready key. Requeued keys come first, because they are below the frontier.
     pub(super) fn head(&self) -> Option<u64> {
         if let Some(key) = self.busy.as_ref().and_then(|busy| busy.returned.next_in(0)) {
             return Some(key);
@@ -107,7 +110,7 @@ impl Lane {
         (key < self.end).then_some(key)
     }
 
-    /// The ready ones as ranges.
+    /// The ready keys as ranges.
     pub(super) fn ready_ranges(&self) -> Vec<(u64, u64)> {
         let Some(busy) = &self.busy else {
             return if self.frontier < self.end { vec![(self.frontier, self.end)] } else { Vec::new() };
@@ -130,7 +133,7 @@ impl Lane {
         ranges
     }
 
-    /// A ready key is ready no more: it stands, or is about to stand, in another state.
+    /// Removes a key from the ready state. The caller assigns its new state.
     pub(super) fn take(&mut self, key: u64) {
         if key >= self.frontier {
             self.frontier = key + 1;
@@ -139,14 +142,14 @@ impl Lane {
         }
     }
 
-    /// A key is in no other state any more: it is ready.
+    /// Makes a key ready after it has left its other state.
     pub(super) fn give_back(&mut self, key: u64) {
         if key < self.frontier {
             self.busy().returned.insert(key, key + 1);
         }
     }
 
-    /// Its wait is over, if the time has come.
+    /// Makes all due keys ready.
     pub(super) fn come_due(&mut self, now_ms: u64) {
         while let Some(busy) = &mut self.busy
             && let Some((due_ms, key)) = busy.waiting.first().copied()
@@ -161,7 +164,7 @@ impl Lane {
     pub(super) fn append(&mut self, first: u64, count: u32, bytes: u64) {
         let first = first.max(self.end);
         if self.floor == self.end {
-            // Nothing is there: keys left out need not be remembered.
+            // The lane is empty, so skip the gap by moving the floor.
             self.floor = first;
             self.frontier = first;
         } else if first > self.end {
@@ -172,7 +175,7 @@ impl Lane {
         self.bytes += bytes;
     }
 
-    /// Settles a range. `ended` is told the leases that end with it.
+    /// Settles a range and passes each ended lease to `ended`.
     pub(super) fn settle(&mut self, first: u64, end: u64, ended: &mut dyn FnMut(&Lease)) {
         let (first, end) = (first.max(self.floor), end.min(self.end));
         if first >= end {
@@ -198,7 +201,7 @@ impl Lane {
         take_range(&mut busy.failed, first, end).for_each(drop);
         busy.returned.remove(first, end);
         if first == floor {
-            // What follows may be settled already.
+            // The floor also skips keys that were settled earlier.
             let floor = busy.settled.next_out(end).min(whole_end);
             busy.settled.remove(0, floor);
             self.floor = floor;
@@ -208,7 +211,7 @@ impl Lane {
         }
     }
 
-    /// Lets go of what is empty, also of the room it took.
+    /// Frees the per-key state if it is empty.
     pub(super) fn relax(&mut self) {
         if self.busy.as_ref().is_some_and(|busy| busy.is_idle()) {
             self.busy = None;
@@ -222,7 +225,7 @@ impl Lane {
         }
     }
 
-    /// A key that is ready or leased is held back otherwise. False: it is not there.
+    /// Clears a key's current state before it is held back. Returns false if the key is settled or unknown.
     fn hold(&mut self, key: u64, bytes: u32, ended: &mut dyn FnMut(&Lease)) -> bool {
         let is_settled = self.busy.as_ref().is_some_and(|busy| busy.settled.contains(key));
         if key < self.floor || key >= self.end || is_settled {
@@ -236,7 +239,7 @@ impl Lane {
             }
             None => drop(busy.returned.remove(key, key + 1)),
         }
-        // So that nobody looks for the next ready one among all that wait.
+        // Advance the frontier, so that `head` need not scan past waiting keys.
         let is_next = key == self.frontier;
         self.frontier += u64::from(is_next);
         let busy = self.busy();
@@ -250,7 +253,7 @@ impl Lane {
         true
     }
 
-    /// The frontier goes behind those that are held back there: they return by themselves.
+    /// Advances the frontier past held-back keys, which later come back through `returned`.
     pub(super) fn pass_held(&mut self) {
         if let Some(busy) = &self.busy {
             self.frontier = busy.next_unheld(self.frontier).min(self.end);
@@ -273,7 +276,7 @@ impl Lane {
 }
 
 impl Lane {
-    /// The invariants.
+    /// Checks the invariants.
     pub(super) fn holds(&self) -> Result<(), &'static str> {
         if self.floor > self.frontier || self.frontier > self.end {
             return Err("floor, frontier and end do not ascend");
@@ -282,7 +285,7 @@ impl Lane {
         if busy.settled.contains(self.floor) {
             return Err("the floor is settled");
         }
-        // Every key in exactly one state: as many as there are, and none in two.
+        // Every key is in exactly one state if the counts add up and no key is in two states.
         let mut held: Vec<u64> = busy.held().collect();
         held.sort_unstable();
         if held.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -326,19 +329,19 @@ impl Busy {
         (self.leases.len() + self.waiting.len() + self.half.len()) as u64
     }
 
-    /// What is neither settled nor ready, in no order.
+    /// The keys that are neither settled nor ready, in no particular order.
     pub(super) fn held(&self) -> impl Iterator<Item = u64> {
         let waiting = self.waiting.iter().map(|(_, key)| key);
         self.leases.keys().chain(waiting).chain(self.half.keys()).copied()
     }
 
     fn is_held(&self, key: u64) -> bool {
-        // Leases are below the frontier, where nobody asks.
+        // Leases need no check: they are below the frontier, and callers start at the frontier.
         self.half.contains_key(&key)
             || self.due.get(&key).is_some_and(|(due_ms, _)| self.waiting.contains(&(*due_ms, key)))
     }
 
-    /// The first from here on that is neither settled nor held back; perhaps beyond the end.
+    /// The first key at or after `from` that is neither settled nor held back. May be beyond the end.
     fn next_unheld(&self, from: u64) -> u64 {
         let mut key = self.settled.next_out(from);
         while self.is_held(key) {
@@ -357,7 +360,7 @@ impl Busy {
     }
 }
 
-/// Takes out what stands in a range, usually one or nothing.
+/// Drains a key range from a map; usually zero or one entries.
 fn take_range<T>(map: &mut BTreeMap<u64, T>, first: u64, end: u64) -> impl Iterator<Item = (u64, T)> {
     std::iter::from_fn(move || {
         let key = *map.range(first..end).next()?.0;

@@ -1,28 +1,32 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The ledger of a queue: which state each record is in, who is given which, what becomes of it.
+//! A queue's ledger tracks the state of each record and decides deliveries.
 //!
-//! Owns: deliveries, acknowledgements, failures, the limits of a queue. Must not know: what a record says, where it rests, when an
-//! outcome is durable, any clock (`now` is an argument), what a protocol calls any of it.
+//! Owns: deliveries, acknowledgements, failure counts and queue limits.
+//! Must not know: record contents or locations, durability, clocks (`now` is an argument), or protocol terms.
 //!
 //! ```text
-//! apply(Appended) -> READY --step, take--> LEASED --ack--> SETTLED     reject, limits, expiry: the same, or by way of
-//!                     ^ ^                   |  |                       LEAVING, while the shard makes a dead letter
+//! apply(Appended) -> READY --step, take--> LEASED --ack--> SETTLED     reject, limits and expiry also settle, through
+//!                     ^ ^                   |  |                       LEAVING if the shard must dead-letter first
 //!                     | +--- release, gone -+  +-- half --> HALF --finish--> SETTLED
 //!                     +-- due -- WAITING <--release(after)
 //! ```
-//! Whatever survives is changed by [`Ledger::apply`] alone: verbs decide outcomes, apply each at once, and give them out. The shard
-//! puts those of one verb into one frame; replay applies the same in the same order. A verb that gives out none has changed nothing that
-//! survives. Leases, consumers and turns do not survive: what was leased is ready again, at its place.
+//! Only [`Ledger::apply`] changes durable state. Each operation decides outcomes, applies them immediately and returns
+//! them. The shard logs one operation's outcomes in one frame, and replay applies them in the same order. Leases and
+//! consumers are volatile: after a restart, leased records are ready again at their original positions.
 //!
-//! After any verb the shard calls [`Ledger::step`] until it has nothing more to give. A grant is decided before its record is durable; the
-//! shard delivers it afterwards, when the record is, and the last `Granted` outcome.
+//! After any operation the shard calls [`Ledger::step`] until it returns nothing. A grant may precede durability; the
+//! shard delivers once the record and the last `Granted` outcome are durable.
 //!
-//! READY is in the order of (priority, key): a release goes back to its place by keeping its key. Limits and expiry act at the head, after
-//! consumers had their chance.
+//! Ready records are ordered by (priority, key), so a released record keeps its position. Limits and TTLs apply at the
+//! head, after consumers have had their chance.
 //!
-//! Bounds: leases (`LEASES_MAX`: then nothing is given out until one ends), what is settled above a floor that is stuck
-//! (`SETTLED_BYTES_MAX` a lane: then only what came back is given out), failures counted (`FAILED_MAX`: then not counted), records that wait
-//! (`WAITING_MAX`: then ready at once), leaving for a limit's sake (`LEAVING_MAX`: then the head stays where it is until one has left).
+//! | bound | counts | at the bound |
+//! |---|---|---|
+//! | `LEASES_MAX` | leases | nothing is delivered until a lease ends |
+//! | `SETTLED_BYTES_MAX` | memory for settled keys above a lane's floor | only requeued records are delivered |
+//! | `FAILED_MAX` | records with a failure count | further records are not counted |
+//! | `WAITING_MAX` | delayed retries | further retries are ready immediately |
+//! | `LEAVING_MAX` | pending dead letters | limits and TTLs pause until one completes |
 
 use crate::subscription::consumers::{Attach, AttachError, ConsumerId, Consumers};
 use crate::subscription::lane::{By, Lane, Lease};
@@ -31,78 +35,78 @@ use model::{HolderId, Now};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// See the module.
+/// Maximum leases per ledger. The table at the top of this file explains each bound.
 pub const LEASES_MAX: usize = 1_000_000;
 pub const SETTLED_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const FAILED_MAX: usize = 1_000_000;
 pub const WAITING_MAX: usize = 1_000_000;
 pub const LEAVING_MAX: usize = 1_000;
-/// So many are put away in one step.
+/// Maximum records discarded in one step.
 const PUT_AWAY_MAX: usize = 4_096;
-/// The watermark is logged so far ahead, when half of that is left.
+/// The delivery watermark is logged this many keys ahead, and renewed when half of them are used.
 const GRANTED_AHEAD: u64 = 4_096;
 
-/// What is done with a record that does not fit.
+/// The action when a queue exceeds its length limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overflow {
-    /// The head goes.
+    /// Drop the record at the head.
     #[default]
     DropHead,
-    /// The publish is refused ([`Ledger::refuses`]).
+    /// Reject the publish ([`Ledger::refuses`]).
     Reject,
-    /// It is refused, and all the same a dead letter.
+    /// Reject the publish and dead-letter it.
     RejectToDeadLetters,
 }
 
-/// How a queue treats its records. Shared by all that are alike; may change while records are there.
+/// A queue's delivery rules. Equal settings are shared, and they may change while the queue holds records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Records expire so long after they came.
+    /// Record TTL, counted from arrival.
     pub ttl_ms: Option<u64>,
-    /// Ready records, and bytes of them.
+    /// Length limit in ready records; `bytes_max` limits their size.
     pub records_max: Option<u64>,
     pub bytes_max: Option<u64>,
     pub overflow: Overflow,
-    /// Failures are counted; with one more than this a record is done with.
+    /// Count failed deliveries, and discard a record whose count exceeds `failures_max`.
     pub counts_failures: bool,
     pub failures_max: Option<u32>,
-    /// A holder that goes has failed with what it held.
+    /// A disconnect counts as a failure of each leased record.
     pub gone_counts: bool,
-    /// What is rejected, expired, dropped or failed goes somewhere else first.
+    /// Rejected, expired, dropped and failed records are dead-lettered before they are settled.
     pub has_dead_letters: bool,
     pub single_active: bool,
-    /// Of single active consumers one of a higher priority takes over.
+    /// In single-active mode, a higher-priority consumer takes over.
     pub takes_over: bool,
-    /// A consumer holds a record no longer than this. Counts for what is given out while it is so.
+    /// Acknowledgement timeout. Applies to leases granted while it is set.
     pub lease_ms_max: Option<u64>,
 }
 
-/// What must be known of a record to decide about it.
+/// The facts about a record that a ledger needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Meta {
     pub bytes: u32,
-    /// Wall clock, milliseconds.
+    /// Wall-clock arrival time.
     pub came_ms: u64,
-    /// Its own, beside what the queue's settings say.
+    /// The deadline of the record's own TTL, in addition to the queue's TTL.
     pub expires_ms: Option<u64>,
 }
 
-/// An answer of [`Records`].
+/// The result of a lookup in [`Records`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
     Known(Meta),
-    /// It rests on a medium: [`Ledger::wanted`] says so, and all waits for it.
+    /// The record is on disk. The ledger stalls and reports the key in [`Ledger::wanted`].
     Away,
     /// There is no such record.
     Absent,
 }
 
-/// The records that keys stand for.
+/// Looks up the records behind a ledger's keys.
 pub trait Records {
     fn look(&self, lane: u8, key: u64) -> Look;
 }
 
-/// A lease, for who holds it.
+/// Identifies one lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Handle {
     pub lane: u8,
@@ -110,72 +114,72 @@ pub struct Handle {
     pub number: u64,
 }
 
-/// A record for a consumer, or for who took it.
+/// A decided delivery to a consumer or a take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// None: it was taken.
+    /// `None` for a take.
     pub consumer: Option<ConsumerId>,
     pub holder: HolderId,
     pub handle: Handle,
     pub bytes: u32,
-    /// Settled already: no answer is expected.
+    /// The record is already settled and needs no acknowledgement.
     pub no_ack: bool,
-    /// It may have been delivered before.
+    /// The record may have been delivered before.
     pub redelivered: bool,
-    /// How often it has failed, where that is counted.
+    /// Number of failed deliveries, if the queue counts them.
     pub failures: u32,
 }
 
-/// What is to be done.
+/// An action that the shard must perform for the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Deliver(Grant),
-    /// A dead letter is to be made of it, and then [`Ledger::left`] called for the same frame.
+    /// Dead-letter the record, and call [`Ledger::left`] within the same frame.
     Leave {
         handle: Handle,
         why: Why,
     },
-    /// This holder has held a record for longer than it may. Told once a record.
+    /// A lease has exceeded the acknowledgement timeout. Reported once per lease.
     Late {
         holder: HolderId,
         consumer: Option<ConsumerId>,
         handle: Handle,
     },
-    /// Much has been put away, and there is more: others should have their turn first.
+    /// The step reached its discard limit. Yield to other queues and call again.
     Pause,
 }
 
-/// What came of a take.
+/// The result of a take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
     Grant(Grant),
     Empty,
-    /// Not known before the record is read; to be asked again then.
+    /// The head must be read from disk. Retry afterwards.
     Away,
-    /// First these have to be done.
+    /// Perform this step, then retry.
     First(Step),
 }
 
 /// Why a lease cannot be ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettleError {
-    /// It is settled, or never was.
+    /// The record is settled or never existed.
     Unknown,
-    /// It has been granted again.
+    /// The record has a newer lease.
     NotHolder,
-    /// It was released, and nobody has it.
+    /// The lease was released, and the record is not leased now.
     Expired,
 }
 
-/// How a lease ends, when its record is not settled.
+/// Options for requeueing a leased record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Release {
     pub counts: bool,
-    /// Not again before then (wall-clock milliseconds).
+    /// The earliest wall-clock time for redelivery.
     pub due_ms: Option<u64>,
 }
 
-/// How many records are in which state.
+/// Record counts by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Depth {
     pub ready: u64,
@@ -186,30 +190,30 @@ pub struct Depth {
     pub bytes: u64,
 }
 
-/// What a busy ledger has beside its lanes.
+/// Volatile state that an idle ledger does not allocate.
 #[derive(Debug, Default)]
 struct Busy {
     consumers: Consumers,
-    /// Leases by holder: how many.
+    /// Number of leases per holder.
     holders: BTreeMap<HolderId, u32>,
-    /// In the order of grants: when, and which. Some have ended since.
+    /// Grant time and handle of each lease, oldest first. May include ended leases.
     by_age: VecDeque<(u64, Handle)>,
     leaving: VecDeque<(Handle, Why)>,
-    /// Given out by `step` and not yet `left`, and in `leaving`.
+    /// Pending dead letters: those in `leaving`, plus those that `step` returned and `left` has not settled.
     leaving_count: usize,
     leases: usize,
 }
 
-/// See the module.
+/// The delivery state machine of one queue.
 #[derive(Debug)]
 pub struct Ledger {
     settings: Arc<Settings>,
-    /// By priority, the highest first; the first that was used stands alone in most queues.
+    /// Highest priority first. Most queues have one lane.
     pub(super) lanes: Vec<(u8, Lane)>,
     busy: Option<Box<Busy>>,
     number_next: u64,
     wanted: Option<(u8, u64)>,
-    /// When the head expires, as far as is known (wall-clock milliseconds).
+    /// Wall-clock deadline of the head's TTL, as of the last step.
     head_expires_ms: Option<u64>,
 }
 
@@ -222,7 +226,7 @@ impl Ledger {
         &self.settings
     }
 
-    /// Other settings count from now on.
+    /// Replaces the settings.
     pub fn set_settings(&mut self, settings: Arc<Settings>) {
         self.settings = settings;
     }
@@ -239,23 +243,23 @@ impl Ledger {
         depth
     }
 
-    /// Everything that came is settled.
+    /// True if every record is settled.
     pub fn is_empty(&self) -> bool {
         self.lanes.iter().all(|(_, lane)| lane.unsettled() == 0)
     }
 
-    /// Keys below are settled: what they stood for may be freed.
+    /// All keys below the floor are settled, so their records may be freed.
     pub fn floor(&self, lane: u8) -> u64 {
         self.lane(lane).map_or(0, |lane| lane.floor)
     }
 
-    /// The first key of all lanes that is not settled, where these share their keys; `end`: all below are.
+    /// The lowest unsettled key over all lanes, which share one key space. Returns `end` if every key is settled.
     pub fn start(&self, end: u64) -> u64 {
         let unsettled = self.lanes.iter().filter(|(_, lane)| lane.floor < lane.end);
         unsettled.map(|(_, lane)| lane.floor).min().unwrap_or(end)
     }
 
-    /// Is this key settled in whichever lane it stood?
+    /// True if no lane holds this key unsettled.
     pub fn is_done(&self, key: u64) -> bool {
         self.lanes.iter().all(|(_, lane)| {
             let settled = || lane.busy.as_ref().is_some_and(|busy| busy.settled.contains(key));
@@ -263,13 +267,13 @@ impl Ledger {
         })
     }
 
-    /// Is this key settled? A piece of which every record is may be left out of what is written.
+    /// True if this key is settled in this lane.
     pub fn is_settled(&self, lane: u8, key: u64) -> bool {
         self.lane(lane)
             .is_some_and(|lane| key < lane.floor || lane.busy.as_ref().is_some_and(|busy| busy.settled.contains(key)))
     }
 
-    /// The record that everything waits for.
+    /// Lane and key of the record that must be read before the ledger can continue.
     pub fn wanted(&self) -> Option<(u8, u64)> {
         self.wanted
     }
@@ -278,17 +282,17 @@ impl Ledger {
         self.busy.as_ref().map_or(0, |busy| busy.consumers.len())
     }
 
-    /// Who is given records, and whose they are.
+    /// All consumers with their holders.
     pub fn consumers(&self) -> impl Iterator<Item = (ConsumerId, HolderId)> {
         self.busy.iter().flat_map(|busy| busy.consumers.all())
     }
 
-    /// Who is given records, as they came, and how many each holds.
+    /// Each consumer's options and lease count, sorted by id.
     pub fn attached(&self) -> impl Iterator<Item = (&Attach, u32)> {
         self.busy.iter().flat_map(|busy| busy.consumers.attached())
     }
 
-    /// What a consumer holds.
+    /// The leases of a consumer.
     pub fn leases_of(&self, consumer: ConsumerId) -> Vec<Handle> {
         let mut held = Vec::new();
         for (priority, lane) in &self.lanes {
@@ -323,7 +327,7 @@ impl Ledger {
         self.busy.get_or_insert_default()
     }
 
-    /// Lets go of what an idle ledger does not need.
+    /// Frees the volatile state of an idle ledger.
     fn relax(&mut self) {
         let is_idle = |busy: &Busy| busy.consumers.is_empty() && busy.leases == 0 && busy.leaving.is_empty();
         if self.busy.as_deref().is_none_or(is_idle) {
@@ -332,9 +336,9 @@ impl Ledger {
         }
     }
 
-    // What survives.
+    // Durable state.
 
-    /// Folds an outcome. Total.
+    /// Applies an outcome. Never fails.
     pub fn apply(&mut self, outcome: &Outcome) {
         let mut ended: Vec<Lease> = Vec::new();
         let mut take = |lease: &Lease| ended.push(*lease);
@@ -356,7 +360,7 @@ impl Ledger {
         ended.iter().for_each(|lease| self.ended(lease));
     }
 
-    /// Decides: folds it and gives it out.
+    /// Applies an outcome and queues it for logging.
     fn decide(&mut self, outcome: Outcome, out: &mut Vec<Outcome>) {
         self.apply(&outcome);
         out.push(outcome);
@@ -368,11 +372,10 @@ impl Ledger {
         push_settled(out, lane, why, key, bytes);
     }
 
-    /// Everything that survives has been folded; from now on records may be given out. What may have been delivered in an earlier life is
-    /// given out as redelivered.
+    /// Ends recovery. Records that may have been delivered before the restart will be marked as redelivered.
     pub fn recovered(&mut self) {
         self.lanes.iter_mut().for_each(|(_, lane)| lane.pass_held());
-        // What comes from now on has been given to nobody.
+        // Clamp to the end, because future records were never delivered.
         self.lanes.iter_mut().for_each(|(_, lane)| lane.granted_before = lane.granted.min(lane.end));
         self.relax();
     }
@@ -386,35 +389,35 @@ impl Ledger {
         attached
     }
 
-    /// It is given nothing more. What it holds stays leased to its holder.
+    /// Removes a consumer. Its records stay leased to its holder.
     pub fn detach(&mut self, consumer: ConsumerId) -> bool {
         let detached = self.busy.as_mut().is_some_and(|busy| busy.consumers.detach(consumer));
         self.relax();
         detached
     }
 
-    /// How many leases a consumer may hold, and of how many bytes.
+    /// Sets a consumer's prefetch limits.
     pub fn set_credit(&mut self, consumer: ConsumerId, records_max: Option<u32>, bytes_max: Option<u64>) {
         if let Some(busy) = &mut self.busy {
             busy.consumers.set_credit(consumer, records_max, bytes_max);
         }
     }
 
-    /// There is room to send it more.
+    /// Adds send-buffer credit to a consumer.
     pub fn add_room(&mut self, consumer: ConsumerId, bytes: u64) {
         if let Some(busy) = &mut self.busy {
             busy.consumers.add_room(consumer, bytes);
         }
     }
 
-    /// It is given nothing while it is paused: for credit that it shares with consumers of other ledgers.
+    /// Pauses or resumes a consumer, to enforce credit that it shares across queues.
     pub fn set_paused(&mut self, consumer: ConsumerId, paused: bool) {
         if let Some(busy) = &mut self.busy {
             busy.consumers.set_paused(consumer, paused);
         }
     }
 
-    /// A holder is gone: its consumers with it, and what it held is ready again, at its place.
+    /// Handles a disconnect: removes the holder's consumers and requeues its leases at their original positions.
     pub fn gone(&mut self, holder: HolderId, out: &mut Vec<Outcome>) {
         let Some(busy) = &mut self.busy else { return };
         for consumer in busy.consumers.of(holder) {
@@ -441,8 +444,8 @@ impl Ledger {
 
     // Deliveries.
 
-    /// May a record of so many bytes be appended? Asked before it is, where the queue refuses what does not fit. One that a consumer would be
-    /// given at once always may.
+    /// True if the overflow policy rejects a record of this size. A record that a consumer would take immediately is
+    /// never rejected.
     pub fn refuses(&mut self, bytes: u64) -> bool {
         if self.settings.overflow == Overflow::DropHead {
             return false;
@@ -465,7 +468,7 @@ impl Ledger {
         busy.consumers.turn(single_active, takes_over)
     }
 
-    /// The next thing to be done, if there is one: a delivery, a dead letter, somebody who is late.
+    /// The next action, if any: a delivery, a dead letter or an acknowledgement timeout.
     pub fn step(&mut self, now: Now, records: &dyn Records, out: &mut Vec<Outcome>) -> Option<Step> {
         if let Some(step) = self.first_step(now) {
             return Some(step);
@@ -505,7 +508,7 @@ impl Ledger {
         None
     }
 
-    /// The next thing to be done that does not depend on the head: no record is looked at.
+    /// The next action that needs no record lookup.
     pub fn first_step(&mut self, now: Now) -> Option<Step> {
         self.lanes.iter_mut().for_each(|(_, lane)| lane.come_due(now.wall_ms));
         let lease_us_max = self.settings.lease_ms_max.map(|ms| ms.saturating_mul(1_000));
@@ -534,7 +537,7 @@ impl Ledger {
         None
     }
 
-    /// The head, and what is known of it. Keys without a record are passed over.
+    /// The first ready record. Settles and skips keys that have no record.
     fn head(&mut self, records: &dyn Records, out: &mut Vec<Outcome>) -> Option<(u8, u64, Meta)> {
         loop {
             let (priority, key) = self.lanes.iter().find_map(|(priority, lane)| Some((*priority, lane.head()?)))?;
@@ -560,7 +563,7 @@ impl Ledger {
         }
     }
 
-    /// Is there room to remember that it was given out, and settled before others?
+    /// True unless delivering this key could grow a settled set that is at its memory limit.
     fn may_give(&self, lane: u8, key: u64) -> bool {
         let Some(lane) = self.lane(lane) else { return false };
         let Some(busy) = &lane.busy else { return true };
@@ -592,7 +595,7 @@ impl Ledger {
         Some(grant)
     }
 
-    /// A ready record becomes somebody's: what is told to them.
+    /// Takes a ready key, renews the delivery watermark if necessary, and builds the grant.
     fn lease_out(&mut self, priority: u8, key: u64, bytes: u32, holder: HolderId, out: &mut Vec<Outcome>) -> Grant {
         let lane = self.lane_mut(priority);
         let redelivered = key < lane.frontier || key < lane.granted_before;
@@ -627,7 +630,7 @@ impl Ledger {
         }
     }
 
-    /// A lease has ended, whatever became of its record.
+    /// Updates credit and counters for an ended lease.
     fn ended(&mut self, lease: &Lease) {
         let Some(busy) = &mut self.busy else { return };
         busy.leases -= 1;
@@ -643,7 +646,7 @@ impl Ledger {
         }
     }
 
-    /// Somebody takes the head by themselves, past all consumers.
+    /// Gives the head directly to a holder, bypassing the consumers.
     pub fn take(
         &mut self,
         now: Now,
@@ -682,7 +685,7 @@ impl Ledger {
         if self.wanted.is_some() { Taken::Away } else { Taken::Empty }
     }
 
-    // What becomes of a record.
+    // Ending leases.
 
     fn lease(&self, handle: Handle) -> Result<Lease, SettleError> {
         let lane = self.lane(handle.lane).filter(|lane| handle.key < lane.end).ok_or(SettleError::Unknown)?;
@@ -696,18 +699,18 @@ impl Ledger {
         }
     }
 
-    /// Of a holder's, not one that is leaving.
+    /// Looks up a holder's lease. The ledger's own dead-letter leases do not count.
     fn held(&self, handle: Handle) -> Result<Lease, SettleError> {
         let lease = self.lease(handle)?;
         if lease.holder().is_none() { Err(SettleError::NotHolder) } else { Ok(lease) }
     }
 
-    /// Has somebody this lease?
+    /// True if a holder still has this lease.
     pub fn is_held(&self, handle: Handle) -> bool {
         self.held(handle).is_ok()
     }
 
-    /// Done with.
+    /// Settles a leased record as processed.
     pub fn ack(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let lease = self.held(handle)?;
         self.settle(handle.lane, handle.key, lease.bytes, Why::Acked, out);
@@ -715,7 +718,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Back to its place.
+    /// Requeues a leased record at its original position.
     pub fn release(&mut self, handle: Handle, release: Release, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         self.held(handle)?;
         self.release_lease(handle, release, out);
@@ -755,7 +758,7 @@ impl Ledger {
         }
     }
 
-    /// Not wanted by who holds it: settled, or a dead letter is to be made of it.
+    /// Discards a leased record, dead-lettering it if the queue is configured to.
     pub fn reject(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         self.held(handle)?;
         self.put_away_lease(handle, Why::Rejected, out);
@@ -775,7 +778,7 @@ impl Ledger {
         self.leave(handle.lane, handle.key, lease.bytes, why);
     }
 
-    /// A ready record is put away. False: not now, too many are leaving.
+    /// Discards a ready record. Returns false if too many dead letters are pending.
     fn put_away(&mut self, lane: u8, key: u64, bytes: u32, why: Why, out: &mut Vec<Outcome>) -> bool {
         if self.settings.has_dead_letters {
             if self.busy.as_ref().is_some_and(|busy| busy.leaving_count >= LEAVING_MAX) {
@@ -790,7 +793,7 @@ impl Ledger {
         true
     }
 
-    /// The ledger itself holds the record while its dead letter is made.
+    /// Leases the record to the ledger itself while the shard dead-letters it.
     fn leave(&mut self, lane: u8, key: u64, bytes: u32, why: Why) {
         self.number_next += 1;
         let handle = Handle { lane, key, number: self.number_next };
@@ -810,12 +813,12 @@ impl Ledger {
         busy.leaving.push_back((handle, why));
     }
 
-    /// A ready record is held back: not before then (wall-clock milliseconds).
+    /// Delays a ready record until the wall-clock time `due_ms`.
     pub fn hold_back(&mut self, lane: u8, key: u64, bytes: u32, due_ms: u64, out: &mut Vec<Outcome>) {
         self.decide(Outcome::Later { lane, key, bytes, due_ms }, out);
     }
 
-    /// The dead letter is in the same frame (or none could be made): the record is settled.
+    /// Settles a record whose dead letter is in the same frame or was dropped.
     pub fn left(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let lease = self.lease(handle)?;
         let By::Leaving(why) = lease.by else { return Err(SettleError::NotHolder) };
@@ -824,7 +827,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Received, and to be completed under a tag.
+    /// Marks a record as received under `tag`: the first half of a two-step acknowledgement.
     pub fn half(&mut self, handle: Handle, tag: u64, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let lease = self.held(handle)?;
         self.decide(Outcome::Half { lane: handle.lane, key: handle.key, bytes: lease.bytes, tag }, out);
@@ -840,7 +843,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Everything that is ready is settled. How many.
+    /// Settles all ready records and returns their number.
     pub fn purge(&mut self, now: Now, out: &mut Vec<Outcome>) -> u64 {
         let mut count = 0;
         for at in 0..self.lanes.len() {
@@ -858,7 +861,7 @@ impl Ledger {
         count
     }
 
-    /// What always holds (`lane.rs`), and that what is counted is there: called by `invariants::ledger`.
+    /// Checks the lane invariants and the lease counters, for `invariants::ledger`.
     pub(crate) fn holds(&self) -> Result<(), String> {
         let mut leases = 0;
         let mut holders: BTreeMap<HolderId, u32> = BTreeMap::new();
@@ -885,7 +888,7 @@ impl Ledger {
         busy.consumers.holds()
     }
 
-    /// When [`Ledger::step`] should be called next, if nothing happens before (monotonic microseconds).
+    /// The next deadline for [`Ledger::step`], in monotonic microseconds.
     pub fn next_due_us(&self, now: Now) -> Option<u64> {
         let waiting = self.lanes.iter().filter_map(|(_, lane)| lane.busy.as_ref()?.waiting.first());
         let wall_ms = waiting.map(|(due_ms, _)| *due_ms).chain(self.head_expires_ms).min();

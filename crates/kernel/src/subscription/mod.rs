@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Subscriptions: who has had which records of a partition.
+//! Subscriptions track the delivery state of a partition's records.
 //!
-//! Owns: ledgers, where each record has a state of its own (queues). Must not know: where records rest, what a frame is, any clock.
+//! Owns: ledgers, which keep a state per record for queues.
+//! Must not know: where records are stored, frames, or clocks.
 //!
-//! `ledger.rs` is the machine, `outcome.rs` what it decides, `lane.rs` the states of one sequence of keys, `consumers.rs` who is given
-//! records and in which order, `keys.rs` the sets of keys,
-//! `stored.rs` its bytes in a checkpoint.
+//! `ledger.rs` is the state machine, and `outcome.rs` lists its decisions. `lane.rs` holds key states, `consumers.rs`
+//! chooses consumers, `keys.rs` stores key sets, and `stored.rs` is the checkpoint encoding.
 
 mod consumers;
 pub mod keys;

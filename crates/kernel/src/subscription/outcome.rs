@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a ledger decides: outcomes that go into a frame and are folded, live and at replay alike.
+//! A ledger's decisions, which are logged in frames and applied both live and during replay.
 //!
-//! Owns: their vocabulary. Must not know: why something was decided.
+//! Owns: the outcome types.
+//! Must not know: why an outcome was decided.
 
-/// Why a record needs no more attention.
+/// The reason why a record was settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Why {
     Acked = 1,
     Expired,
-    /// The queue was longer than it may be.
+    /// The queue exceeded its length limit.
     Dropped,
     Purged,
     Rejected,
-    /// It failed more often than it may.
+    /// The record exceeded the delivery limit.
     Failed,
     /// There is no such record for this subscription.
     Filtered,
@@ -29,25 +30,25 @@ impl Why {
     }
 }
 
-/// See the module. `lane` is the lane's priority.
+/// A durable change to a ledger. `lane` is the lane's priority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Records came: `count` keys from `first` on. Keys that were left out before them are settled.
+    /// Adds `count` keys starting at `first`. Skipped keys before `first` count as settled.
     Appended { lane: u8, first: u64, count: u32, bytes: u64 },
-    /// Ranges from first to before end.
+    /// Settles half-open key ranges.
     Settled { lane: u8, why: Why, ranges: Vec<(u64, u64)>, bytes: u64 },
-    /// A lease failed: this record's count is one more.
+    /// Increments a record's failure count.
     Failed { lane: u8, key: u64 },
-    /// Not before then (wall-clock milliseconds).
+    /// Delays a record until the wall-clock time `due_ms`.
     Later { lane: u8, key: u64, bytes: u32, due_ms: u64 },
-    /// Keys below may have been delivered.
+    /// Raises the delivery watermark: keys below it may have been delivered.
     Granted { lane: u8, below: u64 },
-    /// Received and not yet completed, under this tag.
+    /// The consumer has received the record under `tag` but has not completed it.
     Half { lane: u8, key: u64, bytes: u32, tag: u64 },
 }
 
 impl Outcome {
-    /// The ranges of what is settled in their order, those that touch as one: what was decided in any order is written like this.
+    /// Sorts and coalesces settled ranges, as the encoding requires.
     pub fn in_order(&mut self) {
         if let Outcome::Settled { ranges, .. } = self
             && !ranges.is_sorted_by(|(_, end), (first, _)| end < first)
@@ -64,7 +65,7 @@ impl Outcome {
     }
 }
 
-/// A key is settled: as part of the last outcome where that says the same of others, so that the acks of a drain are one.
+/// Records a settled key. Extends the last outcome if lane and reason match, so that a drain's acks form one outcome.
 pub(super) fn push_settled(out: &mut Vec<Outcome>, lane: u8, why: Why, key: u64, bytes: u64) {
     if let Some(Outcome::Settled { lane: known, why: known_why, ranges, bytes: sum }) = out.last_mut()
         && (*known, *known_why) == (lane, why)

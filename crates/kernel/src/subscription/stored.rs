@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A ledger's bytes in a checkpoint.
+//! The checkpoint encoding of a ledger.
 //!
-//! Owns: the layout of what survives. Must not know: what stands around it in a checkpoint's object.
+//! Owns: the layout of the durable fields.
+//! Must not know: the rest of the checkpoint object.
 //!
-//! Layout (all varints; `keys` = count, then for each the distance to the one before):
+//! Layout (all varints; `keys` = count, then each key as a delta from the previous key):
 //! ```text
 //! lanes, each, the highest priority first:
 //!   priority | floor | end - floor | bytes | granted
-//!   settled: count, each { first - end of the one before (of the floor), length }
-//!   failed: keys, each { failures } | due: keys, each { due ms, bytes } | half: keys, each { tag, bytes }
+//!   settled: count, each { gap from the previous range or the floor, length }
+//!   failed: keys, each { failures } | due: keys, each { due ms, bytes }
+//!   | half: keys, each { tag, bytes }
 //! ```
 
 use crate::format::FormatError;
@@ -30,7 +32,7 @@ fn put_keys<T>(out: &mut Vec<u8>, keys: &BTreeMap<u64, T>, mut put: impl FnMut(&
     }
 }
 
-/// Keys that ascend, from the floor to before the end.
+/// Reads ascending keys within `floor..end`.
 fn read_keys<T>(fields: &mut Fields<'_>, lane: &Lane, mut read: impl FnMut(&mut Fields<'_>) -> T) -> BTreeMap<u64, T> {
     let mut keys = BTreeMap::new();
     let mut before = 0u64;
@@ -51,7 +53,7 @@ fn small(fields: &mut Fields<'_>) -> u32 {
 }
 
 impl Ledger {
-    /// Appends what survives.
+    /// Appends the ledger's durable state.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let idle = Busy::default();
         write_u64(out, self.lanes.len() as u64);
@@ -79,7 +81,7 @@ impl Ledger {
         }
     }
 
-    /// Reads what [`Ledger::encode`] wrote, and nothing else. What is not well formed is damage, with its place in the bytes.
+    /// Decodes exactly the output of [`Ledger::encode`]. Malformed input is reported as damage, with its position.
     pub fn decode(settings: Arc<Settings>, bytes: &[u8]) -> Result<Ledger, FormatError> {
         let mut fields = Fields::of(bytes);
         let ledger = read_ledger(settings, &mut fields);
@@ -109,7 +111,7 @@ fn read_ledger(settings: Arc<Settings>, fields: &mut Fields<'_>) -> Ledger {
         for _ in 0..fields.count(2) {
             let first = before.saturating_add(fields.varint());
             let stop = first.saturating_add(fields.varint());
-            // The floor is not settled, and two that touch are one.
+            // The floor is never settled, and adjacent ranges are coalesced.
             fields.require(first > before && stop > first && stop <= end);
             if fields.failed() {
                 break;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Ledgers against a list of records, each with its state written beside it; against their own replay; and how much they take.
+//! Ledger tests: a naive reference model, replay equivalence, and memory use.
 
 mod figures;
 mod plain;
@@ -14,7 +14,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Records in memory, some of which have to be asked for first.
+/// In-memory records, some of which pretend to be on disk.
 #[derive(Clone, Debug, Default)]
 struct QueueRecords {
     records: BTreeMap<(u8, u64), Look>,
@@ -43,7 +43,7 @@ enum Verb {
     Room(u64, u64),
     Pause(u64, bool),
     Ack(prop::sample::Index),
-    /// The last so many grants.
+    /// Acknowledges this many of the latest grants.
     AckMany(usize),
     Release(prop::sample::Index, bool, Option<u64>),
     Reject(prop::sample::Index),
@@ -140,10 +140,10 @@ struct Check {
     queue_records: QueueRecords,
     now: Now,
     log: Vec<Outcome>,
-    /// After each verb: how long the log was, what survived by then, and what the plain list says of it.
+    /// After each operation: the log length, the encoded ledger and the reference model.
     marks: Vec<(usize, Vec<u8>, Plain)>,
     grants: Vec<Handle>,
-    /// The consumers' numbers: another each time one attaches.
+    /// The current consumer ids. Each attach uses a new id.
     ids: [u64; CONSUMERS as usize],
 }
 
@@ -172,7 +172,7 @@ impl Check {
         }
     }
 
-    /// A handle somebody was given, or that the ledger gave for a dead letter; perhaps long ago.
+    /// A recent lease or dead-letter handle, which may be stale.
     fn handle(&self, at: &prop::sample::Index) -> Option<Handle> {
         let recent = &self.grants[self.grants.len().saturating_sub(12)..];
         (!recent.is_empty()).then(|| recent[at.index(recent.len())])
@@ -193,7 +193,7 @@ impl Check {
                     let key = first + number as u64;
                     let expires_ms = expires.map(|after| now.wall_ms + after);
                     let meta = Meta { bytes: *bytes, came_ms: now.wall_ms, expires_ms };
-                    // What is absent has no bytes to be counted.
+                    // Only an empty record may be absent, so that the byte counts still match.
                     let is_absent = *is_absent && *bytes == 0;
                     self.queue_records
                         .records
@@ -298,7 +298,7 @@ impl Check {
             Verb::Advance(ms) => {
                 let due_us = self.ledger.next_due_us(now);
                 self.now = Now { mono_us: now.mono_us + ms * 1_000, wall_ms: now.wall_ms + ms };
-                // Nothing comes due that was not told.
+                // Nothing may happen before the announced deadline.
                 if due_us.is_none_or(|due_us| due_us > self.now.mono_us) && self.ledger.wanted().is_none() {
                     let mut none = Vec::new();
                     assert_eq!(self.ledger.step(self.now, &self.queue_records, &mut none), None);
@@ -337,7 +337,7 @@ impl Check {
         }
     }
 
-    /// Everything that is to be done after a verb.
+    /// Runs all steps that follow an operation.
     fn settle_down(&mut self, mut out: Vec<Outcome>) {
         loop {
             let Some(step) = self.ledger.step(self.now, &self.queue_records, &mut out) else {
@@ -367,9 +367,9 @@ impl Check {
         }
     }
 
-    /// All that is left is the log up to some verb.
+    /// Simulates a crash that keeps the log up to some operation.
     fn crash(&mut self, at: &prop::sample::Index) {
-        // Not too long ago, or nothing would ever grow.
+        // Lose only recent operations, or the state would never grow.
         let from = self.marks.len().saturating_sub(6);
         let kept = from + at.index(self.marks.len() - from);
         self.marks.truncate(kept + 1);
@@ -379,7 +379,7 @@ impl Check {
         let mut ledger = Ledger::new(settings.clone());
         self.log.iter().for_each(|outcome| ledger.apply(outcome));
         assert_eq!(encoded(&ledger), bytes);
-        // Or a checkpoint of some verb before, and the rest of the log.
+        // An earlier checkpoint plus the rest of the log must give the same state.
         let (before, checkpoint, _) = &self.marks[at.index(self.marks.len())];
         let mut loaded = Ledger::decode(settings.clone(), checkpoint).expect("a ledger");
         assert_eq!(encoded(&loaded), *checkpoint);
@@ -389,14 +389,14 @@ impl Check {
         self.ledger.recovered();
         self.plain = plain.after_crash(settings, &self.log);
         self.grants.clear();
-        // Keys beyond the log are given out again.
+        // Keys lost in the crash are reused.
         let ends: BTreeMap<u8, u64> = [0, 5].map(|lane| (lane, self.plain.end(lane))).into();
         self.queue_records.records.retain(|(lane, key), _| *key < ends[lane]);
         self.queue_records.away.borrow_mut().retain(|(lane, key)| *key < ends[lane]);
         self.settle_down(Vec::new());
     }
 
-    /// A crash at every verb leaves what survived of it.
+    /// Replay reproduces the durable state after every operation.
     fn replay_everywhere(&self) {
         let mut ledger = Ledger::new(self.ledger.settings().clone());
         let mut at = 0;

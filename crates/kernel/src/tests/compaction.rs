@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Compaction against a plain list of what was published: nothing live is lost, nothing dead comes back, nothing dead stays.
+//! Checks compaction against the list of published records: live records survive, and dead records go and never return.
 
 use super::system::{Out, System};
 use crate::command::{
@@ -30,7 +30,7 @@ struct Row {
 
 struct Run {
     system: System,
-    /// All of partition 0, in order.
+    /// Every record published to partition 0, in order.
     published: Vec<Row>,
     trimmed: u64,
 }
@@ -54,7 +54,7 @@ impl Run {
         Run { system, published: Vec::new(), trimmed: 0 }
     }
 
-    /// One batch. An empty value is a tombstone.
+    /// Publishes one batch. An empty value is a tombstone.
     fn publish(&mut self, records: &[(u8, &str)], compression: Compression) {
         let timestamp_ms = self.system.now.wall_ms as i64;
         let new = |(key, value): &(u8, &str)| NewRecord {
@@ -138,7 +138,7 @@ impl Run {
         rows
     }
 
-    /// What must hold at any time.
+    /// Checks the properties that must always hold.
     fn check(&mut self) -> Vec<Row> {
         let found = self.read(self.trimmed);
         assert!(found.is_sorted_by_key(|row| row.offset), "{found:?}");
@@ -163,7 +163,7 @@ impl Run {
         found
     }
 
-    /// Nothing more comes, and time passes: what stays is the last of each key, and no tombstone but where the log ends.
+    /// After an idle period, only each key's last record remains, and no tombstone except at the end of the log.
     fn check_at_rest(&mut self) {
         self.spill();
         for _ in 0..4 {
@@ -305,7 +305,7 @@ fn under_load_without_a_pause_it_takes_its_turn_and_so_do_merges() {
         run.publish(&[(1, &value), (2, &value), ((spills % 100) as u8, &value)], Compression::None);
         run.system.now.mono_us += CHECK_MS * 100;
         run.system.now.wall_ms += CHECK_MS / 10;
-        // Asked for while one is under way, the next spill begins in the moment in which that one ends.
+        // Requesting a spill during another makes them run back to back.
         run.system.checkpoint();
         run.system.members[0].shard.handle_timeout(run.system.now);
         // Here a read of one small run takes as long as a spill's write.
@@ -322,7 +322,7 @@ fn under_load_without_a_pause_it_takes_its_turn_and_so_do_merges() {
     }
     let figures = run.system.members[0].shard.figures();
     assert!(figures.compactions >= 4 && figures.merges >= 20, "{figures:?}");
-    // It grows no more: 800 spills leave 58.
+    // The segment count levels off: 800 spills leave 58.
     assert!(most[3] <= 75, "{most:?} segments");
     let found = run.read(0);
     assert!(found.len() < run.published.len() / 2, "{} of {} are left", found.len(), run.published.len());
@@ -342,7 +342,7 @@ fn a_crash_at_any_step_loses_nothing() {
             run.system.checkpoint();
             run.system.pump();
         }
-        // The check finds it due; then so many operations, and no more.
+        // Trigger the compaction check, then complete exactly `count` operations.
         run.system.now.mono_us += 2 * CHECK_MS * 1000;
         run.system.now.wall_ms += 2 * CHECK_MS;
         run.system.members[0].shard.handle_timeout(run.system.now);

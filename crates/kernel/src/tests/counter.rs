@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 pub const COUNTER: u8 = 9;
 
-/// Input: a counter's name; it is counted up and answered. `-name` removes it. `?name` answers and changes nothing.
+/// The input `name` increments a counter and returns it. `-name` deletes the counter, and `?name` reads it.
 #[derive(Default)]
 pub struct Counter {
     counts: BTreeMap<Bytes, u64>,

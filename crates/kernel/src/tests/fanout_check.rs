@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Queues that share what is sent to all of them, against plain lists: in frames, in segments, in slots that the log has lent, through merges,
-//! and after a crash at any step of a spill.
+//! Checks fan-out against plain lists: in frames, segments and lent slots, through merges, and after a crash at any
+//! step of a spill.
 
 use super::queue_check::{number_of, numbered};
 use super::route_script;
@@ -67,7 +67,7 @@ impl Check {
         check
     }
 
-    /// Asks, and lets as little happen as the answer needs.
+    /// Submits a command and runs only the steps that its reply needs.
     fn ask(&mut self, command: Command) -> Reply {
         self.ticket += 1;
         self.system.out.clear();
@@ -79,7 +79,7 @@ impl Check {
                 return reply;
             }
             self.system.steps(1);
-            // It may wait for a time.
+            // The reply may wait for a timer.
             if step > 100 {
                 self.system.advance(1);
             }
@@ -98,7 +98,7 @@ impl Check {
                 assert_eq!((routed.queues as usize, routed.refused), (to.len(), 0));
                 to.for_each(|queue| self.queues[queue].extend(first..self.next));
             }
-            // It waited for room in vain.
+            // The publish was rejected for lack of space.
             Reply::Routed(Err(_)) => {}
             other => panic!("{other:?}"),
         }
@@ -160,7 +160,8 @@ fn what_many_queues_share_stands_once_on_the_medium() {
     }
 }
 
-/// Of two queues the first has everything, the second every other message: to share single ones would take more memory than space.
+/// One queue gets every message, and the other every second message. Sharing single messages would cost more memory
+/// than it saves.
 #[test]
 fn what_is_shared_here_and_there_is_copied() {
     let mut check = Check::new(2, 64_000_000);
@@ -176,7 +177,7 @@ fn what_is_shared_here_and_there_is_copied() {
     check.run(&Step::Take { queue: 1, count: 501 });
 }
 
-/// The second queue shares little with the first, and keeps no more than that.
+/// The second queue shares few records with the first, and must pin only those.
 #[test]
 fn a_queue_that_lags_keeps_only_what_it_has() {
     let mut check = Check::new(2, 64_000_000);
@@ -198,7 +199,7 @@ fn a_queue_that_lags_keeps_only_what_it_has() {
     check.run(&Step::Take { queue: 1, count: 211 });
 }
 
-/// Each queue has something of its own at other places, and the first, which has all in one piece, is through before there is a merge.
+/// Each queue has private records at different positions. The first queue, which has none, is drained before any merge.
 #[test]
 fn what_queues_share_stays_once_through_merges() {
     const LAGGING: usize = 8;
@@ -224,7 +225,7 @@ fn what_queues_share_stays_once_through_merges() {
     }
 }
 
-/// Each of them has two runs of the spill, more than a slice hands out.
+/// Each queue gets two runs from the spill, so that installing them takes several slices.
 #[test]
 fn no_record_is_missed_while_runs_are_handed_out() {
     let mut check = Check::new(300, 40_000_000);
@@ -253,7 +254,7 @@ proptest! {
         for queue in 0..QUEUES {
             check.run(&Step::Take { queue, count: check.queues[queue].len() + 1 });
         }
-        // All is settled: of what there was nothing stays, nor the slots.
+        // Once everything is settled, no old segment or lent slot may remain.
         for _ in 0..3 {
             check.run(&Step::SendAll { records: 1, bytes: 0 });
             (0..QUEUES).for_each(|queue| check.run(&Step::Take { queue, count: 1 }));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What must stop a start, and what a start must not have lost.
+//! Faults that must fail startup, and data that startup must preserve.
 
 use super::system::{Out, System};
 use crate::Reply;
@@ -119,7 +119,7 @@ fn a_damaged_newest_checkpoint_is_passed_over_only_while_the_log_reaches_back() 
     system.crash_without_hello(0).expect("the log still holds everything");
 }
 
-/// The capture of a spill takes several slices here, and no longer finds a partition whose drop is decided but not durable yet.
+/// The spill's capture takes several slices, and misses a partition whose drop is decided but not yet durable.
 #[test]
 fn a_delete_that_did_not_last_takes_no_records_with_it() {
     const BATCHES: u64 = 5_000;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a script does not show of records that go from a log into queues: whose word their headers are.
+//! Checks that records fed from a log into queues keep their origin and headers, which scripts cannot show.
 
 use super::route_script;
 use super::script::Line;

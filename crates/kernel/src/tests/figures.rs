@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Figures, not checks: run by name, optimised (`docs/internals/measurements.md` has the command and what came out).
+//! Measurements to run by name in release mode. `docs/internals/measurements.md` has the command and the results.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -21,12 +21,12 @@ use model::media::{BlobDone, BlobOp, WalDone, WalOp, WalOpened};
 use model::{Lsn, Now, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, Ticket, TopicId};
 use std::time::{Duration, Instant};
 
-/// A shard whose log and blobs take everything at once.
+/// A shard whose WAL and blobs complete everything immediately.
 struct Bench {
     shard: Shard,
     now: Now,
     replies: u64,
-    /// Time in computations, which the node runs elsewhere.
+    /// Time spent in computations that the node runs in the background.
     work: Duration,
     longest: Duration,
 }
@@ -176,7 +176,7 @@ fn figures_of_appending() {
 fn figures_of_idle_partitions() {
     const PARTITIONS: u32 = 100_000;
     let mut bench = Bench::new(256 << 20);
-    // The first topics leave freed memory behind, which later ones use: their growth is what partitions take.
+    // The first topics leave freed memory that later topics reuse, so only later growth shows the cost of partitions.
     let mut sizes = Vec::new();
     for topic in 1..=8 {
         bench.declare(topic, PARTITIONS);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What must not be left behind, and what must not run ahead: cases too fine for a script.
+//! Tests for leaked state and premature visibility that scripts cannot express.
 
 use super::system::{Out, System, ctx};
 use crate::catalog::Catalog;
@@ -45,7 +45,7 @@ fn a_partition_that_goes_takes_its_producers_out_of_the_index() {
         system.submit(ShardId(0), 1, 2, publish(1, producer, 0));
     }
     system.pump();
-    // Some stand in the index under a time that is not their last.
+    // Leave some producers with a stale time in the idle index.
     system.advance(10_000);
     system.submit(ShardId(0), 1, 3, publish(1, 0, 1));
     system.crash(9);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Large batches that stay in the slots of the log in which they stand, and slots that come back, with a crash at every step.
+//! Tests of lending and returning WAL slots, with a crash at every step.
 
 use super::system::System;
 use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
@@ -8,7 +8,7 @@ use model::media::BlobKind;
 use model::{Offset, PartitionId, ShardId, TopicId};
 
 const TOPIC: TopicId = TopicId([1; 16]);
-/// More than a spill of these takes, with its checkpoint.
+/// More steps than a spill and its checkpoint take.
 const STEPS: usize = 14;
 
 fn declared() -> System {
@@ -74,13 +74,13 @@ fn large_batches_are_written_once_and_their_slots_come_back() {
     let figures = system.members[0].shard.figures();
     assert!(figures.lent_slots >= 2 && figures.spilled_in_place_bytes > 2_400_000, "{figures:?}");
     assert_eq!(figures.lent_slots, system.members[0].wal.lent.len() as u64, "what is not taken went back");
-    // Of the slot that is written to, all is copied.
+    // The active slot is never lent, so its batches are copied.
     assert!(segment_bytes(&system) < 2_500_000 && figures.segment_bytes > 4_800_000, "{figures:?}");
     for _ in 0..2 {
         assert_eq!(all(&mut system), whole());
         system.crash(0);
     }
-    // Retention passes over all of it: with the segment the slots go.
+    // Trimming everything deletes the segment and returns its slots.
     trim(&mut system, 0, 7);
     trim(&mut system, 1, 4);
     assert!(!system.members[0].wal.lent.is_empty());
@@ -117,7 +117,7 @@ fn a_segment_that_is_mostly_dead_is_copied_forward_and_its_slots_come_back() {
     }
     checkpoint(&mut system);
     assert!(system.members[0].wal.lent.len() >= 2);
-    // Of each slot a batch is left.
+    // Leave one live batch in each slot.
     trim(&mut system, 1, 6);
     publish(&mut system, 0, 1_000);
     checkpoint(&mut system);
@@ -159,7 +159,7 @@ fn small_batches_ask_for_no_slot_and_neither_does_a_full_disk() {
     system.checkpoint();
     system.pump();
     system.advance(5_000);
-    // The segment waits for space, and what stands in slots with it.
+    // The segment and its lent slots wait for space.
     assert!(system.members[0].shard.figures().spill_failures > 0);
     assert_eq!(all(&mut system), whole());
     system.members[0].blobs.no_space = false;

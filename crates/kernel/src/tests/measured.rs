@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What figures are made of: time that a thread has had a core, memory that the process has.
+//! Measurement tools: thread CPU time and process memory.
 
-/// Time that this thread has had a core, which a loaded machine does not stretch much.
+/// A stopwatch for this thread's CPU time, which other load barely affects.
 pub struct Started(u64);
 
 impl Started {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Merges of segments that something comes in between of, at every step.
+//! Tests that interrupt a merge at every step.
 
 use super::system::{System, ctx};
 use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
@@ -12,7 +12,7 @@ use model::media::{BlobKind, BlobName, blob_number};
 use model::{Offset, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::BTreeSet;
 
-/// More than a merge of these segments takes, with the checkpoint before and after it.
+/// More steps than a merge and the checkpoints before and after it take.
 const STEPS: usize = 60;
 
 fn declared() -> System {
@@ -48,7 +48,7 @@ fn checkpoint(system: &mut System) {
     system.pump();
 }
 
-/// Segments of one class that a merge takes together, from 1 on, but for number 2: its runs are large, and it holds what lies between.
+/// Creates mergeable segments from number 1 on. Segment 2 has large runs, so it stays out and leaves an offset gap.
 fn with_segments() -> System {
     let mut system = declared();
     publish(&mut system, 0, 20_000);
@@ -69,12 +69,12 @@ fn with_segments() -> System {
 
 #[test]
 fn what_a_trim_passes_over_in_the_middle_of_a_merge_is_covered_by_no_run_of_it() {
-    // Trimmed before it begins, there is too little left to merge.
+    // A trim before the merge starts leaves too little to merge.
     let mut merges = 0;
     for count in 0..STEPS {
         let mut system = with_segments();
         system.steps(count);
-        // Into the middle of a run of segment 3, past all of segment 2.
+        // Trim past all of segment 2, into the middle of a run of segment 3.
         let trim = Trim { partition: PartitionId(0), before: Some(Offset(3)) };
         system.submit(ShardId(0), 1, 3, Command::Trim(trim));
         system.pump();
@@ -95,7 +95,7 @@ fn what_a_trim_passes_over_in_the_middle_of_a_merge_is_covered_by_no_run_of_it()
     assert!(merges > STEPS as u64 / 2, "{merges}");
 }
 
-/// The same segments, their batches in slots, the other way round and among other bytes.
+/// Moves the segments' batches into slots, in reverse order and with filler between them.
 fn place(system: &mut System) {
     let shard_epoch = system.members[0].shard.epoch();
     for number in system.segment_files() {
@@ -196,7 +196,7 @@ fn a_merge_that_found_no_space_is_not_begun_again_at_once() {
     assert_ne!(system.members[0].shard.figures().merges, 0);
 }
 
-/// What load without a pause leaves: the most segments that stood at once in each quarter of so many spills.
+/// The result of sustained load: the peak segment count in each quarter of the run.
 struct Load {
     system: System,
     most: [u64; 4],
@@ -228,7 +228,7 @@ fn load(partition_count: u32, spills: u64) -> Load {
             system.members[0].shard.submit(now, &ctx(1), Ticket(2), Command::Publish(publish));
         }
         published += 1;
-        // Asked for while one is under way, the next begins in the moment in which that one ends.
+        // Requesting a spill during another makes them run back to back.
         system.checkpoint();
         system.sync(usize::MAX);
         system.complete();
@@ -240,10 +240,10 @@ fn load(partition_count: u32, spills: u64) -> Load {
 fn under_load_without_a_pause_small_segments_do_not_pile_up() {
     for (partition_count, spills) in [(1, 800), (2, 800), (200, 200)] {
         let Load { mut system, most, published } = load(partition_count, spills);
-        // 16 sources of a merge under way and 16 of one that waits for its checkpoint; what was spilled meanwhile, because here an
-        // operation of a merge takes as long as one of a spill; three of each class. It grows no more.
+        // The bound: 16 sources of a running merge, 16 of a finished one, three per size class, and the segments
+        // spilled meanwhile. Here a merge operation takes as long as a spill operation.
         assert!(most[3] <= 60, "{most:?} segments in {spills} spills of {partition_count} partitions");
-        // A read a source and round, however many runs it has.
+        // One read per source and round, however many runs the source has.
         let figures = system.members[0].shard.figures();
         let reads_max = figures.merges * SOURCES_MAX as u64 + figures.merge_read_bytes / (1 << 20);
         assert!(figures.merges > 0 && figures.merge_reads <= reads_max, "{figures:?}");
@@ -295,7 +295,7 @@ fn beside_small_spills_without_a_pause_a_merge_reads_no_more_than_its_share() {
         system.complete();
         assert!(system.members[0].shard.journal().spill().is_under_way(), "there is a pause");
     }
-    // One round, which is 8 MiB, of the 16 MB that there are.
+    // The merge has read only one 8 MiB round of the 16 MB.
     let figures = system.members[0].shard.figures();
     assert!(figures.merges == 0 && (1..10_000_000).contains(&figures.merge_read_bytes), "{figures:?}");
     system.pump();

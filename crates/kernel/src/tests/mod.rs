@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tests of whole shards, through their own surface: text scripts, a random driver against a plain model, figures.
+//! Tests of whole shards through their public interface: text scripts, randomized model checks and measurements.
 
 mod blob_names;
 mod cells;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Random commands, completions in any order, crashes and spills, against a plain model: a list of values a partition.
+//! Checks random commands, completion orders, crashes and spills against a model with one list of values per partition.
 
 use super::script::values;
 use super::system::{Out, System};
@@ -26,7 +26,7 @@ enum Step {
         bytes: usize,
         numbered: bool,
     },
-    /// The last numbered batch of the partition is sent again.
+    /// Resends the partition's last sequenced batch.
     Repeat {
         partition: u64,
     },
@@ -42,7 +42,7 @@ enum Step {
     Count {
         name: u8,
     },
-    /// The topic's largest batch grows, and perhaps the topic.
+    /// Raises the topic's batch limit and may add partitions.
     Alter {
         partitions: u32,
     },
@@ -83,10 +83,10 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Clone, Debug, Default)]
 struct Log {
     values: Vec<String>,
-    /// Records below are acknowledged, or were seen.
+    /// Records below this offset were acknowledged or read.
     safe: u64,
     start: u64,
-    /// The trim that is decided last, durable or not.
+    /// The latest decided trim, durable or not.
     start_decided: u64,
     sequence: i32,
     last: Option<(i32, usize, u64)>,
@@ -107,11 +107,11 @@ struct Check {
     system: System,
     logs: Vec<Log>,
     asked: BTreeMap<u64, Asked>,
-    /// Publishes in the order in which they were handed over, a partition: the order in which they must land.
+    /// Pending publishes per partition in submission order, which must be their append order.
     order: Vec<Vec<u64>>,
     ticket: u64,
     counts: BTreeMap<u8, u64>,
-    /// The topic's largest batch and partition count: as acknowledged.
+    /// The acknowledged batch limit and partition count.
     altered: (u32, u32),
 }
 
@@ -136,7 +136,7 @@ impl Check {
         Check { system, logs, asked: BTreeMap::new(), order, ticket: 0, counts: BTreeMap::new(), altered }
     }
 
-    /// The topic's largest batch and partition count: as decided, and as heads see them.
+    /// The topic's batch limit and partition count: first as decided, then as heads see them.
     fn topic(&self) -> ((u32, u32), (u32, u32)) {
         let ctx = super::system::ctx(1);
         let of = |catalog: &crate::Catalog| {
@@ -171,7 +171,7 @@ impl Check {
             base_sequence,
         });
         let batch = build(&records, numbering);
-        // What heads make is packed at the spill, beside what is a client's.
+        // Mix head-built batches, which spills pack, with client-built batches.
         let origin = if self.ticket.is_multiple_of(8) { Origin::VERBATIM } else { Origin::of_head(2) };
         let publish = Publish {
             partition: PartitionId(partition),
@@ -190,7 +190,7 @@ impl Check {
                 let values: Vec<String> = (0..*records)
                     .map(|number| format!("{}-{number}-{}", self.ticket + 1, "x".repeat(*bytes)))
                     .collect();
-                // Numbered batches are sent one after the other's answer, so that the model knows what must follow.
+                // Keep one sequenced batch in flight, so that the model knows the next sequence.
                 let waiting = self.order[*partition as usize]
                     .iter()
                     .any(|ticket| matches!(self.asked.get(ticket), Some(Asked::Publish { sequence: Some(_), .. })));
@@ -281,7 +281,7 @@ impl Check {
         }
     }
 
-    /// Looks at what came out.
+    /// Checks the shard's outputs against the model.
     fn look(&mut self) {
         for out in std::mem::take(&mut self.system.out) {
             let Out::Reply(_, ticket, reply) = out else { panic!("{out:?}") };
@@ -290,7 +290,7 @@ impl Check {
         }
         for index in 0..self.system.members.len() {
             if self.system.members[index].shard.has_open_frame() {
-                // No log holds it yet.
+                // The open frame cannot be replayed yet.
                 continue;
             }
             assert_eq!(self.system.replayed_hash(index), self.system.members[index].shard.state_hash(), "replay");
@@ -301,7 +301,7 @@ impl Check {
         match (asked, reply) {
             (Asked::Publish { partition, records, sequence }, Reply::Published(Ok(published))) => {
                 assert!(!published.duplicate);
-                // Batches handed over before land before; they are acknowledged no later.
+                // Earlier batches are appended first and acknowledged no later.
                 let order = &mut self.order[partition as usize];
                 assert_eq!(order.remove(0), ticket, "publishes are answered in order");
                 let log = &mut self.logs[partition as usize];
@@ -351,7 +351,7 @@ impl Check {
                 log.start = trimmed.start.0;
             }
             (Asked::Alter { altered }, Reply::Altered(Ok(_))) => {
-                // A later change may have become visible with it.
+                // A later change may have become visible at the same time.
                 let (_, visible) = self.topic();
                 assert!(visible.0 >= altered.0 && visible.1 >= altered.1, "{visible:?} is seen, not {altered:?}");
                 for member in &self.system.members {
@@ -377,7 +377,7 @@ impl Check {
         }
     }
 
-    /// After a crash: what was acknowledged is there, what is there beyond was handed over, in that order.
+    /// After a crash, all acknowledged records exist. Any further records were submitted, in that order.
     fn recovered(&mut self) {
         let mut lost = BTreeMap::new();
         for partition in 0..PARTITIONS {
@@ -411,7 +411,7 @@ impl Check {
         self.altered = decided;
     }
 
-    /// Every shard has its partitions of the topic, and acts upon its settings.
+    /// Checks that every shard has its partitions and the topic's current settings.
     fn is_placed(&self) {
         let ((batch_bytes_max, count), visible) = self.topic();
         assert_eq!((batch_bytes_max, count), visible);
@@ -423,7 +423,7 @@ impl Check {
         }
     }
 
-    /// Everything comes to rest, and every partition is read from its start to its end.
+    /// Completes all work and reads every partition from start to end.
     fn finish(&mut self) {
         self.system.members.iter_mut().for_each(|member| member.blobs.no_space = false);
         (self.system.hold_wal, self.system.hold_blobs) = (false, false);
@@ -439,7 +439,7 @@ impl Check {
             assert_eq!(member.shard.figures().tail_bytes, 0, "a checkpoint empties the tail");
             assert!(member.wal.durable.is_empty(), "and the log");
             let listed = member.blobs.files.keys().filter(|name| name.kind == BlobKind::Segment).count();
-            // Where nothing new was logged there was no checkpoint to take an earlier life's leftovers away.
+            // Without new records there was no checkpoint to delete the leftovers of a crash.
             let waiting =
                 member.shard.journal().spill().leftovers().iter().filter(|name| name.kind == BlobKind::Segment).count();
             let expected = member.shard.figures().segment_count + waiting as u64;

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Random use of a durable queue, completions in any order, crashes and spills, against sets of numbers; and what a million queues take.
+//! Checks random queue commands, completion orders, crashes and spills against sets of numbers. Also measures a million
+//! queues.
 //!
-//! After every step what a shard holds is compared with what another one makes of its media.
+//! After every step, the live shard is compared with a shard recovered from its media.
 
 use super::measured::resident_bytes;
 use super::system::{Out, System};
@@ -60,7 +61,7 @@ fn settings() -> Arc<QueueSettings> {
     Arc::new(QueueSettings { ledger: Arc::new(ledger), ..QueueSettings::default() })
 }
 
-/// Records with these numbers, each as long as is said and a little. They do not get smaller by compression.
+/// Incompressible records with these numbers, each slightly longer than `bytes`.
 pub(super) fn numbered(numbers: Range<u64>, bytes: usize, now: Now) -> Batch {
     let record = |number: u64| {
         let mut value = format!("{number} ").into_bytes();
@@ -74,7 +75,7 @@ pub(super) fn numbered(numbers: Range<u64>, bytes: usize, now: Now) -> Batch {
     build(&numbers.map(record).collect::<Vec<_>>(), Numbering::NONE)
 }
 
-/// Which of them it is.
+/// The number of a delivered record.
 pub(super) fn number_of(delivery: &Delivery) -> u64 {
     let record = Record::of(&delivery.record, delivery.timestamp_ms).expect("a record");
     let value = std::str::from_utf8(record.value.expect("a value")).expect("text");
@@ -84,17 +85,17 @@ pub(super) fn number_of(delivery: &Delivery) -> u64 {
 struct Check {
     system: System,
     ticket: u64,
-    /// Who uses the queue. Whoever is gone does not come back: the next is another.
+    /// The current holder. A disconnected holder's id is never reused.
     user: u64,
-    /// Sends that are not answered: the first number, and how many.
+    /// Unanswered publishes: the first record number and the count.
     asked: BTreeMap<u64, (u64, u64)>,
     next: u64,
     consumer: u64,
     confirmed: BTreeSet<u64>,
     held: Vec<(u64, Lease)>,
-    /// Settled, and whether that is durable.
+    /// Settled records, and whether the settlement is durable.
     ended: BTreeMap<u64, bool>,
-    /// Purged, or perhaps.
+    /// Records that may have been purged or settled.
     may_be_gone: BTreeSet<u64>,
 }
 
@@ -185,7 +186,7 @@ impl Check {
                 self.system.out.clear();
                 self.asked.clear();
                 self.held.clear();
-                // Of what was settled last some frames may have survived.
+                // Some of the latest settlements may have survived the crash.
                 let (durable, others) = std::mem::take(&mut self.ended).into_iter().partition(|(_, durable)| *durable);
                 self.ended = durable;
                 let others: BTreeMap<u64, bool> = others;
@@ -204,7 +205,7 @@ impl Check {
                         self.confirmed.extend(first..first + count);
                     }
                 }
-                // What comes for somebody who is gone, nobody has.
+                // Ignore deliveries to a disconnected holder.
                 Out::Reply(to, _, Reply::Taken(_)) | Out::Deliver(to, _) if to.0 != self.user => {}
                 Out::Reply(_, _, Reply::Taken(Ok(Some(taken)))) => self.given(&taken.delivery),
                 Out::Reply(_, _, Reply::Queue(Ok(_)) | Reply::Done(Ok(_)) | Reply::Taken(Ok(None))) => {}

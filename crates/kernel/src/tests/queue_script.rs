@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The words of scripts about queues. Records are known by their values: `*` was redelivered, `#2` has failed twice.
+//! Script commands for queues. Values identify records; `*` marks a redelivery, and `#2` two failures.
 
 use super::route_script;
 use super::script::{Line, Script, describe};
@@ -111,7 +111,7 @@ impl Script {
                 let settings = (!is("passive")).then(|| Arc::new(settings(line, holder)));
                 Command::DeclareQueue(DeclareQueue { name: name(), settings, by_policy: is("by_policy") })
             }
-            // Other settings for a queue, as somebody saw it last.
+            // Changes a queue's settings, based on the settings last seen.
             "change" => {
                 let seen = self.seen.get(line.words[1]).expect("it was declared").clone();
                 Command::AlterQueue(Alter { name: name(), seen, settings: Arc::new(settings(line, holder)) })
@@ -146,7 +146,7 @@ impl Script {
             "ack" => Command::Settle(self.leases(holder, &line.words[1..], How::Ack)),
             "release" => Command::Settle(self.leases(holder, &line.words[1..], How::Release)),
             "reject" => Command::Settle(self.leases(holder, &line.words[1..], How::Reject)),
-            // `commit q value ack=value`: one of each.
+            // `commit q value ack=value` commits one publish and one ack.
             "commit" => Command::Atomic(Box::new(Atomic {
                 routes: vec![self.route(line, "")],
                 settles: line

@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The words of scripts about topics that route.
+//! Script commands for routed topics.
 //!
 //! ```text
-//! routed_topic NAME kind=direct|fanout|topic|headers|hash [volatile] [auto_delete] [internal] [delays] [alternate=NAME]    look NAME
-//! delete_routed_topic NAME [unused]    bind|unbind SOURCE queue=NAME|topic=NAME [key=KEY] [all=NAME:VALUE,..|any=NAME:VALUE,..]    routed_topics
+//! routed_topic NAME kind=direct|fanout|topic|headers|hash [volatile] [auto_delete] [internal] [delays] [alternate=NAME]
+//! look NAME
+//! delete_routed_topic NAME [unused]
+//! bind|unbind SOURCE queue=NAME|topic=NAME [key=KEY] [all=NAME:VALUE,..|any=NAME:VALUE,..]
+//! routed_topics
 //! ```
 
 use super::script::Line;
@@ -16,7 +19,7 @@ use model::{NamespaceId, TopicId};
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// The command that a line means, if it is about topics that route.
+/// Parses a line if it is a routing command.
 pub(super) fn command(line: &Line<'_>, ticket: u64) -> Option<Command> {
     let name = || Arc::<str>::from(line.words.get(1).copied().unwrap_or_default());
     let is = |word: &str| line.words.contains(&word);
@@ -83,7 +86,7 @@ pub(super) fn attributes(line: &Line<'_>) -> Option<Box<Attributes>> {
     Some(Box::new(Attributes { headers, ..Attributes::default() }))
 }
 
-/// Everything that routes, as the shard has it.
+/// Lists the shard's routed topics and bindings.
 pub(super) fn list(shard: &Shard) -> String {
     let mut out = String::new();
     let routes = &shard.journal().state().routes;

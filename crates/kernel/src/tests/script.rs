@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Behaviour as text: each script of `testdata/` is commands, and under each what came out, indented. `UPDATE_EXPECT=1` rewrites
-//! the files with what comes out now.
+//! Runs the scripts in `testdata/`. Each command is followed by its expected output, indented. `UPDATE_EXPECT=1`
+//! rewrites the expected output.
 
 use super::counter::COUNTER;
 use super::system::{Out, System};
@@ -26,11 +26,11 @@ pub(super) struct Script {
     topics: BTreeMap<String, TopicId>,
     /// Leases by holder and the record's value.
     pub leases: BTreeMap<(u64, String), Lease>,
-    /// What queues were when they were last declared.
+    /// Each queue's settings at its last declare.
     pub seen: BTreeMap<String, Arc<QueueSettings>>,
 }
 
-/// One line, split: words, and `name=value`.
+/// A script line, split into words and `name=value` options.
 pub(super) struct Line<'a> {
     pub words: Vec<&'a str>,
     pub options: BTreeMap<&'a str, &'a str>,
@@ -112,7 +112,7 @@ impl Script {
         let mut bytes = batch.bytes().to_vec();
         match line.options.get("spoil") {
             Some(&"records") => {
-                // Says gzip and holds none.
+                // Claim gzip without compressing.
                 bytes[22] |= 1;
             }
             Some(&"transactional") => bytes[22] |= 1 << 4,
@@ -204,7 +204,7 @@ impl Script {
             "publish" => {
                 let (shard, partition) = self.partition(line.words[1]);
                 let batch = self.batch(&line);
-                // As a head that knows of the compaction: a key that is there was seen.
+                // Act like a head that knows the topic is compacted and has checked the keys.
                 let has_keys = line.options.contains_key("key") && !line.options.contains_key("if");
                 let publish =
                     Publish { partition, leader_epoch, batch, has_keys, origin: Origin::VERBATIM, feeds_queues: true };
@@ -275,9 +275,9 @@ impl Script {
                 self.system.sync(line.words.get(1).map_or(usize::MAX, |count| count.parse().expect("a count")));
             }
             "fail" => self.system.fail_wal(0),
-            // What the log tells.
+            // The WAL reports whether it has space.
             "room" => self.system.tell_room(line.words[1] == "some"),
-            // The wall clock is set.
+            // Steps the wall clock.
             "jump" => {
                 let ms = line.words[1].parse().expect("milliseconds");
                 self.system.now.wall_ms = self.system.now.wall_ms.saturating_add_signed(ms);
@@ -452,7 +452,7 @@ fn check(name: &str) {
             continue;
         }
         let script = script.as_mut().expect("`shards N` first");
-        // `repeat N command` shows what the last one gave.
+        // `repeat N command` prints only the last repetition's output.
         let (count, command) = match line.strip_prefix("repeat ").and_then(|rest| rest.split_once(' ')) {
             Some((count, command)) => (count.parse().expect("a count"), command),
             None => (1, line),

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Shards over media in memory, with every completion under the test's control.
+//! Shards on in-memory media, with every completion under the test's control.
 //!
-//! Owns: what is durable, what a crash takes, which faults there are. Must not know: what is tested.
+//! Owns: durability, crash behaviour and injected faults.
+//! Must not know: what is being tested.
 
 use super::counter::Counter;
 use crate::auth::Principal;
@@ -23,7 +24,7 @@ use model::{HolderId, Lsn, NamespaceId, Now, Offset, PartitionId, ShardEpoch, Sh
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// A log in memory.
+/// An in-memory WAL.
 #[derive(Clone, Debug)]
 pub struct TestWal {
     /// Durable frames that were not trimmed.
@@ -32,18 +33,18 @@ pub struct TestWal {
     pub next: Lsn,
     epoch: u32,
     pub settles: u64,
-    /// Frames of a slot; without any nothing is lent.
+    /// Frames per slot. Zero disables lending.
     pub frames_a_slot: usize,
-    /// Slots that this life has written, the last of them not for good: frames, and where their bodies stand.
+    /// The slots written since the last start, with each frame's body position.
     slots: BTreeMap<u32, Vec<(Lsn, u64)>>,
     active: Option<u32>,
     pub lent: BTreeSet<u32>,
-    /// What was asked for and not answered yet.
+    /// Unanswered lend requests.
     lends: VecDeque<Lsn>,
 }
 
 impl TestWal {
-    /// Frames also stand in slots, whose bytes are beside the blobs.
+    /// Also writes the frames into slot files, which are stored with the blobs.
     fn write(&mut self, shard: ShardId, frames: &[(Lsn, Bytes)], blobs: &mut TestBlobs) {
         for (lsn, body) in frames.iter().filter(|_| self.frames_a_slot > 0) {
             let is_free = |slot: &u32| !self.slots.contains_key(slot) && !self.lent.contains(slot);
@@ -60,7 +61,7 @@ impl TestWal {
         }
     }
 
-    /// Nobody may read what stood in a slot that is the log's again.
+    /// Overwrites a recycled slot, so that any later read of it fails.
     fn recycle(&mut self, shard: ShardId, slot: u32, blobs: &mut TestBlobs) {
         self.slots.remove(&slot);
         if let Some(file) = blobs.files.get_mut(&slot_name(shard, slot)) {
@@ -90,21 +91,21 @@ fn slot_name(shard: ShardId, slot: u32) -> BlobName {
     BlobName { shard, kind: BlobKind::Slot, number: u64::from(slot) }
 }
 
-/// Blobs in memory. The bytes survive a crash, operations under way do not.
+/// In-memory blobs. Stored bytes survive a crash; pending operations do not.
 #[derive(Clone, Debug, Default)]
 pub struct TestBlobs {
     pub files: BTreeMap<BlobName, Vec<u8>>,
-    /// In pieces, not whole yet.
+    /// Unfinished multi-part blobs.
     begun: BTreeMap<BlobName, Vec<u8>>,
     waiting: VecDeque<(BlobTag, BlobOp)>,
     pub no_space: bool,
     /// Puts of this kind store the blob and then report a failure.
     pub loses_answers: Option<BlobKind>,
-    /// None for the last piece of a blob that is put in pieces.
+    /// Fails the last piece of a multi-part blob for lack of space.
     pub no_space_for_pieces: bool,
-    /// So many bytes are free; removing gives back.
+    /// Free bytes. Deletes give space back.
     pub room: Option<u64>,
-    /// Set aside, and to be set aside.
+    /// Current size of the reserve; `reserve_bytes` is its target.
     pub reserve: u64,
     reserve_bytes: u64,
     reserve_in_use: bool,
@@ -191,7 +192,7 @@ impl TestBlobs {
 }
 
 impl TestBlobs {
-    /// Takes room for a blob, out of what is set aside if that may be used.
+    /// Allocates space for a blob, from the reserve if that is in use.
     fn take_room(&mut self, bytes: u64) -> bool {
         let Some(room) = self.room else { return true };
         let from_reserve = bytes.saturating_sub(room);
@@ -229,7 +230,7 @@ pub struct Member {
     config: ShardConfig,
 }
 
-/// What came out for a holder.
+/// An effect addressed to a holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Out {
     Reply(HolderId, Ticket, Reply),
@@ -239,13 +240,13 @@ pub enum Out {
     Fatal,
 }
 
-/// See the module.
+/// A set of shards with their media and clock.
 pub struct System {
     pub members: Vec<Member>,
     pub now: Now,
     pub catalog: Catalog,
     pub out: Vec<Out>,
-    /// While held, nothing of it completes.
+    /// Each `hold_` flag blocks completions of its kind.
     pub hold_wal: bool,
     pub hold_blobs: bool,
     pub hold_messages: bool,
@@ -328,7 +329,7 @@ impl System {
         self.pump();
     }
 
-    /// Ends a drain: frames are closed, effects taken, and what must hold is looked at.
+    /// Ends a drain: closes frames, takes effects and checks invariants.
     fn drain(&mut self, index: usize) {
         let shard_id = ShardId(index as u32);
         let member = &mut self.members[index];
@@ -418,7 +419,7 @@ impl System {
         any
     }
 
-    /// Every log says whether it has room.
+    /// Makes every WAL report whether it has space.
     pub fn tell_room(&mut self, is_there: bool) {
         for index in 0..self.members.len() {
             self.members[index].shard.handle_wal(self.now, WalDone::Room { is_there });
@@ -493,7 +494,7 @@ impl System {
         any
     }
 
-    /// Lets everything that is not held come to rest.
+    /// Runs until all work that is not blocked is complete.
     pub fn pump(&mut self) {
         loop {
             let mut any = self.timers();
@@ -524,7 +525,7 @@ impl System {
         self.now.mono_us = mono_us;
     }
 
-    /// The process ends and starts again. Of the frames that were not durable the first `kept` survive.
+    /// Crashes and restarts all shards. The first `kept` unsynced frames survive.
     pub fn crash(&mut self, kept: usize) {
         self.crash_without_hello(kept).expect("what survived opens");
         self.hello();
@@ -551,13 +552,13 @@ impl System {
             member.shard = open(&member.config, &mut member.wal, &mut member.blobs, self.now)?;
         }
         for (shard, next) in lost {
-            // Frames that are lost are written anew, with other contents.
+            // The numbers of lost frames are reused for different contents.
             self.hashes.retain(|(of, lsn), _| *of != shard || *lsn < next);
         }
         Ok(())
     }
 
-    /// The hash of a shard opened beside the living one, from its media and all frames it has given to the log.
+    /// The state hash of a second shard recovered from this shard's media, including its staged frames.
     pub fn replayed_hash(&self, index: usize) -> u64 {
         let member = &self.members[index];
         let mut wal = member.wal.clone();
@@ -571,7 +572,7 @@ impl System {
         shard.state_hash()
     }
 
-    /// Completes so many operations, or fewer if there are no more.
+    /// Completes up to `count` operations.
     pub fn steps(&mut self, count: usize) {
         for _ in 0..count {
             self.sync(usize::MAX);
@@ -585,7 +586,7 @@ impl System {
         names.filter(|name| name.kind == BlobKind::Segment).map(|name| name.number).collect()
     }
 
-    /// The offsets of what can be read of a partition.
+    /// The base offsets of a partition's readable batches.
     pub fn offsets(&mut self, partition: u64, from: u64) -> Vec<u64> {
         let mut found = Vec::new();
         loop {

@@ -1,18 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One timer for everything in a shard: a hierarchical wheel of one millisecond.
+//! A shard's timers: a hierarchical timing wheel with a 1 ms tick.
 //!
-//! Owns: what is due when. Must not know: what it is about; any clock (`now` is an argument).
+//! Owns: deadlines and their order.
+//! Must not know: what a timer means, or any clock (`now` is an argument).
 //!
-//! Six wheels of 64 slots. A deadline stands in the wheel of the highest digit (base 64) in which it differs from now, so whatever
-//! is in a lower wheel is due before whatever is in a higher one, and the next deadline is found without a walk. When time reaches
-//! a slot of a higher wheel, its deadlines move down. Never early: a deadline is rounded up to the tick. Ties fire in the order in
-//! which they were set.
+//! There are six wheels of 64 slots. A deadline goes into the wheel of the highest base-64 digit in which it differs
+//! from now. Lower wheels therefore fire first, and finding the next deadline needs no full scan. When time reaches a
+//! higher wheel's slot, its deadlines cascade down.
+//!
+//! Deadlines are rounded up to a tick, so they never fire early. Ties fire in insertion order.
 
 const LEVELS: usize = 6;
 const SLOTS: usize = 64;
 const TICK_US: u64 = 1_000;
-/// Farther deadlines wait at this distance and are set again when it is reached: two years, less one slot of the top wheel, so
-/// that none stands in the slot of now.
+/// Later deadlines are clamped to this distance and rescheduled on arrival. The limit is two years minus one top-level
+/// slot, so that no deadline wraps into the current slot.
 const TICKS_MAX: u64 = 63 << (6 * (LEVELS as u64 - 1));
 
 #[derive(Debug)]
@@ -22,7 +24,7 @@ struct Entry<T> {
     value: T,
 }
 
-/// See the module.
+/// A timing wheel of values.
 #[derive(Debug)]
 pub struct Wheel<T> {
     now: u64,
@@ -38,7 +40,7 @@ impl<T> Wheel<T> {
         Wheel { now: now_us / TICK_US, order: 0, slots, occupied: [0; LEVELS] }
     }
 
-    /// `value` comes out of `expire` at `at_us` or up to a tick later.
+    /// Schedules `value` to expire at `at_us`, or up to one tick later.
     pub fn set(&mut self, at_us: u64, value: T) {
         self.order += 1;
         let entry = Entry { tick: at_us.div_ceil(TICK_US), order: self.order, value };
@@ -49,7 +51,7 @@ impl<T> Wheel<T> {
         let tick = entry.tick.clamp(self.now, self.now + TICKS_MAX);
         let differs = tick ^ self.now;
         let level = if differs == 0 { 0 } else { (differs.ilog2() / 6) as usize };
-        // The top wheel turns over: there the digit alone is enough.
+        // The top wheel wraps around, so its digit alone identifies the slot.
         let level = level.min(LEVELS - 1);
         let slot = ((tick >> (6 * level)) % SLOTS as u64) as usize;
         self.occupied[level] |= 1 << slot;
@@ -71,14 +73,14 @@ impl<T> Wheel<T> {
         None
     }
 
-    /// When `expire` should be called next (monotonic microseconds).
+    /// The next deadline for `expire`, in monotonic microseconds.
     pub fn next_us(&self) -> Option<u64> {
         let (level, slot, _) = self.earliest()?;
         let tick = self.slots[level * SLOTS + slot].iter().map(|entry| entry.tick).min()?;
         Some(tick.saturating_mul(TICK_US))
     }
 
-    /// Takes out what is due, in the order of deadlines.
+    /// Removes and returns the due values in deadline order.
     pub fn expire(&mut self, now_us: u64) -> Vec<T> {
         let target = (now_us / TICK_US).max(self.now);
         let mut due = Vec::new();
@@ -126,7 +128,7 @@ mod tests {
                 }
                 let next = model.iter().map(|(tick, _)| *tick * TICK_US).min();
                 prop_assert_eq!(wheel.next_us().is_some(), next.is_some());
-                // A deadline that was in the past when it was set may be given as such.
+                // A deadline that was already past when set may be reported unchanged.
                 prop_assert!(wheel.next_us() <= next.map(|next| next.max(now)) || wheel.next_us() == next);
             }
         }

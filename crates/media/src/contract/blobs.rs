@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What blobs must do, on every medium.
+//! The contract tests for blobs, which every medium must pass.
 
 use bytes::Bytes;
 use model::ShardId;
@@ -22,7 +22,7 @@ pub fn blobs_suite<B: Blobs>(mut fresh: impl FnMut() -> B) {
     scratch_is_there_until_it_is_deleted(&mut fresh());
 }
 
-/// A name of shard 0.
+/// The name of a segment of shard 0.
 pub fn segment(number: u64) -> BlobName {
     BlobName { shard: ShardId(0), kind: BlobKind::Segment, number }
 }

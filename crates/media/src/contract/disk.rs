@@ -1,22 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A disk for tests: it answers late if told so, fails where told so, and a cut of power loses what was not synced, in part and in
-//! any order.
+//! A test disk with delayed completions, injected errors and power cuts. A power cut loses unsynced writes partly and
+//! in any order.
 //!
-//! Owns: files as bytes with the writes since their last sync, names with the changes since their directory's last sync. Handles
-//! are clones; a cut applies to all. Small on purpose: the simulator's disk has many more faults.
+//! Owns: file contents with their unsynced writes, and names with their unsynced directory changes.
+//!
+//! Handles are clones, and a power cut affects all of them. This disk is deliberately small; the simulator's disk has
+//! many more faults.
 
 use crate::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What a device writes whole.
+/// The unit that a device writes atomically.
 const SECTOR_BYTES: usize = 512;
 
 type Outcome = Result<DiskDone, DiskError>;
 type Fault = Box<dyn FnMut(&DiskOp) -> Option<DiskError> + Send>;
 
-/// See the module.
+/// A handle on an in-memory disk with fault injection.
 #[derive(Clone)]
 pub struct TestDisk {
     store: Arc<Mutex<Store>>,
@@ -33,7 +35,7 @@ struct Store {
     next_file: u64,
     fault: Option<Fault>,
     room_bytes: Option<u64>,
-    /// Power was cut: operations of older handles change nothing any more.
+    /// Number of crashes so far. Operations submitted before a crash have no effect after it.
     cuts: u64,
 }
 
@@ -43,7 +45,7 @@ struct File {
     synced: Vec<u8>,
     /// Written since the last sync, in order.
     unsynced: Vec<(u64, Vec<u8>)>,
-    /// What a failed sync covered.
+    /// Writes that a failed sync covered.
     forgotten: Vec<(u64, Vec<u8>)>,
 }
 
@@ -54,35 +56,35 @@ impl Default for TestDisk {
 }
 
 impl TestDisk {
-    /// An empty disk that answers at once.
+    /// An empty disk that completes operations immediately.
     pub fn new() -> TestDisk {
         TestDisk { store: Arc::default(), late_polls: 0, polls_left: 0, queue: VecDeque::new() }
     }
 
-    /// A handle that gives each answer only after being polled that often. A sync takes effect with its answer, not before.
+    /// Delays each completion by `polls` polls. A sync takes effect only when it completes.
     pub fn late(mut self, polls: u32) -> TestDisk {
         self.late_polls = polls;
         self.polls_left = polls;
         self
     }
 
-    /// From now on `fault` is asked about every operation.
+    /// Consults `fault` before every operation from now on.
     pub fn fail(&self, fault: impl FnMut(&DiskOp) -> Option<DiskError> + Send + 'static) {
         self.lock().fault = Some(Box::new(fault));
     }
 
-    /// Ends `fail`.
+    /// Removes the fault set by `fail`.
     pub fn heal(&self) {
         self.lock().fault = None;
     }
 
-    /// All files together may have that many bytes; `None` = no bound.
+    /// Limits the total size of all files. `None` is unlimited.
     pub fn room(&self, bytes: Option<u64>) {
         self.lock().room_bytes = bytes;
     }
 
-    /// The power fails. Of what was not synced, `choose(n)` (0 to n-1) says what survives: each sector of each write (0 = nothing,
-    /// 1 = all of it, 2 = some first bytes), each name changed (1 = the change does).
+    /// Cuts the power. `choose(n)` returns a value below `n` that decides what unsynced state survives. Per sector: 0 =
+    /// nothing, 1 = everything, 2 = a prefix. Per changed name: 1 = the change.
     pub fn cut_power(&self, mut choose: impl FnMut(u64) -> u64) {
         let mut store = self.lock();
         store.cuts += 1;
@@ -124,7 +126,7 @@ impl TestDisk {
         store.names = names;
     }
 
-    /// The process dies, the system does not: everything written stays, nothing more is synced.
+    /// Kills the process but not the system: written bytes stay, and pending syncs are dropped.
     pub fn kill(&self) {
         self.lock().cuts += 1;
     }
@@ -135,7 +137,7 @@ impl TestDisk {
         store.names.get(&name).and_then(|file| store.files.get(file)).map(|file| file.bytes.clone())
     }
 
-    /// Replaces a file's bytes, synced: rot.
+    /// Durably replaces a file's bytes, to simulate bit rot.
     pub fn set_bytes(&self, name: FileName, bytes: Vec<u8>) {
         let mut store = self.lock();
         let store = &mut *store;
@@ -144,12 +146,12 @@ impl TestDisk {
         }
     }
 
-    /// The files there are.
+    /// All existing files.
     pub fn names(&self) -> Vec<FileName> {
         self.lock().names.keys().copied().collect()
     }
 
-    /// A disk of its own with the same bytes, all of them synced.
+    /// An independent disk with the same bytes, all synced.
     pub fn copy(&self) -> TestDisk {
         let copy = TestDisk::new();
         {
@@ -203,7 +205,7 @@ impl Store {
             if let DiskOp::Sync { file } = op
                 && let Ok(file) = self.file(file)
             {
-                // The system forgets that these were not written: they read well and no later sync covers them.
+                // Like Linux, mark the failed pages clean: reads still return them, but no later sync writes them.
                 file.forgotten.append(&mut file.unsynced);
             }
             return Err(error);
@@ -232,7 +234,7 @@ impl Store {
                 file.unsynced.push((at, bytes));
                 Ok(DiskDone::Done)
             }
-            // The dearest way there is, which keeps the promise all the same.
+            // Writing zeros is slow but meets the contract.
             DiskOp::Allocate { file, bytes } => {
                 let there = self.file(file)?.bytes.len() as u64;
                 let zeros = Bytes::from(vec![0; bytes.saturating_sub(there) as usize]);

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The suite that every medium passes: what `model::media` says a medium MUST do, asked of each.
+//! The contract suite, which checks every MUST in `model::media` against each medium.
 //!
-//! Owns: the cases for `Wal` and `Blobs`, and a disk for tests (`disk.rs`) that answers late and loses what was not synced. A new
-//! medium is a new implementation of [`WalMedium`] or a new closure for [`blobs_suite`], never a new case left out.
+//! Owns: the test cases for `Wal` and `Blobs`, and the fault-injecting test disk (`disk.rs`).
 //!
-//! Panics with the case's name on a breach: it is a test, run from tests.
+//! A new medium implements [`WalMedium`] or passes a closure to [`blobs_suite`], and may skip no case. The suite runs
+//! from tests and panics on a violation.
 
 pub mod blobs;
 pub mod disk;
@@ -15,18 +15,17 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 pub use wal::{WalMedium, wal_suite};
 
-/// A directory that does not exist yet, of its own for each test, removed at the end.
+/// A unique temporary directory path. The directory does not exist yet and is removed on drop.
 pub struct TempDir(PathBuf);
 
 impl TempDir {
-    /// A name that nobody else uses.
+    /// Chooses an unused path.
     pub fn new() -> TempDir {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("polylog-media-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         TempDir(std::env::temp_dir().join(name))
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -71,7 +70,7 @@ mod tests {
         }
     }
 
-    /// A local log over a fresh handle at every open.
+    /// A local WAL that gets a fresh disk handle at every open.
     struct Local<D> {
         disk: Box<dyn FnMut() -> D>,
         room: Option<TestDisk>,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a log must do, on every medium.
+//! The contract tests for a WAL, which every medium must pass.
 
 use crate::contract::blobs::run;
 use bytes::Bytes;
@@ -14,17 +14,17 @@ const POLLS_MAX: u32 = 100_000;
 pub trait WalMedium {
     type Wal: Wal;
     type Blobs: Blobs;
-    /// Opens the log of one shard, reading from `from` on, where files are lent.
+    /// Opens one shard's WAL from frame `from`, with the given slots lent.
     fn open_lent(&mut self, from: Lsn, lent: &BTreeSet<u32>) -> (Self::Wal, WalOpened);
-    /// The blobs beside it.
+    /// The blobs on the same medium.
     fn blobs(&mut self) -> Self::Blobs;
 
-    /// From now on the medium has no space, or has some again and the log has looked. False: nobody can tell it so.
+    /// Fills or frees the medium and lets the WAL notice. Returns false if the medium cannot simulate this.
     fn space(&mut self, _wal: &mut Self::Wal, _is_there: bool) -> bool {
         false
     }
 
-    /// Opens it where nothing is lent.
+    /// Opens the WAL with no slots lent.
     fn open(&mut self, from: Lsn) -> (Self::Wal, WalOpened) {
         self.open_lent(from, &BTreeSet::new())
     }
@@ -46,7 +46,7 @@ pub fn wal_suite<M: WalMedium>(mut fresh: impl FnMut() -> M) {
     lent_files_keep_their_bytes_until_they_are_given_back(&mut fresh());
 }
 
-/// A body that tells its number.
+/// A body that identifies its frame number.
 pub fn body_of(lsn: u64, bytes: usize) -> Bytes {
     let mut body = format!("frame {lsn} ").into_bytes();
     while body.len() < bytes {
@@ -108,7 +108,7 @@ fn what_is_appended_while_a_flush_is_under_way_is_gathered(medium: &mut impl Wal
             last += 1;
             append(&mut wal, last, 50);
         }
-        // Perhaps under way by now.
+        // A flush may be in flight by now.
         if let Some(WalDone::Failed(error)) = wal.poll_done() {
             panic!("{error}");
         }
@@ -195,7 +195,7 @@ fn settling_is_never_seen(medium: &mut impl WalMedium) {
     check(&medium.open(Lsn(1)).1, 1, 20, 10);
 }
 
-/// Any log, by reference.
+/// Adapts a `dyn Wal` reference to the `Wal` trait.
 struct AnyWal<'a>(&'a mut dyn Wal);
 
 impl Wal for AnyWal<'_> {
@@ -315,7 +315,7 @@ fn a_log_without_space_says_so_in_time_and_goes_on_when_there_is_some<M: WalMedi
     if !medium.space(&mut wal, false) {
         return;
     }
-    // Everything known, and whether there is room.
+    // Drains all completions, tracking the durable mark and the space reports.
     let all = |wal: &mut M::Wal, durable: &mut u64, room: &mut bool| {
         for _ in 0..100 {
             match wal.poll_done() {
@@ -332,7 +332,7 @@ fn a_log_without_space_says_so_in_time_and_goes_on_when_there_is_some<M: WalMedi
     let (mut last, mut durable, mut room) = (0, 0, true);
     for _ in 0..3 {
         for _ in 0..100 {
-            // It looks for more, as its driver lets it between its frames.
+            // Let the WAL try to prepare slots, as its driver does between frames.
             medium.space(&mut wal, false);
             all(&mut wal, &mut durable, &mut room);
             if !room {
@@ -344,7 +344,7 @@ fn a_log_without_space_says_so_in_time_and_goes_on_when_there_is_some<M: WalMedi
             assert_eq!(durable, last, "who waits for each gets an answer to each");
         }
         assert!(!room);
-        // Who does not listen waits, and loses nothing.
+        // Appends that ignore the report wait, but are not lost.
         for _ in 0..20 {
             last += 1;
             append(&mut wal, last, BYTES);

@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The disk of the machine, by system calls.
+//! The real disk, accessed through system calls.
 //!
-//! Owns: paths below one root directory, open files (bounded), what a system error means, the lock of the directory.
-//! Must not know: frames, slots' contents, blobs' contents.
+//! Owns: paths below one root directory, a bounded cache of open files, error mapping, and the directory lock.
+//! Must not know: the contents of frames, slots or blobs.
 //!
-//! Every operation runs inside `submit`, on the caller's thread: a handle belongs to a thread whose work this is (the log's, the
-//! background's, a cold reader's). Any number of handles may stand on one root; those made of each other ([`RealDisk::another`])
-//! share their open files, so that a file which one of them removes is closed for all, and its space comes back. Directories are
-//! made 0700, files 0600; nothing but numbers goes into a path.
+//! Every operation runs inside `submit` on the caller's thread, so each handle belongs to an IO thread. Handles from
+//! [`RealDisk::another`] share their open files, so removing a file closes it everywhere and frees its space.
+//! Directories get mode 0700 and files 0600. Only numbers go into paths.
 
 use super::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName};
 use bytes::Bytes;
@@ -24,9 +23,9 @@ use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Files kept open by the handles of one root together; the longest unused is closed for another.
+/// Size of the shared open-file cache, which evicts the least recently used file.
 const OPEN_FILES_MAX: usize = 256;
-/// Pieces of one `pwritev` (the kernel's bound).
+/// Maximum buffers per `pwritev` (Linux's `IOV_MAX`).
 const IO_SLICES_MAX: usize = 1024;
 /// With `pace`, write-back of a blob is started each time this much has been written.
 const PACE_BYTES: u64 = 1024 * 1024;
@@ -36,7 +35,7 @@ const HELD_BACK_MAX: usize = 64;
 const DIR_MODE: Mode = Mode::RWXU;
 const FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
 
-/// See the module.
+/// One thread's handle on a data directory.
 pub struct RealDisk {
     root: Arc<OwnedFd>,
     path: PathBuf,
@@ -45,17 +44,17 @@ pub struct RealDisk {
     files: Arc<Mutex<OpenFiles>>,
     /// Directories whose own names in their parents are known to be durable.
     settled_dirs: BTreeSet<DirName>,
-    /// Bytes of a blob written since its write-back was last started, and from where.
+    /// The blob and byte range written since write-back was last started.
     paced: Option<(FileName, u64, u64)>,
     done: VecDeque<(u64, Result<DiskDone, DiskError>)>,
     held_back: VecDeque<(FileName, u64, Vec<Bytes>)>,
 }
 
-/// What the handles of one root have open.
+/// The open-file cache that the handles of one root share.
 #[derive(Default)]
 struct OpenFiles {
     by_name: BTreeMap<FileName, Open>,
-    /// Grows with every use of a file; the smallest is closed first.
+    /// A use counter for LRU eviction.
     clock: u64,
 }
 
@@ -72,7 +71,7 @@ impl OpenFiles {
         Some(open.file.clone())
     }
 
-    /// Keeps a file open, and gives out the one that is closed for it.
+    /// Caches an open file and returns the evicted entry, if any.
     fn keep(&mut self, file: FileName, fd: Arc<OwnedFd>) -> Option<Open> {
         let oldest = match self.by_name.len() >= OPEN_FILES_MAX {
             true => self.by_name.iter().min_by_key(|(_, open)| open.used).map(|(name, _)| *name),
@@ -85,13 +84,13 @@ impl OpenFiles {
 }
 
 impl RealDisk {
-    /// A handle on `root`, which is made (and made durable) if it does not exist.
+    /// Opens `root`, durably creating it if it does not exist.
     pub fn open(root: &Path) -> Result<RealDisk, MediaError> {
         make_root(root).map_err(|error| on(error, root))?;
         RealDisk::on(root, false)
     }
 
-    /// A handle that changes nothing: for offline tools.
+    /// Opens `root` read-only, for offline tools.
     pub fn open_read_only(root: &Path) -> Result<RealDisk, MediaError> {
         RealDisk::on(root, true)
     }
@@ -126,9 +125,11 @@ impl RealDisk {
         }
     }
 
-    /// Starts write-back of a blob as it is written, so that its sync, and the log's beside it, never meets a storm of dirty
-    /// pages. (`sync_file_range` would say it directly, but has no safe wrapper here; `POSIX_FADV_DONTNEED` begins the same
-    /// asynchronous write-back and drops only pages that are clean already.)
+    /// Starts write-back while a blob is being written, so that neither its fsync nor the WAL's meets a backlog of
+    /// dirty pages.
+    ///
+    /// `sync_file_range` has no safe wrapper here. `POSIX_FADV_DONTNEED` starts the same asynchronous write-back and
+    /// drops only clean pages.
     pub fn paced(mut self) -> RealDisk {
         self.pace = true;
         self
@@ -203,12 +204,12 @@ impl RealDisk {
     }
 
     fn files(&self) -> MutexGuard<'_, OpenFiles> {
-        // A panic elsewhere leaves the table as good as it was.
+        // A panic in another thread cannot leave the table inconsistent.
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The open file of that name. It is opened under the lock, so that a removal (which takes the name away first) either
-    /// finds it in the table or keeps it from being opened.
+    /// Returns the cached file or opens it. Opening under the lock ensures that a concurrent removal either evicts the
+    /// file or makes the open fail.
     fn file(&self, file: FileName) -> Result<Arc<OwnedFd>, Errno> {
         let mut files = self.files();
         if let Some(open) = files.get(file) {
@@ -224,8 +225,8 @@ impl RealDisk {
         Ok(fd)
     }
 
-    /// Closes files whose names have changed or gone, for all handles. Giving back a large file's space takes its time, so that
-    /// happens outside the lock.
+    /// Closes renamed or removed files for all handles. Freeing a large file is slow, so the close happens outside the
+    /// lock.
     fn close<const N: usize>(&self, names: [FileName; N]) {
         let mut files = self.files();
         let closed = names.map(|name| files.by_name.remove(&name));
@@ -239,7 +240,7 @@ impl RealDisk {
         for chunk in parts.chunks(IO_SLICES_MAX) {
             let mut slices: Vec<IoSlice<'_>> = chunk.iter().map(|part| IoSlice::new(part)).collect();
             let mut left = slices.as_mut_slice();
-            // Empty pieces at the front would make a write of nothing look like a full disk.
+            // Skip leading empty buffers, because a zero-byte write would look like an error.
             IoSlice::advance_slices(&mut left, 0);
             while !left.is_empty() {
                 let wrote = rustix::io::retry_on_intr(|| rustix::io::pwritev(&fd, left, position)).map_err(refused)?;
@@ -267,14 +268,14 @@ impl RealDisk {
         }
         self.paced = Some((file, written, written));
         if let Ok(fd) = self.file(file) {
-            // Advice only: what it cannot start, the sync at the end does.
+            // This is only advice; the final fsync writes whatever remains.
             let _ = rustix::fs::fadvise(&fd, from, NonZeroU64::new(written - from), Advice::DontNeed);
         }
     }
 
     fn read(&mut self, file: FileName, at: u64, len: u32) -> Result<Bytes, DiskError> {
         let fd = self.file(file).map_err(refused)?;
-        // Never more memory than there are bytes, whatever length a damaged header announced.
+        // Allocate at most the file's size, whatever length a damaged header claims.
         let there = rustix::fs::fstat(&fd).map_err(refused)?.st_size as u64;
         let wanted = u64::from(len).min(there.saturating_sub(at)) as usize;
         let mut bytes: Vec<u8> = Vec::with_capacity(wanted);
@@ -333,7 +334,7 @@ impl RealDisk {
             let entry = entry.map_err(refused)?;
             let Some(file) = entry.file_name().to_str().ok().and_then(|name| parse(dir, name)) else { continue };
             let stat = match rustix::fs::statat(&self.root, file.to_string(), AtFlags::SYMLINK_NOFOLLOW) {
-                // Gone since the directory was read: another handle removed it.
+                // Another handle removed the file after the directory was read.
                 Err(Errno::NOENT) => continue,
                 other => other.map_err(refused)?,
             };
@@ -360,12 +361,12 @@ impl Disk for RealDisk {
     }
 }
 
-/// Exclusive use of a data directory, for as long as this lives. The system gives it back when the process ends, however it ends.
+/// An exclusive lock on a data directory, held until dropped. The system releases it however the process ends.
 pub struct DirLock {
     _file: OwnedFd,
 }
 
-/// Why the lock was not had.
+/// The reason why the lock could not be taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DirLockError {
     /// Another process has the directory open.
@@ -376,7 +377,7 @@ pub enum DirLockError {
 }
 
 impl DirLock {
-    /// Locks `root`, which is made if it does not exist.
+    /// Locks `root`, creating it if it does not exist.
     pub fn take(root: &Path) -> Result<DirLock, DirLockError> {
         let lock = || -> Result<OwnedFd, Errno> {
             make_root(root)?;
@@ -428,7 +429,7 @@ fn open_dir(path: &Path) -> Result<OwnedFd, Errno> {
     rustix::fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// The directories on the way from the root (left out) to `dir`, itself included.
+/// The path's directories below the root, down to and including `dir`.
 fn lineage(dir: DirName) -> Vec<String> {
     let path = dir.to_string();
     match (dir, path.split_once('/')) {
@@ -438,7 +439,7 @@ fn lineage(dir: DirName) -> Vec<String> {
     }
 }
 
-/// The file of that name in `dir`, if it is one of ours: what a name is must print as the same name again.
+/// Parses a file name in `dir`. Accepts only canonical names, which print back unchanged.
 fn parse(dir: DirName, name: &str) -> Option<FileName> {
     let file = match dir {
         DirName::Root if name == "identity" => FileName::Identity,
@@ -448,7 +449,7 @@ fn parse(dir: DirName, name: &str) -> Option<FileName> {
             Some(slot) => FileName::WalSlotNew { shard, slot: slot.parse().ok()? },
             None => FileName::WalSlot { shard, slot: name.parse().ok()? },
         },
-        // The log's own directory: no blob is made there.
+        // The WAL's directory holds no blobs.
         DirName::Blobs(_, BlobKind::Slot) => return None,
         DirName::Blobs(shard, kind) => match name.strip_suffix(".tmp") {
             Some(number) => FileName::BlobTmp(blob(shard, kind, number)?),
@@ -528,7 +529,7 @@ mod tests {
         run(&mut disk, DiskOp::Create { file: SLOT }).unwrap();
         run(&mut disk, DiskOp::WriteAt { file: SLOT, at: 0, parts: vec![Bytes::from_static(b"there")] }).unwrap();
         for bytes in [20_000, 10_000] {
-            // A file system that has no such thing says so; then there is nothing to see.
+            // Skip the test on a file system without `fallocate`.
             if let Err(DiskError::Io(_)) = run(&mut disk, DiskOp::Allocate { file: SLOT, bytes }) {
                 return;
             }

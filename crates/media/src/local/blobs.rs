@@ -1,17 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Blobs as files: `seg/<shard>/<number>`, `ckpt/<shard>/<number>`; never synced, `scratch/<shard>/<number>`; to be read only,
-//! `wal/<shard>/<slot>`.
+//! Blobs as files under `seg/`, `ckpt/` and `scratch/`. Scratch files are never synced, and slots under `wal/` are
+//! read-only here.
 //!
-//! Put = a temporary file, written in steps, synced, renamed, the directory synced: a blob under its own name is whole and durable, or
-//! it is not there. A put in pieces is the same, waited for between its writes. What a crash leaves behind ends in `.tmp` and is removed at the next start (`clean_tmp`).
+//! Owns: the steps of each operation; several operations may be in flight.
+//! Must not know: what blobs hold, or when to reserve space.
 //!
-//! Room is set aside as `reserve/<shard>/<part>`, `RESERVE_PARTS` allocated files. A put that may use it and finds no space removes
-//! one and does its step again: so the room is free for no longer than a step takes, and others on a full disk get little of it.
+//! A put writes a temporary file, fsyncs it, renames it and fsyncs the directory. A blob is therefore either complete
+//! and durable or absent. A multi-part put does the same, but pauses between writes. The next start removes the `.tmp`
+//! files of a crash (`clean_tmp`).
 //!
-//! Owns: the steps of each operation, several of which may be under way. Must not know: what blobs hold, when room is set aside.
+//! The reserve consists of `RESERVE_PARTS` preallocated files, `reserve/<shard>/<part>`. A put that may use the reserve
+//! deletes one part when it runs out of space, and repeats its step. The space is free only briefly, so other processes
+//! get little of it.
 //!
-//! The name is free if no file has it. Two puts of one name on one handle are told apart here; on two handles they do not happen,
-//! since one shard owns a name and has one writer.
+//! Concurrent puts of one name are detected within a handle. They cannot occur across handles, because each name has
+//! one shard and one writer.
 
 use crate::disk::{DirName, Disk, DiskDone, DiskError, DiskOp, FileName, list, run, unexpected};
 use bytes::Bytes;
@@ -20,20 +23,20 @@ use model::ShardId;
 use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, MediaError};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Bytes of one write.
+/// Maximum size of one write.
 const STEP_BYTES: usize = 1024 * 1024;
-/// Files that a shard's reserve consists of.
+/// Number of files in a shard's reserve.
 const RESERVE_PARTS: u32 = 16;
-/// They are a multiple of this: what file systems allocate.
+/// Reserve parts are a multiple of the file system's allocation unit.
 const PAGE_BYTES: u64 = 4096;
 
-/// See the module.
+/// The `Blobs` implementation on a [`Disk`].
 pub struct LocalBlobs<D: Disk> {
     disk: D,
     jobs: BTreeMap<u64, Job>,
     next_tag: u64,
     done: VecDeque<(BlobTag, BlobDone)>,
-    /// Shards whose puts may use their reserve, and the number of its parts that may still be there.
+    /// The shards whose puts may use the reserve, each with an upper bound on its remaining parts.
     in_use: BTreeMap<ShardId, u32>,
 }
 
@@ -43,18 +46,18 @@ struct Job {
 }
 
 enum Step {
-    /// Is the name free?
+    /// Checks that the name is unused.
     Look(Put),
     Create(Put),
-    /// A temporary file of that name was left behind.
+    /// Removes a leftover temporary file of the same name.
     ClearLeftover(Put),
     Write(Put),
     Sync(Put),
     Rename(Put),
     SyncDir(Put),
-    /// It found no space: a part of the reserve goes, then this is done again; or the put gives up, where that would prove nothing.
+    /// Deletes a reserve part, then repeats the failed step. A failed sync cannot be repeated, so the put then fails.
     MakeRoom(Put, Option<Again>),
-    /// It failed: the file goes, then the error is reported.
+    /// Removes the file of a failed put, then reports the error.
     GiveUp(MediaError, Kind),
     Get {
         name: BlobName,
@@ -66,14 +69,14 @@ enum Step {
         kind: BlobKind,
     },
     Delete(BlobName),
-    /// There is none of that name; perhaps one was begun in pieces.
+    /// The blob does not exist, so remove any unfinished multi-part file.
     DeleteBegun(BlobName),
     SyncDelete(BlobName),
-    /// A part of the reserve, if it is not there yet; its room; that it lasts.
+    /// Creates a reserve part. The next two steps allocate and sync it.
     MakePart(Part),
     AllocatePart(Part),
     SyncPart(Part),
-    /// It cannot be allocated here.
+    /// Removes a part that could not be allocated.
     DropPart(MediaError),
     SyncReserve(ShardId),
 }
@@ -82,12 +85,12 @@ struct Put {
     name: BlobName,
     parts: VecDeque<Bytes>,
     written: u64,
-    /// What is being written, and ends at `written`.
+    /// The buffers of the current write, which ends at `written`.
     step: Vec<Bytes>,
     kind: Kind,
 }
 
-/// A step that a put can do again.
+/// A step that a put can repeat.
 #[derive(Clone, Copy)]
 enum Again {
     Create,
@@ -109,7 +112,7 @@ impl Part {
     }
 }
 
-/// Which operation a put answers.
+/// The operation that a put implements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Whole,
@@ -145,14 +148,12 @@ impl Put {
 }
 
 impl<D: Disk> LocalBlobs<D> {
-    /// Blobs on that disk.
     pub fn new(disk: D) -> LocalBlobs<D> {
         LocalBlobs { disk, jobs: BTreeMap::new(), next_tag: 0, done: VecDeque::new(), in_use: BTreeMap::new() }
     }
 
-    /// Removes what unfinished puts of an earlier run left behind, and all that was scratch, and makes the names that are there durable: a run that was killed
-    /// between a rename and its sync left a name that is seen and could still vanish. Call it for every shard at a start, before
-    /// any blob is read.
+    /// Removes temporary and scratch files, and syncs the blob directories. A crash between rename and sync leaves a
+    /// name that is visible but not durable. Call this for every shard at startup, before reading any blob.
     pub fn clean_tmp(&mut self, shard: ShardId) -> Result<u64, MediaError> {
         let mut removed = 0;
         for kind in [BlobKind::Segment, BlobKind::Checkpoint, BlobKind::Scratch] {
@@ -171,8 +172,8 @@ impl<D: Disk> LocalBlobs<D> {
         Ok(removed)
     }
 
-    /// Takes one outcome from the disk and starts what follows from it. False when the disk has none: a driver that must not hog
-    /// its thread, or paces a large put, calls this instead of polling.
+    /// Handles one disk completion and starts the next step. Returns false if there was none. Drivers call this instead
+    /// of polling to share their thread or to pace a large put.
     pub fn step(&mut self) -> bool {
         match self.disk.poll_done() {
             Some((tag, outcome)) => {
@@ -183,12 +184,12 @@ impl<D: Disk> LocalBlobs<D> {
         }
     }
 
-    /// Operations under way.
+    /// Number of operations in flight.
     pub fn under_way(&self) -> usize {
         self.jobs.len()
     }
 
-    /// The disk, for a simulator to look at.
+    /// The underlying disk, for the simulator.
     pub fn disk(&mut self) -> &mut D {
         &mut self.disk
     }
@@ -253,7 +254,7 @@ impl<D: Disk> LocalBlobs<D> {
         }
     }
 
-    /// A step of a put failed. Without space it takes from the reserve, if it may and there is something left of it.
+    /// Handles a failed step of a put. On `NoSpace`, releases a reserve part if allowed.
     fn put_failed(&mut self, tag: BlobTag, put: Put, again: Option<Again>, error: DiskError) {
         let shard = put.name.shard;
         match self.in_use.get_mut(&shard) {
@@ -272,7 +273,7 @@ impl<D: Disk> LocalBlobs<D> {
     fn reserve_failed(&mut self, tag: BlobTag, part: Part, error: DiskError) {
         let error = error.on(part.file());
         match error {
-            // What there is of it is there to be used, also what was made just now.
+            // A partial reserve stays usable, including the parts just created.
             MediaError::NoSpace { .. } => {
                 self.in_use.entry(part.shard).and_modify(|parts| *parts = RESERVE_PARTS);
                 self.finish(tag, BlobDone::Reserved(Err(error)));
@@ -291,7 +292,7 @@ impl<D: Disk> LocalBlobs<D> {
                 let error = MediaError::Exists { name: put.name.to_string() };
                 self.finish(tag, put.kind.done(Err(error)));
             }
-            // Nothing was made yet.
+            // No file was created yet, so there is nothing to clean up.
             (Step::Look(put) | Step::ClearLeftover(put), Err(error)) => {
                 let error = error.on(put.name);
                 self.finish(tag, put.kind.done(Err(error)));
@@ -313,12 +314,12 @@ impl<D: Disk> LocalBlobs<D> {
             (Step::Create(put), Err(error)) => self.put_failed(tag, put, Some(Again::Create), error),
             (Step::Write(put), Err(error)) => self.put_failed(tag, put, Some(Again::Write), error),
             (Step::Rename(put), Err(error)) => self.put_failed(tag, put, Some(Again::Rename), error),
-            // A second sync would prove nothing of what the first one covered.
+            // A second sync would prove nothing about the data that the failed sync covered.
             (Step::Sync(put), Err(error)) => self.put_failed(tag, put, None, error),
             (Step::MakeRoom(put, Some(again)), Ok(_)) => self.put_again(tag, put, again),
-            // The next try finds room.
+            // The caller's retry will find the freed space.
             (Step::MakeRoom(put, None), Ok(_)) => self.give_up(tag, &put, DiskError::NoSpace.on(put.name)),
-            // That part was used before: the next, until there is none.
+            // That part is already used up, so try the next one.
             (Step::MakeRoom(put, again), Err(DiskError::Missing)) => {
                 self.put_failed(tag, put, again, DiskError::NoSpace);
             }
@@ -326,7 +327,7 @@ impl<D: Disk> LocalBlobs<D> {
                 let error = error.on(put.name);
                 self.give_up(tag, &put, error);
             }
-            // Whether its name would last is not known: it goes, and another try finds the name free.
+            // The name may not be durable. Remove it, so that a retry finds it unused.
             (Step::SyncDir(put), Err(error)) => {
                 let error = error.on(put.name);
                 self.start(tag, Step::GiveUp(error, put.kind), DiskOp::Remove { file: FileName::Blob(put.name) });
@@ -364,7 +365,7 @@ impl<D: Disk> LocalBlobs<D> {
                 self.finish(tag, BlobDone::Deleted(Ok(())));
             }
             (Step::Delete(name), Ok(_)) => {
-                // Or a loss of power would bring it back.
+                // Without a directory sync, a power loss could bring the file back.
                 let dir = FileName::Blob(name).dir();
                 self.start(tag, Step::SyncDelete(name), DiskOp::SyncDir { dir });
             }
@@ -372,7 +373,7 @@ impl<D: Disk> LocalBlobs<D> {
                 let file = FileName::BlobTmp(name);
                 self.start(tag, Step::DeleteBegun(name), DiskOp::Remove { file });
             }
-            // A name that ends in .tmp may come back after a loss of power: the next start removes it.
+            // A `.tmp` file may reappear after a power loss; the next start removes it.
             (Step::DeleteBegun(_), Ok(_) | Err(DiskError::Missing)) | (Step::SyncDelete(_), Ok(_)) => {
                 self.finish(tag, BlobDone::Deleted(Ok(())));
             }
@@ -408,8 +409,8 @@ impl<D: Disk> LocalBlobs<D> {
     }
 }
 
-/// The file that a blob is. One of the log is the log's own, by the same name: what has it open is closed for both when another takes its
-/// place.
+/// The file that holds a blob. A slot uses the WAL's own file name, so replacing the slot closes the cached file for
+/// both users.
 pub fn file_of(name: BlobName) -> Option<FileName> {
     match name.kind {
         BlobKind::Segment | BlobKind::Checkpoint | BlobKind::Scratch => Some(FileName::Blob(name)),
@@ -617,7 +618,7 @@ mod tests {
         let got = ask(&mut blobs, BlobOp::Get { name: segment(1), at: 0, len: whole().len() as u32 });
         assert_eq!(got, BlobDone::Got(Ok(whole())));
 
-        // What cannot be made whole can be used all the same, with what was made again.
+        // A reserve that cannot be fully restored is still usable, including its recreated parts.
         disk.room(Some(RESERVE_BYTES + 1_000_000));
         assert!(matches!(ask(&mut blobs, reserve.clone()), BlobDone::Reserved(Err(MediaError::NoSpace { .. }))));
         let again = parts(&disk);
@@ -626,7 +627,7 @@ mod tests {
         assert!(parts(&disk) < again);
         ask(&mut blobs, BlobOp::Delete { name: segment(3) });
 
-        // What is left can be used by the next start as well.
+        // The remaining parts are also usable after a restart.
         let mut blobs = LocalBlobs::new(disk.clone());
         assert!(matches!(ask(&mut blobs, reserve.clone()), BlobDone::Reserved(Err(MediaError::NoSpace { .. }))));
         ask(&mut blobs, use_it);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The local medium: the storage roles on a disk of completions (`disk.rs`).
+//! The local medium: `Wal` and `Blobs` on a completion-based disk (`disk.rs`).
 
 pub mod blobs;
 pub mod wal;

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Glancing at the records of a batch: their offsets, times, and whether they have keys, without their contents in memory.
+//! Streams over a batch's offsets, timestamps and key presence without holding record contents in memory.
 //!
-//! Owns: the walk over records while they are inflated. Must not know: who asks.
+//! Owns: parsing records during decompression.
+//! Must not know: the caller's purpose.
 //!
-//! A few hundred kilobytes may inflate to 64 MiB. So records are inflated into a window of `WINDOW_BYTES` and passed over there; what a
-//! decoder keeps beside that is its own (zstd: up to the window that its encoder chose; lz4: a block, 4 MiB at most). Only snappy sent as one chunk
-//! is inflated whole, to 24 times its size at most.
-//! What is well formed here is what [`Records`](super::Records) takes.
+//! A few hundred kilobytes can decompress to 64 MiB, so records pass through a window of `WINDOW_BYTES`. Decoders add
+//! their own buffers: the encoder's window for zstd, and one block of at most 4 MiB for lz4. Only single-chunk snappy
+//! is decompressed whole, to at most 24 times its size.
+//!
+//! The scan accepts exactly the records that [`Records`](super::Records) accepts.
 
 use super::{HEADER_BYTES, Header};
 use crate::compression::{self, Compression, InflateError};
@@ -16,10 +18,10 @@ use std::io::Read;
 use std::ops::ControlFlow;
 
 const WINDOW_BYTES: usize = 16 * 1024;
-/// The longest of what is read in one go: a 64-bit varint.
+/// The longest field read at once: a 64-bit varint.
 const PIECE_BYTES_MAX: usize = 10;
 
-/// What is seen of a record.
+/// The fields that a scan extracts from a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Glimpse {
     pub offset_delta: i32,
@@ -27,11 +29,11 @@ pub struct Glimpse {
     pub has_key: bool,
 }
 
-/// Glances at each record of one whole batch, until `take` breaks. Gives the number of bytes that were looked through.
+/// Passes each record's summary to `take` until it breaks. Returns the number of uncompressed bytes scanned.
 ///
 /// # Errors
-/// [`InflateError::TooLarge`]: compressed records inflate beyond `inflated_max`, or beyond what any batch may. The other: they are not well
-/// formed; what `take` was given before is then not to be relied on.
+/// [`InflateError::TooLarge`] if the records decompress beyond `inflated_max` or the global limit. `Malformed` if they
+/// are invalid; the caller must then discard earlier summaries.
 pub fn scan(
     batch: &[u8],
     header: &Header,
@@ -54,7 +56,7 @@ pub fn scan(
         }
     }
     window.fill()?;
-    // Bytes left over after the last record.
+    // Trailing bytes after the last record are an error.
     if window.from == window.to { Ok(window.came) } else { Err(InflateError::Malformed) }
 }
 
@@ -62,15 +64,15 @@ pub fn scan(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keys {
     All,
-    /// The first that has none.
+    /// The first record without a key.
     Missing {
         offset_delta: i32,
     },
-    /// The records are not well formed, or inflate beyond what any batch may.
+    /// The records are malformed or exceed the global decompression limit.
     Malformed,
 }
 
-/// Looks for keys, within `inflated_left` bytes, of which it takes what it looks through. `None`: they do not suffice.
+/// Checks that every record has a key, charging scanned bytes to `inflated_left`. `None` if that budget runs out.
 pub fn look_for_keys(batch: &[u8], header: &Header, inflated_left: &mut usize) -> Option<Keys> {
     let left = std::mem::take(inflated_left);
     if left == 0 && header.compression() != Some(Compression::None) {
@@ -94,7 +96,7 @@ pub fn look_for_keys(batch: &[u8], header: &Header, inflated_left: &mut usize) -
     }
 }
 
-/// The records as they are inflated, a piece at a time.
+/// A sliding window over the decompressed records.
 struct Window<'a> {
     source: Box<dyn Read + 'a>,
     bytes: Vec<u8>,
@@ -107,7 +109,7 @@ struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// Makes `PIECE_BYTES_MAX` bytes stand in the window, or all that are left.
+    /// Buffers at least `PIECE_BYTES_MAX` bytes, or all that remain.
     fn fill(&mut self) -> Result<(), InflateError> {
         if self.to - self.from >= PIECE_BYTES_MAX || self.is_last {
             return Ok(());
@@ -129,7 +131,7 @@ impl Window<'_> {
         Ok(())
     }
 
-    /// Reads something short of a record of which `left` bytes are left.
+    /// Reads one short field from a record with `left` bytes remaining.
     fn read<T>(&mut self, left: &mut usize, read: impl Fn(&mut &[u8]) -> Option<T>) -> Result<T, InflateError> {
         self.fill()?;
         let here = &self.bytes[self.from..self.to];
@@ -142,7 +144,7 @@ impl Window<'_> {
         Ok(value)
     }
 
-    /// Passes over a length and as many bytes. False: it is null.
+    /// Skips a length-prefixed field. Returns false if it is null.
     fn nullable(&mut self, left: &mut usize) -> Result<bool, InflateError> {
         let length = self.read(left, varint::read_i32)?;
         if length == -1 {
@@ -206,7 +208,7 @@ mod tests {
             .prop_map(|(timestamp_ms, key, value, headers)| NewRecord { timestamp_ms, key, value, headers })
     }
 
-    /// What the walk over records in memory sees; `None`: they are not well formed.
+    /// The summaries according to the in-memory parser. `None` if the records are malformed.
     fn walked(batch: &Bytes, header: &Header) -> Option<Vec<Glimpse>> {
         let inflated = inflate(batch, header).ok()?;
         let glimpse = |record: super::super::Record<'_>| Glimpse {
@@ -234,7 +236,7 @@ mod tests {
             spoiled in proptest::option::of((any::<usize>(), any::<u8>())),
             lie in -1..2i32,
         ) {
-            // Spoiled before it is compressed, so that it is the records that are not well formed.
+            // Corrupt the bytes before compression, so that the records are malformed rather than the stream.
             let mut plain = build(&records, Numbering::NONE).bytes().to_vec();
             if let Some((at, byte)) = spoiled {
                 let at = HEADER_BYTES + at % (plain.len() - HEADER_BYTES);
@@ -249,7 +251,7 @@ mod tests {
 
     #[test]
     fn a_bomb_is_looked_at_as_far_as_was_said() {
-        // Less alike than zeros, which zstd makes so small that the ratio is refused.
+        // Avoid all zeros, which zstd compresses beyond the ratio limit.
         let value: Vec<u8> =
             (0..4u32 << 10).flat_map(|number| [(number.wrapping_mul(0x9e37_79b9) >> 24) as u8; 1 << 10]).collect();
         let bomb = NewRecord { value: Some(value.into()), ..NewRecord::default() };
@@ -259,7 +261,7 @@ mod tests {
             for number in 1..5 {
                 let batch = compressed(&plain, Compression::from_number(number).unwrap()).unwrap();
                 let look = |left: &mut usize| look_for_keys(batch.bytes(), batch.header(), left);
-                // Gone through by the time the missing key would be known: a value is passed over as it is inflated.
+                // Skipping a value still decompresses it, so the budget runs out before the result is known.
                 assert_eq!(look(&mut (1 << 20)), None, "{number}");
                 let mut left = usize::MAX;
                 assert_eq!(look(&mut left), Some(keys), "{number}");

@@ -18,7 +18,7 @@ fn numbered(base_sequence: i32) -> Numbering {
     Numbering { producer_id: ProducerId(7), producer_epoch: ProducerEpoch(0), base_sequence }
 }
 
-/// Changes one byte range of a good batch and, unless the checksum itself is the point, mends the checksum.
+/// Overwrites part of a valid batch, and recomputes the checksum if `mend` is set.
 fn changed(at: usize, bytes: &[u8], mend: bool) -> Bytes {
     let mut batch = build(&records(&["a", "b", "c"]), numbered(0)).bytes().to_vec();
     batch[at..at + bytes.len()].copy_from_slice(bytes);

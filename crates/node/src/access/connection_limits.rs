@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! How many clients are in each vhost, and how many come as each user: for the limits that operators set on both.
+//! Counts connections by vhost and by user, to enforce the limits that operators set on both.
 //!
-//! Owns: the counts. Must not know: sockets, protocols. A limit that is lowered sends nobody away; it is looked at when somebody comes.
+//! Owns: the counts.
+//! Must not know: sockets, protocols.
+//!
+//! Limits apply when a client connects, so lowering a limit closes no connection.
 
 use kernel::auth::facts::Settings;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The limit among these settings. `None`: any number.
+/// Reads the connection limit from `settings`. `None` means unlimited.
 pub fn limit(settings: &Settings) -> Option<u64> {
     ops::admin::limits::Limits::of(settings).connections_max
 }
@@ -19,18 +22,18 @@ enum Of {
     User(Arc<str>),
 }
 
-/// Which limit is reached.
+/// The limit that rejected a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Full {
     Vhost { limit: u64 },
     User { limit: u64 },
 }
 
-/// See the module.
+/// Open connections by vhost and by user.
 #[derive(Debug, Default)]
 pub struct ConnectionLimits(Mutex<HashMap<Of, u64>>);
 
-/// A place in both connection_limits, given back when it is dropped.
+/// Counts one connection against its vhost and its user until dropped.
 #[derive(Debug)]
 pub struct Place {
     connection_limits: Arc<ConnectionLimits>,
@@ -38,10 +41,10 @@ pub struct Place {
 }
 
 impl ConnectionLimits {
-    /// Takes a place, if there is one within these limits.
+    /// Admits a connection. `vhost` and `user` each give a name and its limit.
     ///
     /// # Errors
-    /// Which of them is reached.
+    /// The vhost or the user is at its limit.
     pub fn enter(
         self: &Arc<ConnectionLimits>,
         vhost: (&str, Option<u64>),

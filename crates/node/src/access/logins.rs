@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Is this the password of that user? Asked by every protocol that is sent one.
+//! Verifies passwords for every protocol that receives them.
 //!
-//! Owns: where passwords are checked, what is remembered of that, the upgrade of old credentials. Must not know: what a credential looks like
-//! (`passwords.rs`), what the user may do then.
+//! Owns: the verification threads, the cache of successful logins, the upgrade of weak credentials.
+//! Must not know: credential formats (`passwords.rs`), permissions.
 //!
-//! A check is slow on purpose, so it is done on threads of its own, `AT_ONCE_MAX` at a time: others wait, within their protocol's time for it. What was right
-//! before is known again at once, by a keyed hash of user, credentials and password; the key is this process's and never leaves it. So a thousand clients that
-//! come back together cost one check. Bound: `REMEMBERED_MAX` users; beyond, all are forgotten.
+//! Verification is slow by design, so it runs on blocking threads, `AT_ONCE_MAX` at a time. Further logins wait, within
+//! their protocol's timeout. A successful login is cached as a keyed hash of user, credentials and password; the key
+//! never leaves this process. Clients that reconnect therefore skip the slow hash. The cache holds `REMEMBERED_MAX`
+//! users and is cleared when full.
 
 use crate::access::passwords;
 use crate::net::outbox::Delivery;
@@ -27,15 +28,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Passwords that are checked at the same time; each takes 19 MiB meanwhile.
+/// Concurrent password verifications. Each uses 19 MiB.
 const AT_ONCE_MAX: usize = 2;
 const REMEMBERED_MAX: usize = 10_000;
-/// The user that is there from the start, and its password.
+/// Name and password of the initial user.
 pub const GUEST: &str = "guest";
-/// How long a change of users may take.
+/// Timeout for a change to users or permissions.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// The cache of successful logins and the permits for slow verifications.
 pub struct Logins {
     key: [u8; 32],
     right: Mutex<HashMap<Arc<str>, [u8; 32]>>,
@@ -49,7 +50,7 @@ impl Default for Logins {
 }
 
 impl Logins {
-    /// Was this right before, and is it still?
+    /// Whether the cache holds a successful login with this password and the account's current credentials.
     pub fn is_known(&self, name: &str, account: &Account, password: &[u8]) -> bool {
         let seal = self.seal(name, account, password);
         self.right.lock().get(name).is_some_and(|right| passwords::is_same(right, &seal))
@@ -79,7 +80,7 @@ impl Logins {
     }
 }
 
-/// Is this user's password right? A user that does not exist takes as long as a wrong password.
+/// Verifies a user's password. An unknown user takes as long as a wrong password, so timing reveals no names.
 pub async fn check(node: &Arc<Node>, name: &str, password: &[u8]) -> bool {
     let account = node.catalog.load().access.user(name).cloned();
     let logins = &node.logins;
@@ -114,13 +115,13 @@ pub async fn check(node: &Arc<Node>, name: &str, password: &[u8]) -> bool {
     true
 }
 
-/// Keeps a password in better forms than it was. If that fails, the next login tries again.
+/// Stores stronger credentials in the background. After a failure, a later uncached login retries.
 fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
     let for_task = node.clone();
     node.runtime.spawn(async move {
         let [seen, change] = [seen, account].map(|account| (FactKey::User(name.clone()), Some(Fact::User(account))));
         let outcome = change_access(&for_task, &[seen], &[change]).await;
-        // Another login of the same moment may have done it.
+        // A concurrent login may have upgraded the credentials first.
         let is_old = |account: &Arc<Account>| passwords::is_old(&account.credentials);
         if let Err(why) = outcome
             && for_task.catalog.load().access.user(&name).is_some_and(is_old)
@@ -130,8 +131,8 @@ fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
     });
 }
 
-/// What a new directory begins with, as RabbitMQ does: one namespace, and the user `guest` with the password `guest`, who may do everything. Heads let it in from
-/// this machine only.
+/// Seeds a new data directory as RabbitMQ does: one namespace, and the administrator `guest` with password `guest`.
+/// Heads accept `guest` from the local machine only.
 pub async fn set_up(node: &Arc<Node>) {
     if !node.catalog.load().access.is_empty() {
         return;
@@ -164,10 +165,11 @@ pub async fn set_up(node: &Arc<Node>) {
     }
 }
 
-/// Changes who there is and what they may do, on the node's own behalf, if what was `seen` is still so. All of it is durable and seen by heads afterwards.
+/// Changes users and permissions as the system, provided that the facts in `seen` still hold. On success the changes
+/// are durable and visible to heads.
 ///
 /// # Errors
-/// Why nothing was changed.
+/// The registry or the log rejected the changes, or no reply came in time.
 pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, AdminError> {
     let mut asker = Asker::join_as_system(node, PATIENCE);
     let ask = Command::Coordinator { which: ACCESS, input: registry::ask(seen, changes) };

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Passwords as they are kept: never themselves.
+//! Password hashing. The broker never stores a password itself.
 //!
-//! Owns: the forms of a credential, how each is made and checked. Must not know: whose it is, when it is asked for (`logins.rs`).
+//! Owns: the credential formats, and how to create and verify each.
+//! Must not know: users, or when to verify (`logins.rs`).
 //!
-//! A new password becomes one credential of each form that a protocol may need to check it by:
+//! A new password yields one credential in each format that a protocol may need:
 //! ```text
-//! $argon2id$v=19$m=…,t=…,p=…$salt$hash                     the whole password is sent: AMQP's PLAIN, HTTP
-//! SCRAM-SHA-256$rounds:salt$StoredKey:ServerKey            the password is never sent (RFC 5802), also with 512
-//! rabbitmq-sha256$base64(salt 4 B, SHA-256(salt, password))  as RabbitMQ exports it, also with 512; taken in, never made
+//! $argon2id$v=19$m=…,t=…,p=…$salt$hash                       the client sends the password: AMQP PLAIN, HTTP
+//! SCRAM-SHA-256$rounds:salt$StoredKey:ServerKey              the client sends a proof (RFC 5802); also SHA-512
+//! rabbitmq-sha256$base64(salt 4 B, SHA-256(salt, password))  only for RabbitMQ imports and `guest`; also SHA-512
 //! ```
-//! Checking the first costs tens of milliseconds and 19 MiB on purpose: it is done on a thread for that.
+//! Argon2 takes tens of milliseconds and 19 MiB by design, so callers run it on a blocking thread.
 
 use crate::process::random;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
@@ -19,28 +20,28 @@ use model::base64;
 use sha2::{Digest, Sha256, Sha512};
 use std::sync::Arc;
 
-/// As RFC 7677 asks for at least.
+/// The minimum that RFC 7677 recommends.
 pub const SCRAM_ROUNDS: u32 = 4096;
 pub const SALT_BYTES: usize = 16;
-/// Before the hash that RabbitMQ exports.
+/// Length of the salt that precedes a hash exported by RabbitMQ.
 const RABBITMQ_SALT_BYTES: usize = 4;
 const RABBITMQ_SHA256: &str = "rabbitmq-sha256$";
 const RABBITMQ_SHA512: &str = "rabbitmq-sha512$";
 const ARGON2: &str = "$argon2";
 
-/// A new password's credentials.
+/// Derives all credentials for a new password.
 pub fn credentials(password: &[u8]) -> Vec<Arc<str>> {
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, Params::default());
     let salt: [u8; SALT_BYTES] = random::bytes();
     let hash = argon2.hash_password_with_salt(password, &salt).map(|hash| hash.to_string());
-    // It fails for passwords of 4 GiB.
+    // Hashing fails only for passwords of 4 GiB or more.
     let mut credentials: Vec<Arc<str>> = hash.into_iter().map(Arc::from).collect();
     credentials.push(scram_sha256(password).into());
     credentials.push(scram_sha512(password).into());
     credentials
 }
 
-/// A hash exported by RabbitMQ as a credential. `None`: it is none, or of an algorithm that is not trusted any more (MD5).
+/// Converts a hash exported by RabbitMQ. Returns `None` for a malformed hash or an untrusted algorithm (MD5).
 pub fn from_rabbitmq(algorithm: &str, hash: &str) -> Option<Arc<str>> {
     let (form, hash_bytes) = match algorithm {
         "rabbit_password_hashing_sha256" => (RABBITMQ_SHA256, 32),
@@ -57,19 +58,19 @@ pub fn to_rabbitmq(credential: &str) -> Option<(&'static str, &str)> {
     sha256.or_else(|| credential.strip_prefix(RABBITMQ_SHA512).map(|hash| ("rabbit_password_hashing_sha512", hash)))
 }
 
-/// The credential of a well-known password that is there before anybody has set one, made without effort.
+/// Hashes the well-known default password cheaply. A slow hash would protect nothing.
 pub fn quick(password: &[u8]) -> Arc<str> {
     let salt: [u8; RABBITMQ_SALT_BYTES] = random::bytes();
     let hash = [&salt[..], &Sha256::new().chain_update(salt).chain_update(password).finalize()].concat();
     format!("{RABBITMQ_SHA256}{}", base64::write(&hash)).into()
 }
 
-/// Should a password that was just checked be kept in better forms than these?
+/// Whether the credentials lack an Argon2 hash and need an upgrade at the next login.
 pub fn is_old(credentials: &[Arc<str>]) -> bool {
     !credentials.iter().any(|credential| credential.starts_with(ARGON2))
 }
 
-/// Is this the password? Takes its time.
+/// Verifies `password` against the credentials. Slow by design.
 pub fn check(credentials: &[Arc<str>], password: &[u8]) -> bool {
     credentials.iter().any(|credential| {
         if credential.starts_with(ARGON2) {
@@ -91,7 +92,7 @@ fn is_salted<D: Digest>(hash: &str, password: &[u8]) -> bool {
     is_same(hash, &ours)
 }
 
-/// Compares in a time that does not tell where they differ.
+/// Compares in constant time.
 pub fn is_same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |differ, (one, other)| differ | (one ^ other)) == 0
 }
@@ -102,7 +103,7 @@ macro_rules! scram {
             let salt: [u8; SALT_BYTES] = random::bytes();
             let salted: [u8; $bytes] = pbkdf2::pbkdf2_hmac_array::<$digest, $bytes>(password, &salt, SCRAM_ROUNDS);
             let keyed = |text: &[u8]| {
-                // A key of any length will do.
+                // HMAC accepts keys of any length.
                 let mac = <Hmac<$digest> as KeyInit>::new_from_slice(&salted).map(|mac| mac.chain_update(text));
                 mac.map(|mac| mac.finalize().into_bytes().to_vec()).unwrap_or_default()
             };
@@ -133,7 +134,7 @@ mod tests {
 
     #[test]
     fn hashes_of_rabbitmq_are_taken_in() {
-        // "test12" with the salt 908d c60a, the example of RabbitMQ's documentation.
+        // The example from RabbitMQ's documentation: "test12" with salt 908d c60a.
         let documented = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR";
         let credential = from_rabbitmq("rabbit_password_hashing_sha256", documented).unwrap();
         let credentials = [credential];

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What every command that talks to a broker is told: where it is, how long to wait, whether to print JSON.
+//! Flags shared by the commands that use the Kafka protocol: address, timeout, JSON output.
 
 use super::outcome::CommandError;
 use crate::client::Client;
@@ -11,10 +11,10 @@ const DEFAULT_PORT: u16 = 9092;
 
 #[derive(Args, Debug)]
 pub struct Broker {
-    /// Broker to talk to
+    /// Kafka address of the broker
     #[arg(long, value_name = "HOST:PORT", env = "POLYLOG_SERVER", default_value = "127.0.0.1:9092")]
     server: String,
-    /// How long one request may take
+    /// Timeout for each request
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = read_timeout)]
     timeout: Duration,
     /// Print JSON

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog consume`: records of a topic on standard output, up to where it ended when the command began, or on and on.
+//! `polylog consume` prints a topic's records, either up to the end offsets at launch or indefinitely.
 //!
-//! Owns: where each partition begins and ends, how many, how shown; as a member of a group, when it commits: only what was shown and
-//! flushed.
-//! JSON: one object a record, see `record_text.rs`.
+//! Owns: each partition's start and end, the record limit, the output format, commits.
+//! Invariant: a group member commits only records that were printed and flushed.
+//!
+//! JSON: one object per record, as `record_text.rs` defines it.
 
 use super::broker::Broker;
 use super::now_ms;
@@ -23,9 +24,9 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-/// One fetch waits so long for news.
+/// Longest time that a fetch waits for new records.
 const WAIT_MS: u64 = 500;
-/// A member of a group commits so often, and at its end.
+/// Commit interval of a group member. The member also commits on exit.
 const COMMIT_MS: u64 = 5_000;
 
 #[derive(Args, Debug)]
@@ -33,34 +34,34 @@ pub struct Consume {
     topic: String,
     #[arg(long, short = 'o', value_name = "PLACE", allow_hyphen_values = true, help = format!("Where to begin: {PLACES} [default: earliest]"))]
     from: Option<String>,
-    /// Where to end, this record not included: a place as for --from, or where the topic ends now if that comes first
+    /// Stop before this position (same forms as --from), or at the current end of the topic if that comes first
     #[arg(long, short = 'u', value_name = "PLACE", allow_hyphen_values = true, conflicts_with = "follow")]
     until: Option<String>,
-    /// End after so many records
+    /// Stop after this many records
     #[arg(long, short = 'c', value_name = "NUMBER")]
     count: Option<u64>,
-    /// Do not end: wait for more
+    /// Keep waiting for new records
     #[arg(long, short = 'F')]
     follow: bool,
-    /// Read this partition; may be given several times [default: all]
+    /// Read this partition; repeatable [default: all]
     #[arg(long, short, value_name = "NUMBER")]
     partition: Vec<i32>,
-    /// Read as a member of this consumer group: from what it has committed (--from is where nothing is), and commit what was shown
+    /// Join this consumer group, resume from its offsets (or --from if it has none), and commit printed records
     #[arg(long, short, value_name = "NAME", conflicts_with = "partition")]
     group: Option<String>,
     #[arg(long, short, value_name = "FORMAT", conflicts_with = "json", help = format!("How a record is shown: {PLACEHOLDERS} [default: %v\\n]"))]
     format: Option<String>,
-    /// Show key, this and value
+    /// Print the key and this separator before each value
     #[arg(long, short = 'K', value_name = "TEXT", conflicts_with_all = ["format", "json"])]
     key_separator: Option<String>,
-    /// What stands for a null key or value
+    /// Text to print for a null key or value
     #[arg(long, value_name = "TEXT", default_value = "")]
     null: String,
     #[command(flatten)]
     broker: Broker,
 }
 
-/// Writes records.
+/// Formats, prints and counts records.
 struct Shown<'a> {
     topic: &'a str,
     format: Option<Format>,
@@ -109,7 +110,7 @@ impl Consume {
         let bounds = client.bounds(&topic)?;
         let mut ends =
             if self.follow { BTreeMap::new() } else { resolve(&mut client, &topic, &chosen, until, &bounds)? };
-        // Nothing is waited for: that is what --follow is for.
+        // Only --follow waits for records that do not exist yet.
         for (partition, end) in &mut ends {
             *end = (*end).min(bounds.get(partition).map_or(0, |bounds| bounds.1));
         }
@@ -153,7 +154,7 @@ impl Consume {
     }
 }
 
-/// Reads and shows until every partition has reached its end.
+/// Fetches and prints until every partition has reached its end.
 fn read_on(
     client: &mut Client,
     fetcher: &mut Fetcher,
@@ -174,7 +175,7 @@ fn read_on(
     Ok(())
 }
 
-/// Whether there is anything left to read. A partition that was added since the command began has no end: it is read by who follows.
+/// Drops finished partitions and returns whether any remain. Only --follow reads partitions added after launch.
 fn drop_ended(fetcher: &mut Fetcher, ends: &BTreeMap<i32, i64>, follow: bool) -> bool {
     for (partition, position) in fetcher.positions() {
         if ends.get(&partition).map_or(!follow, |end| position >= *end) {
@@ -184,7 +185,7 @@ fn drop_ended(fetcher: &mut Fetcher, ends: &BTreeMap<i32, i64>, follow: bool) ->
     !fetcher.positions().is_empty()
 }
 
-/// One fetch, shown.
+/// Fetches once and prints the records.
 fn read_once(
     client: &mut Client,
     fetcher: &mut Fetcher,
@@ -208,11 +209,11 @@ fn read_once(
     Ok(())
 }
 
-/// Reads as a member of a group, from where the group stands.
+/// Consumes as a group member, starting at the committed offsets.
 struct InGroup<'a> {
     group: &'a str,
     topic: &'a Topic,
-    /// Where partitions begin of which nothing is committed.
+    /// Start position for partitions without a committed offset.
     from: Place,
     bounds: &'a BTreeMap<i32, (i64, i64)>,
     ends: &'a BTreeMap<i32, i64>,
@@ -227,7 +228,7 @@ impl InGroup<'_> {
         outcome.and(left)
     }
 
-    /// One round for each generation of the group.
+    /// Joins and consumes, once per group generation.
     fn take_part(&self, client: &mut Client, member: &mut Member, shown: &mut Shown<'_>) -> Result<(), CommandError> {
         loop {
             let partitions = match member.join(client) {
@@ -250,7 +251,7 @@ impl InGroup<'_> {
         }
     }
 
-    /// True: done for good. False: the group has changed, join again.
+    /// Returns `true` when finished, or `false` if the member must rejoin.
     fn read_generation(
         &self,
         client: &mut Client,
@@ -299,7 +300,7 @@ impl InGroup<'_> {
 
     fn beat(&self, client: &mut Client, member: &mut Member) -> Result<Standing, CommandError> {
         match member.beat(client) {
-            // The broker may be starting again, and the group with it.
+            // The broker may be restarting, and group membership survives a restart.
             Err(error) if error.is_lost_connection() => {
                 client.reconnect()?;
                 Ok(Standing::Member)
@@ -338,9 +339,9 @@ impl InGroup<'_> {
     }
 }
 
-/// Offsets to go on from, by partition.
+/// The next offset to read in each partition.
 struct Reading {
-    /// A partition of which nothing is committed is not in it: its place is committed, too, be it where it began.
+    /// Omits partitions without a committed offset, so their position gets committed even if it has not moved.
     committed: BTreeMap<i32, i64>,
     read: BTreeMap<i32, i64>,
 }
@@ -352,7 +353,7 @@ impl Reading {
     }
 }
 
-/// To where there is something.
+/// Clamps each offset to its partition's range.
 fn clamp(offsets: &mut BTreeMap<i32, i64>, bounds: &BTreeMap<i32, (i64, i64)>) {
     for (partition, offset) in offsets {
         let (first, end) = bounds.get(partition).copied().unwrap_or_default();
@@ -360,7 +361,7 @@ fn clamp(offsets: &mut BTreeMap<i32, i64>, bounds: &BTreeMap<i32, (i64, i64)>) {
     }
 }
 
-/// The offset that a place is in each partition.
+/// Resolves a position to an offset in each chosen partition.
 fn resolve(
     client: &mut Client,
     topic: &Topic,
@@ -383,7 +384,7 @@ fn resolve(
         Place::Time(time_ms) => {
             let asked: Vec<(i32, i64)> = chosen.iter().map(|index| (*index, time_ms.max(0))).collect();
             let found = client.offsets(topic, &asked)?;
-            // No record is so young: the end.
+            // A partition without such a recent record resolves to its end.
             let mut ends = each(&|_, end| end);
             for (index, offset) in found.into_iter().filter(|(_, offset)| *offset >= 0) {
                 ends.insert(index, offset);
@@ -393,7 +394,7 @@ fn resolve(
     })
 }
 
-/// The partitions that were asked for, or all.
+/// Validates the chosen partitions. An empty choice selects all partitions.
 fn chosen_partitions(topic: &Topic, chosen: &[i32]) -> Result<Vec<i32>, ClientError> {
     let known = topic.indexes();
     if chosen.is_empty() {

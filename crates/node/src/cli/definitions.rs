@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog definitions`: users, vhosts, policies, exchanges, queues and bindings as one document, which RabbitMQ's is, too.
+//! `polylog definitions` exports and imports users, vhosts, policies, exchanges, queues and bindings in RabbitMQ's
+//! definitions format.
 
 use super::api::{Api, in_vhost, parse};
 use super::outcome::CommandError;
@@ -12,15 +13,15 @@ use std::path::{Path, PathBuf};
 
 #[derive(Subcommand, Debug)]
 pub enum DefinitionsCommand {
-    /// Prints everything that is set up, without messages
+    /// Print all definitions as JSON; messages are not included
     Export(Export),
-    /// Sets up what a document says; what is there already stays
+    /// Create the objects in a definitions file; other objects are kept
     Import(Import),
 }
 
 #[derive(Args, Debug)]
 pub struct Export {
-    /// Only of this vhost, without users
+    /// Export only this vhost, without users
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
     #[command(flatten)]
@@ -29,9 +30,9 @@ pub struct Export {
 
 #[derive(Args, Debug)]
 pub struct Import {
-    /// The document; - is standard input
+    /// Definitions file, or - for standard input
     file: PathBuf,
-    /// Into this vhost, without users
+    /// Import into this vhost, without users
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
     #[command(flatten)]

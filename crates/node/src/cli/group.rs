@@ -16,19 +16,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Subcommand, Debug)]
 pub enum GroupCommand {
-    /// Lists the groups
+    /// List consumer groups
     List(List),
-    /// Shows members, what they are assigned, and how far behind the group is
+    /// Show members, assignments and lag
     Describe(Describe),
-    /// Sets what a group without members has committed; shows it only, unless --execute is given
+    /// Reset the offsets of a group without members; a dry run unless --execute is given
     Reset(Box<Reset>),
-    /// Deletes groups without members, with what they have committed
+    /// Delete groups without members, including their offsets
     Delete(Delete),
 }
 
 #[derive(Args, Debug)]
 pub struct List {
-    /// Only groups in one of these states, such as stable,empty
+    /// List only groups in these states, such as stable,empty
     #[arg(long, value_name = "STATES", value_delimiter = ',')]
     state: Vec<String>,
     #[command(flatten)]
@@ -47,12 +47,12 @@ pub struct Describe {
 pub struct Reset {
     #[arg(value_name = "NAME")]
     name: String,
-    /// A topic, or some of its partitions; may be given several times [default: all that the group has committed]
+    /// Topic or partitions to reset; repeatable [default: all with committed offsets]
     #[arg(long = "topic", short, value_name = "TOPIC[:0,1]")]
     topics: Vec<String>,
     #[command(flatten)]
     target: Target,
-    /// Do it
+    /// Apply the new offsets
     #[arg(long)]
     execute: bool,
     #[command(flatten)]
@@ -62,21 +62,21 @@ pub struct Reset {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct Target {
-    /// To the first record there is
+    /// Reset to the oldest record
     #[arg(long)]
     to_earliest: bool,
-    /// To the end: what is there already is not read
+    /// Reset to the end, skipping all existing records
     #[arg(long)]
     to_latest: bool,
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
-    /// To the first record at or after a time, such as 2026-11-25T08:00:00Z
+    /// Reset to the first record at or after this time, such as 2026-11-25T08:00:00Z
     #[arg(long, value_name = "TIME")]
     to_time: Option<String>,
-    /// To the first record not older than this, such as 2h
+    /// Go back this far from now, such as 2h
     #[arg(long, value_name = "DURATION")]
     by_duration: Option<String>,
-    /// So many records forth, or back if negative
+    /// Move forward by this many records, or back if negative
     #[arg(long, value_name = "RECORDS", allow_hyphen_values = true)]
     shift_by: Option<i64>,
 }
@@ -85,7 +85,7 @@ struct Target {
 pub struct Delete {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

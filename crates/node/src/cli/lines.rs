@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Lines of a file or of standard input, read on a thread of their own, so that what was read can be sent while nothing comes.
+//! Reads lines from a file or standard input on a separate thread, so the producer can send while the input blocks.
 //!
-//! Owns: where lines end. Bounds: a line has at most `LINE_BYTES_MAX`, beyond it the reading ends and says so; a few pieces are read
-//! ahead, then the reader waits.
+//! Owns: line splitting.
+//! Bounds: a line longer than `LINE_BYTES_MAX` ends the input with an error. The thread reads a few chunks ahead, then
+//! waits.
 
 use bytes::{Bytes, BytesMut};
 use model::limits::BATCH_BYTES_MAX;
@@ -12,16 +13,16 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 /// No record can be larger.
 const LINE_BYTES_MAX: usize = BATCH_BYTES_MAX;
 const PIECE_BYTES: usize = 256 * 1024;
-/// Read ahead.
+/// Chunks of read-ahead.
 const PIECES_MAX: usize = 4;
 
-/// Whole lines, or why there are no more.
+/// A chunk of complete lines, or the error that ended the input.
 pub type Piece = Result<Bytes, String>;
 
-/// Starts reading. The channel ends with the input.
+/// Starts the reader thread. The channel closes at the end of the input.
 ///
 /// # Errors
-/// There is no thread to be had.
+/// The thread cannot be spawned.
 pub fn read(input: Box<dyn Read + Send>) -> std::io::Result<Receiver<Piece>> {
     let (sender, receiver) = sync_channel(PIECES_MAX);
     std::thread::Builder::new().name("input".to_owned()).spawn(move || pieces(input, &sender))?;
@@ -38,7 +39,7 @@ fn pieces(mut input: Box<dyn Read + Send>, sender: &SyncSender<Piece>) {
         let piece = match read {
             Err(why) if why.kind() == std::io::ErrorKind::Interrupted => continue,
             Err(why) => Err(format!("cannot read the input: {why}")),
-            // The last line may have no end.
+            // The last line may lack a newline.
             Ok(0) if buffer.is_empty() => return,
             Ok(0) => Ok(buffer.split().freeze()),
             Ok(_) => match buffer[start..].iter().rposition(|byte| *byte == b'\n') {
@@ -48,14 +49,14 @@ fn pieces(mut input: Box<dyn Read + Send>, sender: &SyncSender<Piece>) {
             },
         };
         let last = piece.is_err();
-        // Whoever listened may have had enough.
+        // The receiver may have stopped early.
         if sender.send(piece).is_err() || last {
             return;
         }
     }
 }
 
-/// The lines of a piece, without their ends.
+/// Splits a chunk into lines and strips the newlines.
 pub fn lines(piece: &Bytes) -> impl Iterator<Item = Bytes> {
     let mut rest = piece.clone();
     std::iter::from_fn(move || {

@@ -38,12 +38,12 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Settings or usage are wrong.
+/// Invalid settings or arguments.
 const EXIT_USAGE: u8 = 2;
-/// The node could not start, or did not come to its end as it should.
+/// The node failed to start or to shut down cleanly.
 const EXIT_FAILED: u8 = 1;
 
-/// Reads the command line and does what it says.
+/// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
     let matches = match command().try_get_matches() {
         Ok(matches) => matches,
@@ -112,7 +112,7 @@ fn command() -> Command {
         .version(crate::VERSION)
         .about("A durable log that Kafka and AMQP clients connect to. Without a command it serves.")
         .args_conflicts_with_subcommands(true)
-        // Of two flags of one name the last counts, so that a wrapper's flags can be corrected by adding some.
+        // The last of a repeated flag wins, so users can override a wrapper script's flags.
         .args_override_self(true)
         .disable_help_subcommand(true)
         .subcommand(with_settings(Command::new("serve")).about("Serves clients until it is stopped (the default)"))
@@ -175,7 +175,7 @@ fn command() -> Command {
         .subcommand(Command::new("version").about("Prints the version"))
 }
 
-/// Commands that talk to a running broker, below one name.
+/// Groups client subcommands under one name.
 fn family<C: Subcommand>(name: &'static str, about: &str) -> Command {
     C::augment_subcommands(Command::new(name))
         .about(about.to_owned())
@@ -183,7 +183,7 @@ fn family<C: Subcommand>(name: &'static str, about: &str) -> Command {
         .mut_subcommands(|command| command.after_help(outcome::HELP))
 }
 
-/// The flags: one for each setting that has one, and the three that are no settings.
+/// Adds `--config`, `--ready-json` and the flags of the settings.
 fn with_settings(mut command: Command) -> Command {
     command =
         command
@@ -212,7 +212,7 @@ fn with_settings(mut command: Command) -> Command {
         .after_help("Every setting can also stand in the file or in the environment: see `polylog settings`.")
 }
 
-/// Reads all sources of settings.
+/// Loads settings from the file, the environment and the flags.
 fn load(matches: &ArgMatches) -> Result<Loaded, SettingsError> {
     let mut env = Vec::new();
     for (name, value) in std::env::vars_os() {
@@ -309,7 +309,7 @@ fn usage(why: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::from(EXIT_USAGE)
 }
 
-/// Runs one of the tools for a directory that is not in use and prints its report.
+/// Prints an offline tool's report and returns its exit code.
 fn offline<R>(
     matches: &ArgMatches,
     outcome: Result<R, CannotRun>,

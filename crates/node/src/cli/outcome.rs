@@ -1,30 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
-//! How a command ends: exit codes, and what is said about it on standard error.
+//! Exit codes and error messages of the client commands.
 
 use crate::client::producer::ProduceError;
 use crate::client::refusal::{ClientError, name_of};
 use head_kafka::wire::ErrorCode;
 use std::io::ErrorKind;
 
-/// The broker refused it, or something failed on the way.
+/// The broker rejected the request, or the command failed.
 pub const FAILED: u8 = 1;
-/// The command line makes no sense.
+/// Invalid arguments.
 pub const USAGE: u8 = 2;
-/// A topic, partition or group that does not exist.
+/// The topic, partition or group does not exist.
 pub const NOT_FOUND: u8 = 3;
-/// No broker there, or it does not answer.
+/// The broker is unreachable or does not respond.
 pub const UNREACHABLE: u8 = 4;
 
-/// Stands below the help of every command that talks to a broker.
+/// Footer for the help of every client command.
 pub const HELP: &str = "\
 Data goes to standard output, talk to standard error.
 Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 not found, 4 no broker reached.";
 
-/// Why a command did not do what it should have.
+/// The exit code and message of a failed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandError {
     pub exit: u8,
-    /// Empty: nothing needs to be said.
+    /// Empty for a silent exit.
     pub text: String,
 }
 
@@ -48,7 +48,7 @@ impl CommandError {
     }
 }
 
-/// Exit code of what a broker answered.
+/// Maps a Kafka error code to an exit code.
 pub fn exit_of(error_code: i16) -> u8 {
     match ErrorCode::from_number(error_code) {
         Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId | ErrorCode::GroupIdNotFound) => NOT_FOUND,
@@ -103,7 +103,7 @@ impl From<ProduceError> for CommandError {
     }
 }
 
-/// For standard output. A reader that has gone away (`| head`) is no failure.
+/// Converts errors from standard output. A closed pipe (`| head`) counts as success.
 impl From<std::io::Error> for CommandError {
     fn from(error: std::io::Error) -> CommandError {
         if error.kind() == ErrorKind::BrokenPipe {

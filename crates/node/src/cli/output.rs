@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Standard output: aligned columns for people, JSON for programs.
 //!
-//! Owns: layout. One JSON document for what is known at once, one object a line for streams.
+//! Owns: the layout. A single result is one JSON document; a stream is one JSON object per line.
 
 use super::outcome::CommandError;
 use serde::Serialize;
@@ -25,14 +25,14 @@ impl Output {
         self.json
     }
 
-    /// The one document of a command.
+    /// Prints a command's result as one JSON document.
     pub fn document(&mut self, value: &impl Serialize) -> Result<(), CommandError> {
         serde_json::to_writer_pretty(&mut self.out, value).map_err(std::io::Error::from)?;
         self.out.write_all(b"\n")?;
         self.flush()
     }
 
-    /// For programs the one document, for people a text a thing, with an empty line between two.
+    /// Prints `value` in JSON mode, otherwise `texts` separated by blank lines.
     pub fn document_or_texts(
         &mut self,
         value: &impl Serialize,
@@ -50,7 +50,7 @@ impl Output {
         self.flush()
     }
 
-    /// One object of a stream.
+    /// Prints one JSON line of a stream.
     pub fn line(&mut self, value: &impl Serialize) -> Result<(), CommandError> {
         serde_json::to_writer(&mut self.out, value).map_err(std::io::Error::from)?;
         Ok(self.out.write_all(b"\n")?)
@@ -69,8 +69,8 @@ impl Output {
     }
 }
 
-/// What somebody else has chosen (the name of a group, of a client), as it may be shown to people: a terminal would obey control
-/// characters, and a line break would make a row of its own.
+/// Escapes control characters in untrusted text, such as a group name. A terminal would interpret them, and a newline
+/// would forge a table row.
 pub fn plain(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -79,14 +79,14 @@ pub fn plain(text: &str) -> String {
     out
 }
 
-/// Which side a column's cells lean to.
+/// A column heading. Text aligns left, numbers align right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Column {
     Text(&'static str),
     Number(&'static str),
 }
 
-/// Rows below a heading.
+/// A text table with a heading row.
 pub struct Table {
     columns: Vec<Column>,
     rows: Vec<Vec<String>>,
@@ -136,7 +136,7 @@ impl Table {
     }
 }
 
-/// A line on standard error that is written over and over, for work that is long; nothing where nobody sees it.
+/// A progress line on standard error, redrawn in place. Only a terminal shows the line.
 pub struct Progress {
     shown: bool,
     next: Instant,
@@ -146,7 +146,7 @@ pub struct Progress {
 impl Progress {
     const EVERY_MS: u64 = 500;
 
-    /// `wanted`: the terminal is not busy with something else.
+    /// Pass `false` if other input or output uses the terminal.
     pub fn new(wanted: bool) -> Progress {
         let shown = wanted && std::io::stderr().is_terminal();
         Progress { shown, next: Instant::now() + Duration::from_millis(Progress::EVERY_MS), length: 0 }
@@ -161,7 +161,7 @@ impl Progress {
         }
     }
 
-    /// Takes the line away.
+    /// Erases the line.
     pub fn end(&mut self) {
         if std::mem::take(&mut self.length) > 0 {
             eprint!("\r\x1b[K");

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog permission`: what a user may do in a vhost.
+//! `polylog permission` manages the permissions of users in vhosts.
 //!
-//! JSON: `list` {"permissions": [{user, vhost, configure, write, read}]}, the others {"done": [user]}.
+//! JSON: `list` prints `{"permissions": [{user, vhost, configure, write, read}]}`; the other commands print `{"done":
+//! [user]}`.
 
 use super::api::{Api, in_vhost};
 use super::outcome::CommandError;
@@ -12,27 +13,27 @@ use serde_json::json;
 
 #[derive(Subcommand, Debug)]
 pub enum PermissionCommand {
-    /// Lets a user into a vhost, and says to which names it may do what
+    /// Grant a user access to a vhost's exchanges and queues
     Set(Set),
-    /// Lists who may do what, where
+    /// List permissions
     List(List),
-    /// Lets a user into a vhost no more
+    /// Revoke a user's access to a vhost
     Clear(Clear),
 }
 
-/// The names of exchanges and queues are matched by regular expressions.
+/// Each permission is a regular expression over exchange and queue names.
 #[derive(Args, Debug)]
 pub struct Set {
     user: String,
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
-    /// What may be made and removed
+    /// Names that the user may declare and delete
     #[arg(long, value_name = "EXPRESSION", default_value = ".*")]
     configure: String,
-    /// What may be published and bound to
+    /// Names that the user may publish to and bind to
     #[arg(long, value_name = "EXPRESSION", default_value = ".*")]
     write: String,
-    /// What may be consumed and bound from
+    /// Names that the user may consume from and bind from
     #[arg(long, value_name = "EXPRESSION", default_value = ".*")]
     read: String,
     #[command(flatten)]

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog policy`: what counts for queues and exchanges by their names, whatever they were declared with.
+//! `polylog policy` manages policies, which apply settings to every queue or exchange whose name matches.
 //!
-//! JSON: `list` {"policies": [{vhost, name, pattern, apply-to, priority, definition}]}, the others {"done": [name]}.
+//! JSON: `list` prints `{"policies": [{vhost, name, pattern, apply-to, priority, definition}]}`; the other commands
+//! print `{"done": [name]}`.
 
 use super::api::{Api, in_vhost};
 use super::outcome::CommandError;
@@ -12,18 +13,18 @@ use serde_json::{Map, Value, json};
 
 #[derive(Subcommand, Debug)]
 pub enum PolicyCommand {
-    /// Sets a policy; queues that are there go by it at once
+    /// Set a policy; existing queues follow it immediately
     Set(Set),
-    /// Lists the policies
+    /// List policies
     List(List),
-    /// Takes a policy away
+    /// Remove a policy
     Clear(Clear),
 }
 
-/// Which of the two kinds, and who is asked.
+/// Selects regular or operator policies.
 #[derive(Args, Debug)]
 pub struct Kind {
-    /// One that keeps limits, beside the other policies
+    /// Use operator policies, which enforce limits on top of regular policies
     #[arg(long)]
     operator: bool,
     #[command(flatten)]
@@ -36,7 +37,7 @@ impl Kind {
     }
 }
 
-/// Where one is.
+/// The vhost and kind of a policy.
 #[derive(Args, Debug)]
 pub struct Location {
     #[arg(long, value_name = "NAME", default_value = "/")]
@@ -46,7 +47,7 @@ pub struct Location {
 }
 
 impl Location {
-    /// Asks something of the policy of that name, and says that it is done.
+    /// Sends a request for the named policy and reports success.
     fn ask(&self, name: &String, method: &str, body: Option<&Value>, done: &str) -> Result<(), CommandError> {
         let Location { vhost, kind } = self;
         let path = format!("policies/{}?{}&{}", encoded(name), in_vhost(Some(vhost)), kind.parameter());
@@ -58,15 +59,15 @@ impl Location {
 #[derive(Args, Debug)]
 pub struct Set {
     name: String,
-    /// A regular expression: the names that it is about
+    /// Regular expression that selects queues and exchanges by name
     pattern: String,
-    /// Such as max-length=1000 or overflow=reject-publish
+    /// Settings to apply, such as max-length=1000 or overflow=reject-publish
     #[arg(value_name = "SETTING=VALUE", required = true, value_parser = read_setting)]
     settings: Vec<(String, Value)>,
     /// all, queues, classic_queues, quorum_queues or exchanges
     #[arg(long, value_name = "WHAT", default_value = "all")]
     apply_to: String,
-    /// Of several that match, the highest counts
+    /// The matching policy with the highest priority wins
     #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_negative_numbers = true)]
     priority: i64,
     #[command(flatten)]
@@ -86,7 +87,7 @@ pub struct Clear {
     location: Location,
 }
 
-/// A number is one; what is in quotes is a text, as everything else is.
+/// Parses `NAME=VALUE`. A value that is not valid JSON becomes a string.
 fn read_setting(text: &str) -> Result<(String, Value), String> {
     let (name, value) = text.split_once('=').ok_or("a setting is NAME=VALUE")?;
     let value = serde_json::from_str(value).unwrap_or_else(|_| value.into());

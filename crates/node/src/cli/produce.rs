@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog produce`: a record a line.
+//! `polylog produce` writes one record per input line.
 //!
-//! Owns: what a line means. Must not know: batches, requests.
-//! What was read is sent as soon as no more comes for a moment, so that typed lines are written as they are typed.
+//! Owns: the conversion of lines to records.
+//! Must not know: batches, requests.
 //!
-//! JSON: one document at the end, {topic, records, partitions: [{partition, records, first_offset, last_offset}]}, also when it
-//! ended early: it says what was acknowledged.
+//! The command flushes whenever the input pauses, so typed lines reach the broker immediately.
+//!
+//! JSON: one final document, `{topic, records, partitions: [{partition, records, first_offset, last_offset}]}`. The
+//! document counts acknowledged records and is printed even after an error.
 
 use super::broker::Broker;
 use super::lines;
@@ -27,9 +29,9 @@ use std::path::PathBuf;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-/// With nothing new for so long, what there is is sent.
+/// Buffered records are sent after this long without input.
 const IDLE_MS: u64 = 20;
-/// With nothing to be sent: how often to look whether somebody pressed Ctrl-C.
+/// Interval between Ctrl-C checks while nothing is buffered.
 const LOOK_MS: u64 = 200;
 
 #[derive(Args, Debug)]
@@ -38,24 +40,24 @@ pub struct Produce {
     /// Read this file instead of standard input
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// What a line is: a value (lines), or an object as `consume --json` writes it (json)
+    /// Input format: one value per line (lines), or objects as printed by `consume --json` (json)
     #[arg(long, value_enum, default_value = "lines")]
     input: Input,
-    /// A line is KEY, this, VALUE; \t is a tabulator
+    /// Split each line into key and value at this separator; \t is a tab
     #[arg(long, short = 'K', value_name = "TEXT")]
     key_separator: Option<String>,
-    /// A key or value of exactly this text is null
+    /// Treat a key or value equal to this text as null
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
-    /// A header of every record; may be given several times
+    /// Add this header to every record; repeatable
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = read_header)]
     headers: Vec<(Bytes, Bytes)>,
-    /// Write to this partition, whatever the key
+    /// Write to this partition, regardless of the key
     #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     #[arg(long, short = 'z', value_enum, default_value = "none")]
     compression: Compressed,
-    /// Whose word counts: all who keep a copy (repeats are then never written twice), the leader alone, nobody
+    /// Wait for all replicas (all; retries never duplicate), for the leader (1), or not at all (0)
     #[arg(long, value_enum, default_value = "all")]
     acks: Acks,
     #[command(flatten)]
@@ -93,7 +95,7 @@ fn read_header(text: &str) -> Result<(Bytes, Bytes), String> {
     }
 }
 
-/// What a line means.
+/// Converts input lines to records.
 struct Reading {
     input: Input,
     key_separator: Option<Vec<u8>>,
@@ -262,10 +264,10 @@ fn send_all(
             Err(RecvTimeoutError::Disconnected) => break,
         }
     }
-    // What stands before a line that makes no sense is written.
+    // The lines before an invalid line are still written.
     producer.finish(client)?;
     progress.end();
-    // Who types ends so. A file or another command's output was not read to its end, and whoever waits for that must know.
+    // Ctrl-C is a normal way to stop typing. For a file or pipe, the exit code must show that input was left unread.
     if interrupt::happened() && !typed && outcome.is_ok() {
         return Err(CommandError::failed(format!("interrupted: line {line} is the last that was read")));
     }

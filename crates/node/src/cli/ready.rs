@@ -1,21 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog ready`: asks the node of this machine whether it serves, for health checks that have nothing but this binary.
+//! `polylog ready` probes the local node, for health checks in images that contain only this binary.
 //!
-//! Owns: one request for `/readyz` and the reading of its answer, within `WAIT_MAX`. Must not know: what makes a node ready.
+//! Owns: one `/readyz` request and its response, with `WAIT_MAX` as timeout.
+//! Must not know: the conditions for readiness.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Longest wait for each of connecting, sending and the answer.
+/// Timeout for each step: connect, send, receive.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// The answer is a status line, a few headers and one line of text.
+/// The response is a status line, a few headers and one line of text.
 const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 
-/// The phase that the node is in, if it is ready.
+/// Returns the phase of a ready node.
 ///
 /// # Errors
-/// Why it is not, or why nobody knows.
+/// The node is not ready or does not respond.
 pub fn ask(http: SocketAddr) -> Result<String, String> {
     let address = SocketAddr::new(here(http.ip().to_canonical()), http.port());
     let wrong = |error: std::io::Error| format!("no answer from http://{address}/readyz: {error}");
@@ -34,7 +35,7 @@ pub fn ask(http: SocketAddr) -> Result<String, String> {
     }
 }
 
-/// Bound to all addresses means: also to the loopback one.
+/// Replaces a wildcard address with loopback.
 fn here(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),

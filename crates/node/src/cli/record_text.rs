@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One record as text: a JSON object, or what a format with placeholders makes of it; and JSON objects as records.
+//! Converts records to JSON or formatted text, and JSON to records.
 //!
-//! Owns: the fields' names, the placeholders, escapes. What `consume --json` writes, `produce --input json` reads.
-//! Keys, values and header values are strings where they are UTF-8, and `…_base64` where they are not.
+//! Owns: field names, placeholders, escapes.
+//! Invariant: `produce --input json` accepts everything that `consume --json` prints.
+//!
+//! Keys, values and header values are strings if they are valid UTF-8. Otherwise they appear in `…_base64` fields.
 
 use crate::text::moment::write_rfc3339;
 use bytes::Bytes;
@@ -10,13 +12,13 @@ use model::base64;
 use model::batch::{NewRecord, Record};
 use serde::{Deserialize, Serialize};
 
-/// A record with its place.
+/// A record with its topic, partition and offset.
 #[derive(Serialize)]
 pub struct JsonRecord<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub offset: i64,
-    /// RFC 3339; null without one.
+    /// RFC 3339, or null if the record has no timestamp.
     pub timestamp: Option<String>,
     pub timestamp_ms: i64,
     pub key: Option<&'a str>,
@@ -59,7 +61,7 @@ impl<'a> JsonRecord<'a> {
     }
 }
 
-/// -1: nobody stamped it.
+/// Formats the timestamp. The value -1 means that the record has none.
 fn time_of(record: &Record<'_>) -> Option<String> {
     (record.timestamp_ms >= 0).then(|| write_rfc3339(record.timestamp_ms)).flatten()
 }
@@ -72,7 +74,7 @@ fn in_json(bytes: Option<&[u8]>) -> (Option<&str>, Option<String>) {
     }
 }
 
-/// A record to be written. Where a record came from (topic, offset) may stand there and is passed over.
+/// An input record. The fields `topic`, `offset` and `timestamp` are accepted and ignored.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GivenRecord {
@@ -100,10 +102,10 @@ struct GivenHeader {
     value_base64: Option<String>,
 }
 
-/// Reads a record of one line of JSON, and the partition it names.
+/// Parses one JSON line into a record and its optional partition.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The line is not a valid record.
 pub fn read_json(line: &[u8], now_ms: i64) -> Result<(NewRecord, Option<i32>), String> {
     let given: GivenRecord = serde_json::from_slice(line).map_err(|why| why.to_string())?;
     let mut headers = Vec::with_capacity(given.headers.len());
@@ -143,10 +145,10 @@ enum Piece {
     TimeMs,
 }
 
-/// A format with placeholders, read once.
+/// A parsed format string.
 pub struct Format {
     pieces: Vec<Piece>,
-    /// Stands for a key or value that is null.
+    /// Printed for a null key or value.
     null: Vec<u8>,
 }
 
@@ -156,7 +158,7 @@ pub const PLACEHOLDERS: &str = "%k key, %v value, %p partition, %o offset, %t ti
 
 impl Format {
     /// # Errors
-    /// Which placeholder there is not.
+    /// The text contains an unknown placeholder or escape.
     pub fn read(text: &str, null: &str) -> Result<Format, String> {
         let mut pieces = Vec::new();
         let mut literal = Vec::new();
@@ -225,10 +227,10 @@ impl Format {
     }
 }
 
-/// Text in which `\n`, `\t`, `\r`, `\0` and `\\` stand for what they stand for everywhere.
+/// Expands the escapes `\n`, `\t`, `\r`, `\0` and `\\`.
 ///
 /// # Errors
-/// Which other there is.
+/// The text contains another escape.
 pub fn unescape(text: &str) -> Result<String, String> {
     let mut out = String::new();
     let mut letters = text.chars();

@@ -19,17 +19,17 @@ use serde_json::{Value, json};
 
 #[derive(Subcommand, Debug)]
 pub enum TopicCommand {
-    /// Makes topics
+    /// Create topics
     Create(Create),
-    /// Lists the topics
+    /// List topics
     List(List),
-    /// Shows partitions, offsets, sizes and settings of topics
+    /// Show partitions, offsets, sizes and settings
     Describe(Describe),
-    /// Adds partitions, changes settings
+    /// Add partitions or change settings
     Alter(Alter),
-    /// Deletes the records before an offset or a time
+    /// Delete the records before an offset or a time
     Trim(Trim),
-    /// Deletes topics with everything in them
+    /// Delete topics and all their records
     Delete(Delete),
 }
 
@@ -37,16 +37,16 @@ pub enum TopicCommand {
 pub struct Create {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Number of partitions [default: the broker's]
+    /// Number of partitions [default: set by the broker]
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Copies of each partition; a single node accepts only 1
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..=1))]
     replication_factor: Option<i16>,
-    /// A setting, such as retention.ms=86400000; may be given several times
+    /// Topic setting, such as retention.ms=86400000; repeatable
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = read_setting)]
     config: Vec<(String, String)>,
-    /// A topic that exists is no error, and stays as it is
+    /// Leave an existing topic unchanged instead of failing
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
@@ -71,13 +71,13 @@ pub struct Describe {
 pub struct Alter {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Number of partitions it is to have; there can only be more
+    /// New number of partitions; can only increase
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// A setting, such as retention.ms=86400000; may be given several times
+    /// Topic setting, such as retention.ms=86400000; repeatable
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = read_setting)]
     config: Vec<(String, String)>,
-    /// A setting that has its default again; may be given several times
+    /// Reset this setting to its default; repeatable
     #[arg(long, value_name = "NAME")]
     delete_config: Vec<String>,
     #[command(flatten)]
@@ -90,10 +90,10 @@ pub struct Trim {
     #[arg(long, value_name = "PLACE", allow_hyphen_values = true)]
     #[arg(help = format!("The first record to keep: {PLACES}"))]
     before: String,
-    /// Only of this partition; may be given several times [default: all]
+    /// Trim this partition; repeatable [default: all]
     #[arg(long, short, value_name = "NUMBER")]
     partition: Vec<u32>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -104,7 +104,7 @@ pub struct Trim {
 pub struct Delete {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

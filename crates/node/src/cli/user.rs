@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog user`: who may log in.
+//! `polylog user` manages users. Passwords come from standard input, never from arguments.
 //!
-//! JSON: `list` {"users": [{name, tags, …}]}, the others {"done": [name]}. Passwords are read from standard input and stand on no command line.
+//! JSON: `list` prints `{"users": [{name, tags, …}]}`; the other commands print `{"done": [name]}`.
 
 use super::api::Api;
 use super::outcome::CommandError;
@@ -14,22 +14,22 @@ use serde_json::json;
 
 #[derive(Subcommand, Debug)]
 pub enum UserCommand {
-    /// Makes a user; the password is read from standard input
+    /// Create a user; reads the password from standard input
     Create(Create),
-    /// Lists the users
+    /// List users
     List(List),
-    /// Gives a user another password, read from standard input
+    /// Change a user's password; reads it from standard input
     Password(Password),
-    /// Gives a user these tags, and no others
+    /// Replace a user's tags
     Tag(Tag),
-    /// Deletes users, and what they were granted
+    /// Delete users and their permissions
     Delete(Delete),
 }
 
 #[derive(Args, Debug)]
 pub struct Create {
     name: String,
-    /// A tag, such as administrator or monitoring; may be given several times
+    /// Tag, such as administrator or monitoring; repeatable
     #[arg(long, short, value_name = "TAG")]
     tag: Vec<String>,
     #[command(flatten)]
@@ -62,7 +62,7 @@ pub struct Tag {
 pub struct Delete {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

@@ -11,11 +11,11 @@ use serde_json::json;
 
 #[derive(Subcommand, Debug)]
 pub enum VhostCommand {
-    /// Makes vhosts
+    /// Create vhosts
     Create(Names),
-    /// Lists the vhosts
+    /// List vhosts
     List(All),
-    /// Deletes vhosts with everything in them
+    /// Delete vhosts with all their queues, exchanges and messages
     Delete(Delete),
 }
 
@@ -37,7 +37,7 @@ pub struct All {
 pub struct Delete {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -71,23 +71,23 @@ impl VhostCommand {
     }
 }
 
-/// Lists that a vhost has.
+/// Lists the queues, exchanges or bindings of vhosts.
 #[derive(Subcommand, Debug)]
 pub enum ListCommand {
-    /// Lists them
+    /// Print the list
     List(Inside),
 }
 
 #[derive(Args, Debug)]
 pub struct Inside {
-    /// Only of this vhost [default: of all that may be seen]
+    /// List only this vhost [default: all that the user may see]
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
     #[command(flatten)]
     api: Api,
 }
 
-/// What is shown of each kind.
+/// Columns of `polylog queue list`.
 pub const QUEUES: &[Shown] = &[
     (Column::Text("VHOST"), "vhost"),
     (Column::Text("NAME"), "name"),

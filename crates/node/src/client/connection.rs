@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One connection to one broker: requests out, responses in, in order.
+//! A connection to one broker, with pipelined requests and in-order responses.
 //!
-//! Owns: the socket, the versions both sides speak, correlation ids. Must not know: what any request is for.
-//! Bounds: a response has at most [`RESPONSE_BYTES_MAX`] and memory grows with what arrives; a broker that stops sending is given
-//! up at the deadline. After an error in the middle of a frame the connection is broken, says so, and is of no use.
+//! Owns: the socket, version negotiation, correlation ids.
+//! Must not know: the meaning of requests.
+//! Bounds: a response has at most [`RESPONSE_BYTES_MAX`], the buffer grows only as bytes arrive, and every read has a
+//! deadline.
+//!
+//! An error in the middle of a frame marks the connection as broken for good.
 
 use super::refusal::ClientError;
 use super::request::Request;
@@ -16,20 +19,20 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// A fetch asks for far less; beyond this something is wrong. One batch of Apache Kafka may be larger than any of ours.
+/// Far above any fetch size, because Apache Kafka may return a single batch larger than Polylog allows.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Longest wait for a connection.
+/// Upper bound on the connect timeout.
 const CONNECT_MS_MAX: u64 = 10_000;
-/// How often a wait looks whether somebody pressed Ctrl-C.
+/// Interval between Ctrl-C checks during a wait.
 const LOOK_MS: u64 = 200;
 const CLIENT_ID: &str = "polylog-cli";
 
-/// Connections made so far.
+/// Number of connections opened so far.
 static MADE: AtomicU64 = AtomicU64::new(0);
 
-/// See the module.
+/// A socket and the API versions that its broker supports.
 pub struct Connection {
-    /// Of all connections of this process.
+    /// Unique within this process.
     number: u64,
     server: String,
     stream: TcpStream,
@@ -39,11 +42,11 @@ pub struct Connection {
     broken: bool,
 }
 
-/// A request that was sent and is not answered yet.
+/// A request in flight.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct Sent {
-    /// Whose answer is awaited there and nowhere else.
+    /// The response can only arrive on this connection.
     connection: u64,
     key: ApiKey,
     version: i16,
@@ -51,7 +54,7 @@ pub struct Sent {
 }
 
 impl Connection {
-    /// Connects and asks what is spoken.
+    /// Connects and negotiates API versions.
     pub fn open(server: &str, timeout: Duration) -> Result<Connection, ClientError> {
         let stream = connect(server, timeout.min(Duration::from_millis(CONNECT_MS_MAX)))
             .map_err(|why| ClientError::Unreachable { server: server.to_owned(), why })?;
@@ -68,7 +71,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// True once an answer was cut short or late.
+    /// Whether a request has failed or timed out on this socket.
     pub fn is_broken(&self) -> bool {
         self.broken
     }
@@ -83,7 +86,7 @@ impl Connection {
             client_software_name: CLIENT_ID.into(),
             client_software_version: crate::VERSION.into(),
         };
-        // A broker that does not know the version answers in the layout of version 0.
+        // A broker that lacks the version responds in the layout of version 0.
         for version in [3, 0] {
             let sent = self.send_in(version, &request)?;
             let body = self.receive_frame(sent, self.timeout, false)?;
@@ -101,7 +104,7 @@ impl Connection {
         Err(ClientError::Unspoken { server: self.server.clone(), what: ApiKey::ApiVersions })
     }
 
-    /// The newest version that both sides speak.
+    /// The newest version that both sides support.
     fn version<R: Request>(&self) -> Result<i16, ClientError> {
         let key = R::KEY;
         let ours = *key.taken().start()..=R::VERSION_MAX.min(*key.taken().end());
@@ -113,13 +116,13 @@ impl Connection {
             .ok_or_else(|| ClientError::Unspoken { server: self.server.clone(), what: key })
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         let sent = self.send(request)?;
         self.receive::<R>(sent, Duration::ZERO)
     }
 
-    /// Sends a request. Answers come in the order of the requests and must be taken in it.
+    /// Sends a request. The caller must receive responses in request order.
     pub fn send<R: Request>(&mut self, request: &R) -> Result<Sent, ClientError> {
         let version = self.version::<R>()?;
         self.send_in(version, request)
@@ -150,14 +153,13 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes the answer to the oldest request that has none. `longer`: how much more than usual the broker may take, because it
-    /// was asked to wait.
+    /// Receives the response to the oldest request in flight. `longer` extends the timeout for long polls.
     pub fn receive<R: Request>(&mut self, sent: Sent, longer: Duration) -> Result<R::Response, ClientError> {
         let body = self.receive_frame(sent, self.timeout + longer, false)?;
         self.read::<R>(sent, body)
     }
 
-    /// The same, but given up with [`ClientError::Interrupted`] when somebody presses Ctrl-C. The connection is of no use then.
+    /// Like `receive`, but Ctrl-C returns [`ClientError::Interrupted`] and breaks the connection.
     pub fn receive_unless_interrupted<R: Request>(
         &mut self,
         sent: Sent,
@@ -181,7 +183,7 @@ impl Connection {
 
     fn receive_frame(&mut self, sent: Sent, timeout: Duration, interruptible: bool) -> Result<Bytes, ClientError> {
         if self.broken || sent.connection != self.number {
-            // Waiting would be in vain, and what came could be another's answer.
+            // The response will never arrive here, and the next frame could belong to another request.
             let why = "the connection was lost before it answered".to_owned();
             return Err(ClientError::Unreachable { server: self.server.clone(), why });
         }
@@ -208,7 +210,7 @@ impl Connection {
         })
     }
 
-    /// Exactly that many bytes; memory grows with what arrives.
+    /// Reads exactly `count` bytes. The buffer grows only as bytes arrive.
     fn take(&mut self, count: usize, wait: Wait) -> Result<Vec<u8>, Ended> {
         const STEP: usize = 256 * 1024;
         let mut out = Vec::new();
@@ -256,7 +258,7 @@ enum Ended {
     Length(usize),
 }
 
-/// Tries each address of the name in turn.
+/// Tries each resolved address in turn.
 fn connect(server: &str, timeout: Duration) -> Result<TcpStream, String> {
     let addresses = server.to_socket_addrs().map_err(|why| why.to_string())?;
     let mut why = "the name has no address".to_owned();

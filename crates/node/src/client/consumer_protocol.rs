@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What members of a consumer group tell each other through the broker, which does not look at it: which topics a member wants,
-//! and which partitions it got. And who gets what, when it falls to us to decide.
+//! The subscriptions and assignments that consumers exchange through the broker, and the range assignor.
 //!
-//! Layout: `version i16 | topics | user data, nullable`; a topic is a name in a subscription, a name and partition numbers in an
-//! assignment. Later versions add fields behind, which are passed over.
+//! Layout: `version i16 | topics | user data, nullable`. A subscription lists topic names; an assignment adds partition
+//! numbers to each name. Readers ignore the fields that later versions append.
+//!
 //! Source: the protocol guide's "consumer" embedded protocol and the range assignor of Apache Kafka's clients.
 
 use bytes::Bytes;
@@ -15,7 +15,7 @@ const FORMAT: Format = Format { version: 0, flexible: false };
 /// Topics and their partitions.
 pub type Assigned = BTreeMap<String, Vec<i32>>;
 
-/// A subscription to these topics.
+/// Encodes a subscription to `topics`.
 pub fn write_subscription(topics: &[String]) -> Bytes {
     let mut writer = Writer::body();
     writer.i16(FORMAT.version);
@@ -25,7 +25,7 @@ pub fn write_subscription(topics: &[String]) -> Bytes {
     writer.into_bytes()
 }
 
-/// The topics of a subscription.
+/// Decodes the topics of a subscription.
 pub fn read_subscription(bytes: Bytes) -> Result<Vec<String>, Malformed> {
     let mut reader = Reader::new(bytes);
     reader.i16()?;
@@ -33,7 +33,7 @@ pub fn read_subscription(bytes: Bytes) -> Result<Vec<String>, Malformed> {
     Ok(topics.iter().map(ToString::to_string).collect())
 }
 
-/// An assignment.
+/// Encodes an assignment.
 pub fn write_assignment(assigned: &Assigned) -> Bytes {
     let mut writer = Writer::body();
     writer.i16(FORMAT.version);
@@ -46,7 +46,7 @@ pub fn write_assignment(assigned: &Assigned) -> Bytes {
     writer.into_bytes()
 }
 
-/// What an assignment says; nothing at all where it is empty, as it is for a member that gets nothing.
+/// Decodes an assignment. Empty input means that the member has no partitions.
 pub fn read_assignment(bytes: Bytes) -> Result<Assigned, Malformed> {
     let mut assigned = Assigned::new();
     if bytes.is_empty() {
@@ -70,8 +70,8 @@ pub struct Subscriber {
     pub topics: Vec<String>,
 }
 
-/// Range assignment: of each topic, its subscribers in order get neighbouring partitions, the first ones one more where it does not
-/// come out even. Members with an instance id are ordered by it and come first, so that a restart changes nothing.
+/// Gives each subscriber a contiguous range of each topic's partitions; the first subscribers share the remainder.
+/// Static members sort first, by instance id, so their assignments survive a restart.
 pub fn assign_ranges(subscribers: &[Subscriber], partitions: &BTreeMap<String, usize>) -> BTreeMap<String, Assigned> {
     let mut assignments: BTreeMap<String, Assigned> =
         subscribers.iter().map(|subscriber| (subscriber.member_id.clone(), Assigned::new())).collect();

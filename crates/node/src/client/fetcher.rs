@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Records in: several partitions of one topic, from where each stands, in turn.
+//! Fetches records from several partitions of one topic, round robin.
 //!
-//! Owns: the next offset of each partition. Must not know: what is done with records.
-//! Every batch's checksum is looked at before a record of it is given out; batches of any compression are inflated within the
-//! model's bounds; transaction markers are passed over.
+//! Owns: the next offset of each partition.
+//! Must not know: how records are used.
+//! Bounds: a fetch requests [`ANSWER_BYTES`] in total and [`PARTITION_BYTES`] per partition. A single larger batch
+//! still arrives whole.
 //!
-//! Bounds: an answer is asked to have at most [`ANSWER_BYTES`], of which a partition [`PARTITION_BYTES`] (one larger batch is whole).
+//! The fetcher verifies each batch's checksum, decompresses within the model's limits and skips transaction markers.
 
 use super::refusal::{ClientError, is_retriable};
 use super::topics::{EARLIEST, LATEST, Topic, millis};
@@ -21,26 +22,26 @@ use std::time::Duration;
 const ANSWER_BYTES: i32 = 16 * 1024 * 1024;
 const PARTITION_BYTES: i32 = 4 * 1024 * 1024;
 
-/// What is done with a record.
+/// A visitor's decision about a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visit {
     Taken,
-    /// And no more after it.
+    /// Consume this record, then stop.
     TakenLast,
-    /// It is not wanted, nor are those after it.
+    /// Stop before this record.
     NotTaken,
 }
 
-/// What came for one partition.
+/// The fetched batches of one partition.
 pub struct Fetched {
     pub partition: i32,
     records: Vec<Bytes>,
 }
 
-/// See the module.
+/// Read positions in one topic.
 pub struct Fetcher {
     topic: Topic,
-    /// Partition and next offset; who was served last is at the end.
+    /// Partition and next offset. The most recently served partition comes last.
     positions: VecDeque<(i32, i64)>,
 }
 
@@ -53,12 +54,12 @@ impl Fetcher {
         self.positions.iter().copied().collect()
     }
 
-    /// A partition is not read any more.
+    /// Stops reading a partition.
     pub fn drop_partition(&mut self, partition: i32) {
         self.positions.retain(|(index, _)| *index != partition);
     }
 
-    /// Asks once. What comes has to be walked (`walk`) before the next time. `say` hears of jumps.
+    /// Fetches once. Pass the results to `walk` before polling again. `say` reports resets of out-of-range offsets.
     pub fn poll(
         &mut self,
         client: &mut Client,
@@ -70,7 +71,7 @@ impl Fetcher {
             let mut fetched = Vec::new();
             let mut refused: Option<(i32, i16)> = None;
             let answer = match self.ask(client, wait) {
-                // The broker may be starting again, or another takes its place.
+                // The broker may be restarting or failing over.
                 Err(error) if error.is_lost_connection() && tries.again() => {
                     client.reconnect()?;
                     self.look_again(client)?;
@@ -81,7 +82,7 @@ impl Fetcher {
             for data in answer {
                 let (partition, error_code) = (data.partition_index, data.error_code);
                 if error_code == ErrorCode::OffsetOutOfRange.number() {
-                    // Where it is in range by now, a while will tell.
+                    // If the offset is in range again, retry after a pause.
                     if !self.back_in_range(client, partition, say)? {
                         refused = Some((partition, error_code));
                     }
@@ -103,7 +104,7 @@ impl Fetcher {
         }
     }
 
-    /// Finds out where the partitions are now. A topic that is gone says so by its name; another of its name is not this one.
+    /// Refreshes the partition leaders. Fails if the topic was deleted, even if it was recreated.
     fn look_again(&mut self, client: &mut Client) -> Result<(), ClientError> {
         let topic = client.topic(&self.topic.name)?;
         if topic.id != self.topic.id {
@@ -131,7 +132,7 @@ impl Fetcher {
         let mut data = Vec::new();
         for (leader, partitions) in by_leader {
             if leader < 0 {
-                // As a broker would answer for a partition that nobody leads.
+                // Mimic a broker's response for a leaderless partition.
                 let none =
                     |asked: &FetchPartition| PartitionData::refused(asked.partition, ErrorCode::LeaderNotAvailable);
                 data.extend(partitions.iter().map(none));
@@ -166,7 +167,8 @@ impl Fetcher {
         Ok(data)
     }
 
-    /// Retention may have taken what was next. False: it has not.
+    /// Clamps a position to the partition's range, which retention may have moved. Returns whether the position
+    /// changed.
     fn back_in_range(
         &mut self,
         client: &mut Client,
@@ -194,7 +196,7 @@ impl Fetcher {
         Ok(true)
     }
 
-    /// Gives out the records that came for one partition and moves on behind the last one taken.
+    /// Visits one partition's fetched records and advances past the last consumed record.
     pub fn walk<E: From<ClientError>>(
         &mut self,
         fetched: &Fetched,
@@ -203,7 +205,7 @@ impl Fetcher {
         let Some(at) = self.positions.iter().position(|(index, _)| *index == fetched.partition) else {
             return Ok(());
         };
-        // Whoever is served goes to the end, so that a busy partition does not starve the others.
+        // Move the partition to the back, so a busy partition cannot starve the others.
         let (partition, start) = self.positions.remove(at).unwrap_or_default();
         let mut position = start;
         let outcome = self.walk_from(&mut position, fetched, &mut visit);
@@ -220,7 +222,7 @@ impl Fetcher {
         for piece in &fetched.records {
             let mut rest = piece.clone();
             while let Some(header) = Header::read(&rest) {
-                // Brokers may cut the last batch of an answer.
+                // Brokers may truncate the last batch of a response.
                 if header.bytes < HEADER_BYTES || header.bytes > rest.len() {
                     break;
                 }

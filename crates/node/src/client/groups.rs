@@ -21,7 +21,7 @@ use std::time::Duration;
 /// Topic and partition.
 pub type Place = (String, i32);
 
-/// Who commits: a member of a generation, or (the default) somebody outside, while the group has no members.
+/// The member and generation of a commit. The default is an administrator, who can only commit for an empty group.
 #[derive(Clone, Debug)]
 pub struct Committer {
     pub generation_id: i32,
@@ -57,7 +57,7 @@ impl Client {
         }
     }
 
-    /// Asks a group's coordinator, again while it moves or loads. `error_of` finds the error number in the answer.
+    /// Sends a request to the group's coordinator and retries on retriable errors. `error_of` extracts the error code.
     pub fn ask_coordinator<R: Request>(
         &mut self,
         group: &str,
@@ -74,7 +74,7 @@ impl Client {
         }
     }
 
-    /// Asks a group's coordinator what it may answer late; Ctrl-C ends the wait.
+    /// Sends a request that the coordinator may hold for `longer`. Ctrl-C ends the wait.
     pub fn ask_and_wait<R: Request>(
         &mut self,
         group: &str,
@@ -87,7 +87,7 @@ impl Client {
         broker.receive_unless_interrupted::<R>(sent, longer)
     }
 
-    /// Everything that a group has committed.
+    /// Returns all committed offsets of a group.
     pub fn committed(&mut self, group: &str) -> Result<BTreeMap<Place, OffsetFetchResponsePartition>, ClientError> {
         let request = OffsetFetchRequest {
             group_id: group.into(),
@@ -127,7 +127,7 @@ impl Client {
         Ok(committed)
     }
 
-    /// Commits offsets for a group. The first error number that is not "done" is given back.
+    /// Commits offsets for a group. Returns the first error code, or 0.
     pub fn commit(
         &mut self,
         group: &str,

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One request over HTTP and its answer, for commands that talk to the management API.
+//! A minimal HTTP client for the administration commands.
 //!
-//! Owns: a connection a request, the reading of an answer of known length or in pieces. Must not know: what is asked.
-//! Bounds: `ANSWER_BYTES_MAX`, and the caller's patience for each read and write.
+//! Owns: one connection per request, and parsing of plain and chunked responses.
+//! Must not know: endpoints.
+//! Bounds: `ANSWER_BYTES_MAX`, and the caller's timeout for each read and write.
 
 use model::base64;
 use std::io::{self, Read, Write};
@@ -11,17 +12,17 @@ use std::time::Duration;
 
 const ANSWER_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// A status and what came with it.
+/// An HTTP status and body.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Answer {
     pub status: u16,
     pub body: Vec<u8>,
 }
 
-/// Asks `server` (`host:port`) as `login` (`user:password`).
+/// Sends one request to `server` (`host:port`) as `login` (`user:password`).
 ///
 /// # Errors
-/// There is no such answer: nobody is there, or it is not HTTP.
+/// The server is unreachable, or its response is not HTTP.
 pub fn ask(
     server: &str,
     login: &str,
@@ -69,7 +70,7 @@ fn read(answer: &[u8]) -> Option<Answer> {
     Some(Answer { status, body })
 }
 
-/// Puts together a body that was sent in pieces.
+/// Decodes a chunked body.
 fn joined(mut rest: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     loop {

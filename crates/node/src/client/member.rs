@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A member of a consumer group, for one topic: joins, gets partitions, beats, commits, leaves.
+//! A consumer group member for one topic: joins, sends heartbeats, commits and leaves.
 //!
-//! Owns: member id and generation. Must not know: how records are read.
-//! The protocol in use is `range`, which every client library brings, so this member can stand beside others. A member that is told
-//! that a rebalance has begun commits what it has read, gives everything up and joins again.
+//! Owns: member id and generation.
+//! Must not know: how records are fetched.
+//! Bounds: joining fails after `JOINS_MAX` consecutive rejections.
 //!
-//! Bounds: joining again ends with `JOINS_MAX` refusals in a row. Heartbeats are sent between fetches, so a member whose output is
-//! not read for a whole session is taken for dead, and its partitions go to others.
+//! The member uses the `range` assignor, which every client library supports, so it can share a group with other
+//! clients. On a rebalance the member commits, releases all partitions and rejoins.
+//!
+//! Heartbeats go out between fetches. If standard output blocks for a whole session timeout, the coordinator evicts the
+//! member.
 
 use super::consumer_protocol::{
     Subscriber, assign_ranges, read_assignment, read_subscription, write_assignment, write_subscription,
@@ -24,23 +27,23 @@ use std::time::{Duration, Instant};
 
 const PROTOCOL_TYPE: &str = "consumer";
 const PROTOCOL: &str = "range";
-/// As Apache Kafka's consumer has it.
+/// The default of Apache Kafka's consumer.
 const SESSION_MS: i32 = 45_000;
 const REBALANCE_MS: i32 = 60_000;
 const BEAT_MS: u64 = 3_000;
 const JOINS_MAX: u32 = 20;
 
-/// What the coordinator says to a member.
+/// A member's status according to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     Member,
-    /// Others come or go: commit and join again.
+    /// The member must commit and rejoin.
     Rebalancing,
-    /// Not any more: what was read since the last commit is read again, by whoever has the partition now.
+    /// The member was evicted. The new owners reread everything since the last commit.
     Lost,
 }
 
-/// See the module.
+/// Membership in one group.
 pub struct Member {
     group: String,
     topic: String,
@@ -49,7 +52,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Not a member yet: `join` first.
+    /// Creates a member that has not joined yet.
     pub fn new(group: &str, topic: &str) -> Member {
         Member {
             group: group.to_owned(),
@@ -59,10 +62,10 @@ impl Member {
         }
     }
 
-    /// Joins, and waits until the group has settled. The partitions that are this member's, until it is told otherwise.
+    /// Joins, waits for the rebalance to finish and returns the assigned partitions.
     ///
     /// # Errors
-    /// [`ClientError::Interrupted`] when somebody pressed Ctrl-C meanwhile.
+    /// [`ClientError::Interrupted`] after Ctrl-C.
     pub fn join(&mut self, client: &mut Client) -> Result<Vec<i32>, ClientError> {
         let mut refusals = 0;
         loop {
@@ -82,7 +85,7 @@ impl Member {
                 }
             };
             let code = ErrorCode::from_number(error_code);
-            // With its id, the first request that asked for one is answered.
+            // The first join only obtains a member id, so it does not count as a rejection.
             if code == Some(ErrorCode::MemberIdRequired) {
                 continue;
             }
@@ -146,7 +149,7 @@ impl Member {
         Ok(Ok(assigned.remove(&self.topic).unwrap_or_default()))
     }
 
-    /// Tells the coordinator that this member lives, when it is time.
+    /// Sends a heartbeat if one is due.
     pub fn beat(&mut self, client: &mut Client) -> Result<Standing, ClientError> {
         if Instant::now() < self.next_beat {
             return Ok(Standing::Member);
@@ -162,7 +165,7 @@ impl Member {
         self.standing(answer.error_code, "a heartbeat")
     }
 
-    /// Commits what was read: for each partition the offset to go on from.
+    /// Commits the next offset to read for each partition.
     pub fn commit(&mut self, client: &mut Client, offsets: &BTreeMap<i32, i64>) -> Result<Standing, ClientError> {
         if offsets.is_empty() {
             return Ok(Standing::Member);
@@ -186,7 +189,7 @@ impl Member {
         }
     }
 
-    /// Leaves, so that the others need not wait for the end of the session. Whether that is heard does not matter here.
+    /// Leaves the group, so other members need not wait for the session timeout. Ignores the response's error code.
     pub fn leave(&mut self, client: &mut Client) -> Result<(), ClientError> {
         if self.committer.member_id == Text::EMPTY {
             return Ok(());
@@ -206,11 +209,11 @@ impl Member {
     }
 }
 
-/// The leader's part.
+/// Computes all assignments as the group leader.
 fn assign(client: &mut Client, joined: &JoinGroupResponse) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
     let mut subscribers = Vec::new();
     for member in &joined.members {
-        // Whoever says nothing that makes sense gets nothing.
+        // A member with a malformed subscription gets no partitions.
         let topics = read_subscription(member.metadata.clone()).unwrap_or_default();
         subscribers.push(Subscriber {
             member_id: member.member_id.to_string(),

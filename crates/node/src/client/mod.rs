@@ -26,16 +26,16 @@ use request::Request;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Between two tries of what may be tried again.
+/// Backoff between retries.
 const PAUSE_MS: u64 = 100;
 
-/// A cluster of brokers, one of which was named.
+/// A client of one cluster, reached through a bootstrap broker.
 pub struct Client {
     timeout: Duration,
-    /// To the broker that was named; any request that needs no particular broker goes here.
+    /// The bootstrap connection. It carries the requests that any broker can serve.
     named: Connection,
     others: BTreeMap<i32, Connection>,
-    /// Where the brokers say they are, from the newest metadata.
+    /// Advertised addresses from the latest metadata.
     brokers: BTreeMap<i32, String>,
 }
 
@@ -43,19 +43,19 @@ impl Client {
     /// Connects to the broker at `server` (`host:port`).
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`], or what it answers makes no sense.
+    /// The broker is unreachable, or its response is malformed.
     pub fn connect(server: &str, timeout: Duration) -> Result<Client, ClientError> {
         let named = Connection::open(server, timeout)?;
         Ok(Client { timeout, named, others: BTreeMap::new(), brokers: BTreeMap::new() })
     }
 
-    /// Asks the broker that was named.
+    /// Sends a request to the bootstrap broker.
     pub fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         self.named.call(request)
     }
 
-    /// The connection to a broker, made when it is needed first. Where there is one broker only, it is the one that was named, by
-    /// whatever address that was: an address that only other machines can reach does no harm then.
+    /// Returns the connection to a broker, opening it on first use. A single-broker cluster reuses the bootstrap
+    /// connection, so an unreachable advertised address does no harm.
     pub fn broker(&mut self, id: i32) -> Result<&mut Connection, ClientError> {
         if self.brokers.len() < 2 {
             return Ok(&mut self.named);
@@ -70,7 +70,7 @@ impl Client {
         self.others.get_mut(&id).ok_or_else(|| ClientError::NoLeader { what: format!("broker {id}") })
     }
 
-    /// Asks something that changes nothing, again if the connection turns out to be lost: brokers close those that were quiet.
+    /// Sends a read-only request. Reconnects and retries once, because brokers close idle connections.
     pub fn look_up<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         match self.call(request) {
             Err(error) if error.is_lost_connection() => {
@@ -81,8 +81,8 @@ impl Client {
         }
     }
 
-    /// Makes connections that were lost anew, for as long as one request may take: the broker may be starting again. If there are
-    /// others in the cluster, one of them takes its place.
+    /// Replaces broken connections. Retries until the request timeout, because the broker may be restarting, and also
+    /// tries the other brokers.
     pub fn reconnect(&mut self) -> Result<(), ClientError> {
         self.others.retain(|_, connection| !connection.is_broken());
         let tries = Tries::within(self.timeout);
@@ -111,9 +111,9 @@ impl Client {
         Ok(self.brokers.keys().copied().collect())
     }
 
-    /// What the cluster knows of these topics, or of all (`None`). Makes none.
+    /// Fetches metadata for `topics`, or for all topics if `None`. Never creates a topic.
     pub fn metadata(&mut self, topics: Option<&[&str]>) -> Result<MetadataResponse, ClientError> {
-        // In version 0 an empty list means all; nobody that speaks no more than that is left.
+        // In version 0 an empty list means all topics, but no current broker is limited to version 0.
         let named = |name: &&str| MetadataRequestTopic { topic_id: [0; 16], name: Some((*name).into()) };
         let request = MetadataRequest {
             topics: topics.map(|topics| topics.iter().map(named).collect()),
@@ -126,7 +126,7 @@ impl Client {
         Ok(answer)
     }
 
-    /// How long one request may take.
+    /// Timeout for each request.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -137,7 +137,7 @@ fn address_of(broker: &head_kafka::wire::messages::metadata::MetadataBroker) -> 
     if host.contains(':') { format!("[{host}]:{}", broker.port) } else { format!("{host}:{}", broker.port) }
 }
 
-/// Tries again while the answer is that it may work later, until the deadline.
+/// A retry deadline.
 pub struct Tries {
     deadline: Instant,
 }
@@ -147,12 +147,12 @@ impl Tries {
         Tries { deadline: Instant::now() + timeout }
     }
 
-    /// Waits a moment and says yes, if the error is of that kind and there is time left.
+    /// Backs off and returns `true` if the error is retriable and time remains.
     pub fn again_after(&self, error_code: i16) -> bool {
         refusal::is_retriable(error_code) && self.again()
     }
 
-    /// Waits a moment and says yes, if there is time left.
+    /// Backs off and returns `true` if time remains.
     pub fn again(&self) -> bool {
         let in_time = Instant::now() < self.deadline;
         if in_time {
@@ -162,7 +162,7 @@ impl Tries {
     }
 }
 
-/// Whether an error number means "done".
+/// Whether an error code means success.
 pub fn is_ok(error_code: i16) -> bool {
     error_code == ErrorCode::None.number()
 }

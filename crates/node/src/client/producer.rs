@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Records out: gathered into batches, several requests under way, nothing lost, doubled or reordered when one has to be repeated.
+//! A batching, pipelining producer. With `acks=all`, retries never lose, duplicate or reorder records.
 //!
-//! Owns: the open batches, the sequence numbers, what is under way. Must not know: where records come from.
+//! Owns: open batches, sequence numbers, requests in flight.
+//! Must not know: the source of records.
+//! Bounds: [`GATHERED_BYTES_MAX`] in open batches; [`REQUESTS_MAX`] requests of [`REQUEST_BYTES`] in flight; retries
+//! until the timeout.
 //!
-//! Each record has a place (its line). A partition's batches are numbered in the order of their places. When one is refused for
-//! now, or its connection is lost, everything under way is awaited, and what was not acknowledged is sent again in that same order
-//! with the same numbers: the broker then tells repeats from news. A batch that is too large is halved, down to the record that is.
-//! The first lasting refusal ends it, naming the line: what was taken for other partitions, and what stands before it in its own, is
-//! still written.
+//! Each record carries its input line number, and sequence numbers follow line order. After a retriable error or a lost
+//! connection, the producer waits for all requests in flight. It then resends unacknowledged batches in order with the
+//! same sequence numbers, so the broker can detect duplicates.
 //!
-//! Bounds: [`GATHERED_BYTES_MAX`] in open batches, [`REQUESTS_MAX`] under way of [`REQUEST_BYTES`], tries until the time-out.
+//! An oversized batch is halved, down to a single record. The first permanent error stops the producer and names the
+//! line. Earlier records of that partition, and accepted records of other partitions, are still written.
 
 use super::connection::Sent;
 use super::refusal::{self, ClientError};
@@ -28,26 +30,26 @@ use model::{ProducerEpoch, ProducerId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A batch is closed at this size: half of what a topic takes by default.
+/// A batch closes at this size, half of a topic's default limit.
 const BATCH_BYTES: usize = 512 * 1024;
 /// Batches of several partitions share a request up to this size.
 const REQUEST_BYTES: usize = 1024 * 1024;
-/// As many as brokers promise to keep in order, if batches are numbered.
+/// Brokers keep this many in-flight requests of an idempotent producer in order.
 const REQUESTS_MAX: usize = 5;
-/// Many partitions with little each: beyond this all are sent.
+/// All open batches are sent at this total, which bounds memory for topics with many partitions.
 const GATHERED_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// What a record takes beside its key, value and headers, at most.
+/// Upper bound on a record's overhead besides key, value and headers.
 const RECORD_BYTES: usize = 32;
 
-/// How records are to be written.
+/// Producer options.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
-    /// -1, 0 or 1. Only with -1 are records numbered, so that no repeat doubles one.
+    /// -1, 0 or 1. Only -1 enables idempotence.
     pub acks: i16,
     pub compression: Compression,
 }
 
-/// What was written to one partition. Offsets are unknown (`None`) without acknowledgement.
+/// The records written to one partition. Offsets are `None` with `acks=0`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {
     pub records: u64,
@@ -55,10 +57,10 @@ pub struct Written {
     pub last_offset: Option<i64>,
 }
 
-/// Why the writing ended.
+/// The error that stopped the producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProduceError {
-    /// A record, or a batch with this record as its first, was refused.
+    /// The broker rejected a record or a batch.
     Refused {
         first_line: u64,
         last_line: u64,
@@ -66,13 +68,13 @@ pub enum ProduceError {
         error_code: i16,
         message: Option<String>,
     },
-    /// A partition that the topic has not.
+    /// The topic has no such partition.
     NoPartition {
         line: u64,
         partition: i32,
         count: usize,
     },
-    /// It could not be compressed or was too large for any batch.
+    /// The record cannot be compressed or exceeds the largest batch.
     Unfit {
         line: u64,
         why: String,
@@ -104,7 +106,7 @@ struct Outgoing {
     records: Vec<NewRecord>,
     lines: Vec<u64>,
     bytes: Bytes,
-    /// Of the first try.
+    /// Time of the first attempt.
     since: Option<Instant>,
 }
 
@@ -114,7 +116,7 @@ struct UnderWay {
     batches: Vec<Outgoing>,
 }
 
-/// See the module.
+/// Writes records to one topic.
 pub struct Producer {
     topic: Topic,
     wanted: Wanted,
@@ -122,21 +124,21 @@ pub struct Producer {
     next_sequence: BTreeMap<i32, i32>,
     gathering: BTreeMap<i32, Gathering>,
     gathered_bytes: usize,
-    /// Where records without a key go until that batch is full, as a place in the topic's list.
+    /// Index of the partition that receives keyless records until its batch closes.
     unkeyed: usize,
     ready: VecDeque<Outgoing>,
     under_way: VecDeque<UnderWay>,
-    /// Something has to be sent again: nothing new goes out until all under way is settled.
+    /// Batches to resend. No new request goes out until all requests in flight have completed.
     again: Vec<Outgoing>,
     why_again: String,
-    /// The first lasting refusal, and for each partition that refused something the line from which on nothing is written there.
+    /// The first permanent error. `ended` holds the first rejected line of each failed partition.
     refused: Option<ProduceError>,
     ended: BTreeMap<i32, u64>,
     written: BTreeMap<i32, Written>,
 }
 
 impl Producer {
-    /// Gets ready to write to a topic.
+    /// Creates a producer. With `acks=all`, also obtains a producer id.
     pub fn new(client: &mut Client, topic: Topic, wanted: Wanted) -> Result<Producer, ClientError> {
         let numbering = if wanted.acks == -1 { Some(producer_id(client)?) } else { None };
         let unkeyed = crate::process::random::seed() as usize % topic.partitions.len().max(1);
@@ -158,12 +160,12 @@ impl Producer {
         })
     }
 
-    /// What was acknowledged so far, by partition.
+    /// Acknowledged records so far, by partition.
     pub fn written(&self) -> &BTreeMap<i32, Written> {
         &self.written
     }
 
-    /// Takes a record; sends when there is enough. `line` grows from record to record.
+    /// Buffers a record and sends any full batches. `line` must increase with each call.
     pub fn add(
         &mut self,
         client: &mut Client,
@@ -202,22 +204,22 @@ impl Producer {
         if self.refused.is_some() { self.finish(client) } else { Ok(()) }
     }
 
-    /// What stands before a record that makes no sense is written.
+    /// Writes the records before an invalid record, then returns `error`.
     fn end_with(&mut self, client: &mut Client, error: ProduceError) -> Result<(), ProduceError> {
         self.finish(client)?;
         Err(error)
     }
 
-    /// Sends everything that was taken, without waiting for what the broker says to it.
+    /// Sends all buffered records without waiting for the last acknowledgements.
     pub fn push(&mut self, client: &mut Client) -> Result<(), ProduceError> {
         self.close_all()?;
         self.send_ready(client)
     }
 
-    /// Sends everything and waits until it is acknowledged.
+    /// Sends all buffered records and waits for their acknowledgements.
     ///
     /// # Errors
-    /// Also when something was refused for good: then all that could be written is.
+    /// A permanent rejection is returned only after all writable records are written.
     pub fn finish(&mut self, client: &mut Client) -> Result<(), ProduceError> {
         self.push(client)?;
         while !self.under_way.is_empty() {
@@ -227,7 +229,7 @@ impl Producer {
         self.refused.take().map_or(Ok(()), Err)
     }
 
-    /// It stands behind something that its partition refused.
+    /// Whether an earlier batch of the same partition was rejected.
     fn is_behind(&self, batch: &Outgoing) -> bool {
         let first_line = batch.lines.first().copied().unwrap_or_default();
         self.ended.get(&batch.partition).is_some_and(|line| first_line >= *line)
@@ -290,9 +292,9 @@ impl Producer {
         Ok(Outgoing { partition, base_sequence, records, lines, bytes: batch.bytes().clone(), since: None })
     }
 
-    /// Sends one request with what is ready for one broker: at most one batch a partition, in order.
+    /// Sends ready batches to one broker, in order and at most one per partition.
     fn send_one(&mut self, client: &mut Client) -> Result<(), ProduceError> {
-        // Without numbers a broker cannot tell that something is missing before what comes next.
+        // Without sequence numbers the broker cannot detect a gap, so pipelining could reorder records.
         let requests_max = if self.numbering.is_some() { REQUESTS_MAX } else { 1 };
         while self.under_way.len() >= requests_max || !self.again.is_empty() {
             self.settle_one(client)?;
@@ -329,7 +331,7 @@ impl Producer {
                 }
             }
             Ok(sent) => self.under_way.push_back(UnderWay { broker: leader, sent: Some(sent), batches }),
-            // Settled like an answer that did not come; a client that cannot connect at all says so there.
+            // Treat the failure as a lost response. The retry reports a broker that stays unreachable.
             Err(
                 error @ (ClientError::Unreachable { .. } | ClientError::Silent { .. } | ClientError::NoLeader { .. }),
             ) if acks != 0 => {
@@ -366,7 +368,7 @@ impl Producer {
         }
     }
 
-    /// Waits for the oldest answer. Once all are there, what has to be sent again is put in front.
+    /// Waits for the oldest response. After the last response, moves failed batches to the front of the queue.
     fn settle_one(&mut self, client: &mut Client) -> Result<(), ProduceError> {
         if let Some(UnderWay { broker, sent, batches }) = self.under_way.pop_front() {
             let answer = match sent {
@@ -425,9 +427,9 @@ impl Producer {
         if self.is_behind(&batch) {
             return Ok(());
         }
-        // After a gap everything behind it is out of order until the gap is filled.
+        // After a failed batch, the broker rejects all later batches as out of order.
         let follows_gap = code == Some(ErrorCode::OutOfOrderSequenceNumber) && !self.again.is_empty();
-        // The topic may have been made a moment ago, or moved.
+        // The topic may be new or may have moved.
         let stale = code == Some(ErrorCode::UnknownTopicOrPartition) || code == Some(ErrorCode::UnknownTopicId);
         if refusal::is_retriable(error_code) || follows_gap || stale {
             if !follows_gap {

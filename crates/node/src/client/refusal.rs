@@ -1,32 +1,32 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What can go wrong, and the protocol's error numbers in words.
+//! Client errors, and the names of Kafka's error codes.
 //!
-//! Owns: the names of all numbers that a broker of this protocol may answer a client with, which of them may be tried again.
+//! Owns: the name and retriability of each error code that a client may receive.
 
 use head_kafka::wire::{ApiKey, Malformed};
 use std::fmt;
 use std::time::Duration;
 
-/// Why there is no result.
+/// The reason that a client call failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientError {
-    /// No connection, or it ended.
+    /// The connection failed or was closed.
     Unreachable { server: String, why: String },
-    /// Connected, but no answer came in time.
+    /// The request timed out.
     Silent { server: String, what: ApiKey, waited: Duration },
-    /// It does not know this kind of request, or only versions that are not known here.
+    /// Broker and client have no common version of this API.
     Unspoken { server: String, what: ApiKey },
-    /// What it answered is not such a message, or larger than any.
+    /// The response is malformed or too large.
     Malformed { server: String, what: ApiKey, why: String },
-    /// Nobody leads it now.
+    /// The partition has no leader at the moment.
     NoLeader { what: String },
-    /// The broker's own answer.
+    /// The broker returned an error code.
     Refused { what: String, error_code: i16, message: Option<String> },
-    /// It does not exist; something of a similar name may.
+    /// The resource does not exist. `nearest` suggests a similar name.
     NotFound { what: &'static str, name: String, nearest: Option<String> },
-    /// A batch of a topic is not what its checksum says, or not readable.
+    /// A batch has a bad checksum or cannot be decoded.
     Damaged { topic: String, partition: i32, offset: i64, why: String },
-    /// Somebody pressed Ctrl-C while there was nothing to be had.
+    /// The user pressed Ctrl-C during a wait.
     Interrupted,
 }
 
@@ -39,7 +39,7 @@ impl ClientError {
         ClientError::Malformed { server: server.to_owned(), what, why: why.to_string() }
     }
 
-    /// True when the connection is of no use any more.
+    /// Whether the caller must reconnect.
     pub fn is_lost_connection(&self) -> bool {
         matches!(self, ClientError::Unreachable { .. } | ClientError::Silent { .. })
     }
@@ -89,7 +89,7 @@ impl fmt::Display for ClientError {
 
 impl std::error::Error for ClientError {}
 
-/// Number, name, and whether the same request may work later.
+/// Code, name, and whether the error is retriable.
 const TABLE: &[(i16, &str, bool)] = &[
     (-1, "UNKNOWN_SERVER_ERROR", false),
     (1, "OFFSET_OUT_OF_RANGE", false),
@@ -165,7 +165,7 @@ const TABLE: &[(i16, &str, bool)] = &[
     (115, "UNSUPPORTED_ENDPOINT_TYPE", false),
 ];
 
-/// The number's name.
+/// The protocol's name for an error code.
 pub fn name_of(error_code: i16) -> String {
     match TABLE.iter().find(|row| row.0 == error_code) {
         Some((_, name, _)) => (*name).to_owned(),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Which response goes with which request.
+//! Pairs each request type with its response type.
 
 use head_kafka::wire::messages::{
     api_versions, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group, list_offsets,
@@ -7,10 +7,10 @@ use head_kafka::wire::messages::{
 };
 use head_kafka::wire::{ApiKey, Field};
 
-/// A message that is answered by another.
+/// A Kafka request and its response type.
 pub trait Request: Field {
     const KEY: ApiKey;
-    /// The newest version that is used from here, where that is not the newest there is.
+    /// Caps the negotiated version.
     const VERSION_MAX: i16 = i16::MAX;
     type Response: Field;
 }
@@ -35,7 +35,7 @@ requests! {
     LeaveGroup: leave_group::LeaveGroupRequest => LeaveGroupResponse,
     ListOffsets: list_offsets::ListOffsetsRequest => ListOffsetsResponse,
     Metadata: metadata::MetadataRequest => MetadataResponse,
-    // Topics by name: what a group has committed may be of topics that are gone.
+    // Version 9 still names topics. A group may have offsets for deleted topics, whose ids cannot be resolved.
     OffsetCommit: offset_commit::OffsetCommitRequest => OffsetCommitResponse [..=9],
     OffsetFetch: offset_fetch::OffsetFetchRequest => OffsetFetchResponse [..=9],
     Produce: produce::ProduceRequest => ProduceResponse,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Topics by name: their partitions, who leads them, and which offset stands at a time.
+//! Looks up topics, their partition leaders, and offsets by time.
 
 use super::refusal::ClientError;
 use super::{Client, Tries, is_ok};
@@ -12,9 +12,9 @@ use head_kafka::wire::{ErrorCode, Uuid};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// As a time in ListOffsets: the offset after the last record.
+/// ListOffsets timestamp for the end offset.
 pub const LATEST: i64 = -1;
-/// The first offset.
+/// ListOffsets timestamp for the start offset.
 pub const EARLIEST: i64 = -2;
 
 /// A topic as the cluster describes it.
@@ -22,14 +22,14 @@ pub const EARLIEST: i64 = -2;
 pub struct Topic {
     pub name: String,
     pub id: Uuid,
-    /// By index.
+    /// Sorted by index.
     pub partitions: Vec<Partition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     pub index: i32,
-    /// -1: nobody, now.
+    /// -1 if the partition has no leader.
     pub leader: i32,
 }
 
@@ -46,7 +46,7 @@ impl From<&MetadataTopic> for Topic {
 }
 
 impl Topic {
-    /// Who leads a partition; -1: nobody, or there is no such partition.
+    /// Returns the leader's id, or -1 for a leaderless or unknown partition.
     pub fn leader(&self, index: i32) -> i32 {
         self.partitions.iter().find(|partition| partition.index == index).map_or(-1, |partition| partition.leader)
     }
@@ -57,7 +57,7 @@ impl Topic {
 }
 
 impl Client {
-    /// All topics, by name.
+    /// Lists all topics, sorted by name.
     pub fn topics(&mut self) -> Result<Vec<Topic>, ClientError> {
         let answer = self.metadata(None)?;
         let mut topics: Vec<Topic> = answer.topics.iter().map(Topic::from).collect();
@@ -65,10 +65,10 @@ impl Client {
         Ok(topics)
     }
 
-    /// One topic, once it can be used.
+    /// Looks up a topic and waits until it is usable.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`] with the nearest name.
+    /// [`ClientError::NotFound`], with the most similar name.
     pub fn topic(&mut self, name: &str) -> Result<Topic, ClientError> {
         let tries = Tries::within(self.timeout());
         loop {
@@ -88,7 +88,7 @@ impl Client {
         }
     }
 
-    /// That there is no such topic, with the name that was meant if one is near.
+    /// Builds the error for a missing topic and suggests a similar name.
     pub fn no_topic(&mut self, name: &str) -> ClientError {
         let names = self.topics().map(|topics| topics.into_iter().map(|topic| topic.name).collect::<Vec<_>>());
         ClientError::NotFound {
@@ -98,7 +98,8 @@ impl Client {
         }
     }
 
-    /// The first offset at or after a time (milliseconds, or [`EARLIEST`], [`LATEST`]) for some partitions; -1 where there is none.
+    /// Finds each partition's first offset at or after a time (milliseconds, [`EARLIEST`] or [`LATEST`]). -1 means no
+    /// such record.
     pub fn offsets(&mut self, topic: &Topic, at: &[(i32, i64)]) -> Result<BTreeMap<i32, i64>, ClientError> {
         let tries = Tries::within(self.timeout());
         let mut topic = topic.clone();
@@ -143,18 +144,18 @@ impl Client {
         }
     }
 
-    /// First and next offset of each partition.
+    /// Returns the start and end offset of each partition.
     pub fn bounds(&mut self, topic: &Topic) -> Result<BTreeMap<i32, (i64, i64)>, ClientError> {
         let every =
             |timestamp| topic.partitions.iter().map(|partition| (partition.index, timestamp)).collect::<Vec<_>>();
-        // The end last, so that it is never before the start.
+        // Read the end last, so it is never before the start.
         let starts = self.offsets(topic, &every(EARLIEST))?;
         let ends = self.offsets(topic, &every(LATEST))?;
         Ok(starts.into_iter().filter_map(|(index, start)| Some((index, (start, *ends.get(&index)?)))).collect())
     }
 }
 
-/// For a request's field.
+/// Converts a duration to saturating milliseconds for a request field.
 pub fn millis(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `/v1/node`: who this node is, and what it holds. Answered in every phase; what is not known yet is missing or empty.
+//! `/v1/node` reports the node's identity, storage and memory. The endpoint works in every phase and omits values that
+//! are not known yet.
 
 use super::Pages;
 use crate::node::Node;
@@ -11,21 +12,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// What is fixed from the start on.
+/// Facts that are fixed at startup.
 pub struct About {
     pub node_id: i32,
     pub cluster_id: String,
     pub started_at_ms: u64,
     pub started: Instant,
     pub storage: String,
-    /// Where there is one.
+    /// `None` for in-memory storage.
     pub data_dir: Option<PathBuf>,
-    /// Of one shard.
+    /// Limit per shard.
     pub tail_bytes_max: u64,
     pub limits: Limits,
 }
 
-/// The answer.
+/// Builds the response.
 pub async fn node(pages: &Pages) -> NodeAnswer {
     let about = &pages.about;
     let phase = pages.health.phase();
@@ -84,12 +85,12 @@ fn shard(pages: &Pages, number: usize, figures: &ShardFigures) -> ShardShape {
     }
 }
 
-/// Of every shard, in the order of their numbers.
+/// Statistics of every shard, in shard order.
 pub fn figures(node: &Arc<Node>) -> Vec<ShardFigures> {
     node.shards.iter().map(|cell| cell.figures(node)).collect()
 }
 
-/// Batches on their way to any shard.
+/// Bytes of batches in all shard mailboxes.
 pub fn mailbox_bytes(node: &Node) -> u64 {
     node.shards.iter().map(|cell| cell.mailbox_bytes() as u64).sum()
 }

@@ -66,7 +66,7 @@ const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 const TURNS_MAX: usize = 4;
 const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// What the pages are made from.
+/// State shared by all HTTP handlers.
 pub struct Pages {
     pub health: Arc<Health>,
     pub metrics: Arc<Metrics>,
@@ -134,10 +134,10 @@ impl Pages {
     }
 }
 
-/// Listens and serves until the runtime ends.
+/// Binds the address and serves until the runtime stops.
 ///
 /// # Errors
-/// The address, and why it cannot be listened on.
+/// The address cannot be bound.
 pub fn start(address: SocketAddr, pages: Arc<Pages>) -> Result<SocketAddr, String> {
     let wrong = |error: io::Error| format!("cannot listen on {address} for HTTP: {error}");
     let listener = accept::listen(address).map_err(wrong)?;
@@ -276,7 +276,7 @@ impl Listener for BoundedListener {
     }
 }
 
-/// A stream that ends when its time is up.
+/// A TCP stream with a maximum lifetime.
 struct BoundedStream {
     stream: TcpStream,
     life: Pin<Box<Sleep>>,

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The part of an address behind `?`: a few known names, each at most once.
+//! Parses query strings.
 //!
-//! Owns: splitting and decoding. Must not know: which names an operation takes.
+//! Owns: splitting and percent-decoding.
+//! Must not know: the parameters of each operation.
 
 use ops::admin::AdminError;
 
-/// Reads `name=value&name=value`; only these names are taken.
+/// Parses `name=value&name=value` and accepts only `names`.
 ///
 /// # Errors
-/// What is wrong, for the asker.
+/// A parameter is unknown, repeated or badly encoded.
 pub fn read(query: &str, names: &[&'static str]) -> Result<Vec<(&'static str, String)>, String> {
     let mut found: Vec<(&'static str, String)> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -26,10 +27,10 @@ pub fn read(query: &str, names: &[&'static str]) -> Result<Vec<(&'static str, St
     Ok(found)
 }
 
-/// Reads all there are, whatever their names.
+/// Parses all parameters, whatever their names.
 ///
 /// # Errors
-/// What is wrong, for the asker.
+/// The query is badly encoded.
 pub fn all(query: &str) -> Result<Vec<(String, String)>, String> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));

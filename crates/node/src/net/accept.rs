@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Listeners: accepting connections and starting their tasks.
+//! Accepts connections and starts their tasks.
 //!
-//! Owns: how sockets listen, the choice at the bounds (`admission.rs`). Must not know: what is spoken (`heads/`).
-//! The loop never waits for anything but the next connection; when the system is out of file descriptors it makes room and rests.
+//! Owns: socket options, and enforcing the decisions of `admission.rs`.
+//! Must not know: protocols.
+//!
+//! The accept loop waits only for the next connection. When file descriptors run out, the loop evicts a silent
+//! connection and backs off.
 
 use crate::net::admission::{Admission, Verdict};
 use crate::net::connection::{Bounds, Connection, End, Outcome};
@@ -24,12 +27,12 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// How long the loop rests when a connection cannot be accepted for want of file descriptors or memory.
+/// Backoff after `accept` fails for lack of file descriptors or memory.
 const REST_AFTER_ERROR: Duration = Duration::from_millis(20);
-/// Connections that the system completes before they are accepted.
+/// Length of the listen queue.
 const BACKLOG: i32 = 1024;
 
-/// What all listeners share.
+/// State shared by all listeners.
 pub struct Shared {
     pub node: Arc<Node>,
     pub admission: Admission,
@@ -83,7 +86,7 @@ pub async fn run<H: Head, S: Session>(
             }
             Err(error) => {
                 shared.node.metrics.accept_failures.add(1);
-                // A connection that is gone before it was accepted is no reason to rest.
+                // A peer that disconnected before `accept` needs no backoff.
                 if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) {
                     tracing::debug!(%error, "cannot accept a connection");
                     shared.admission.make_room();
@@ -94,7 +97,7 @@ pub async fn run<H: Head, S: Session>(
     }
 }
 
-/// An address that works on this machine, of a socket that listens at this one.
+/// Returns an address at which local clients can reach `bound`.
 pub fn local_address(bound: SocketAddr) -> SocketAddr {
     let ip = match bound.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::from([127, 0, 0, 1]),
@@ -104,15 +107,15 @@ pub fn local_address(bound: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, bound.port())
 }
 
-/// Listens with a backlog of our own choice; an address in use by another listener is an error. An IPv4 address that is written
-/// as an IPv6 one (`[::ffff:127.0.0.1]`) is the IPv4 address.
+/// Binds and listens with `BACKLOG`. Fails if the address is in use. An IPv4-mapped address (`[::ffff:127.0.0.1]`)
+/// binds as IPv4.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
     if address.is_ipv6() && !address.ip().is_unspecified() {
         socket.set_only_v6(true)?;
     }
-    // Lets a restarted node listen while connections of its previous life are still being forgotten by the system.
+    // Lets a restarted node bind while its old connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
@@ -173,7 +176,7 @@ fn start<S: Stream>(
     });
 }
 
-/// Runs a connection, here and wherever else it is sent.
+/// Runs a connection and follows its migrations between event loops.
 fn carry_on<S: Stream>(counted: Counted, connection: Connection<S>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
         match connection.run().await {
@@ -191,7 +194,7 @@ fn carry_on<S: Stream>(counted: Counted, connection: Connection<S>) -> Pin<Box<d
     })
 }
 
-/// Takes the connection out of the counts, however it ends.
+/// Removes the connection from the counts on drop, even after a panic.
 pub struct Counted {
     shared: Arc<Shared>,
     peer: IpAddr,

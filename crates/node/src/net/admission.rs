@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Which connections are let in: a bound on all, and one on those from one address.
+//! Limits the number of connections, in total and per address.
 //!
-//! Owns: the counts and the choice at a bound. Must not know: sockets.
+//! Owns: the counts, and the decision at a limit.
+//! Must not know: sockets.
 //!
-//! At a bound the oldest connection that never made a request is closed to make room (*evict*); only if there is none the new one
-//! is *refused*. So a peer that opens connections and says nothing cannot lock out clients that talk.
+//! At a limit, the oldest connection that never sent a request is evicted. The new connection is refused only if no
+//! such connection exists. Silent connections therefore cannot lock out real clients.
 
 use crate::net::outbox::Outbox;
 use parking_lot::Mutex;
@@ -16,12 +17,12 @@ use std::sync::Arc;
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Admitted,
-    /// Admitted after another one was asked to close.
+    /// Admitted by evicting a silent connection.
     AdmittedInstead,
     Refused,
 }
 
-/// See the module.
+/// Connection counts and eviction candidates.
 #[derive(Debug)]
 pub struct Admission {
     connections_max: usize,
@@ -42,11 +43,11 @@ struct OfAddress {
     silent: Silent,
 }
 
-/// Connections that had made no request when they were last looked at, oldest first.
+/// Connections that had sent no request at the last sweep, oldest first.
 #[derive(Debug, Default)]
 struct Silent {
     queue: VecDeque<(IpAddr, Arc<Outbox>)>,
-    /// Length at which the queue is gone through; twice what was left then, so that the cost a connection is constant.
+    /// Queue length that triggers the next sweep. Doubling keeps the amortized cost per connection constant.
     look_at: usize,
 }
 
@@ -82,12 +83,12 @@ impl Inner {
 }
 
 impl Admission {
-    /// Bounds on all connections and on those of one address.
+    /// Sets the total and per-address limits.
     pub fn new(connections_max: usize, per_address_max: usize) -> Admission {
         Admission { connections_max, per_address_max, inner: Mutex::default() }
     }
 
-    /// Decides about a new connection. Whoever is admitted must be given to `leave` once.
+    /// Admits or refuses a connection. Call `leave` once for each admitted connection.
     pub fn enter(&self, address: IpAddr, outbox: &Arc<Outbox>) -> Verdict {
         let mut evicted = Vec::new();
         let verdict = {
@@ -122,7 +123,7 @@ impl Admission {
         verdict
     }
 
-    /// The system is out of file descriptors: closes the oldest connection that never made a request, if there is one.
+    /// Frees a file descriptor by evicting the oldest silent connection, if any.
     pub fn make_room(&self) {
         let evicted = {
             let mut inner = self.inner.lock();
@@ -137,7 +138,7 @@ impl Admission {
         }
     }
 
-    /// An admitted connection has ended.
+    /// Records the end of an admitted connection.
     pub fn leave(&self, address: IpAddr, outbox: &Outbox) {
         let mut inner = self.inner.lock();
         if outbox.release() {

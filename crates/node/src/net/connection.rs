@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One connection: the only file that touches both a socket and a head's session, of whichever protocol.
+//! Drives one connection of any protocol. No other file touches both a socket and a head's session.
 //!
-//! Owns: the socket, the buffers and their bounds, the order read -> session -> shards -> session -> write. Must not know: what a
-//! request means (the session) or what a command does (the shard).
+//! Owns: the socket, the buffers and their bounds, the order read -> session -> shards -> session -> write.
+//! Must not know: the meaning of requests (session) or commands (shard).
 //!
-//! - The input buffer grows with bytes that have arrived, never with a length that was announced, and is given back when empty: an
-//!   idle connection holds a task and nothing else.
-//! - Answers are not copied: the session's pieces go out with `writev` as they are, `WRITE_BYTES_MAX` in one go; then the other
-//!   connections of the thread have their turn.
-//! - A client that does not take its answers is not read from once `output_bytes_max` wait for it, and is disconnected when it takes
-//!   nothing for `write_stall_us`. What a head sends unasked stays in its session, where it keeps more from coming.
-//! - Requests and answers are counted in one budget over all connections (`request_memory.rs`), records on their way to consumers
-//!   in another (`fetch_memory.rs`): reads wait here until there is room. While others wait, a client that holds memory and moves
-//!   less than `MOVED_BYTES_MIN` in `HOLD_US_MAX` is disconnected.
-//! - A panic ends this connection only; it is counted, and the shards are told that the holder is gone.
+//! - The input buffer grows with received bytes, never with an announced length. An empty buffer is freed, so an idle
+//!   connection costs only its task.
+//! - Responses go to `writev` without a copy. After `WRITE_BYTES_MAX` the task yields to the thread's other
+//!   connections.
+//! - Reading stops while more than `output_bytes_max` of output is pending. A client that reads nothing for
+//!   `write_stall_us` is disconnected. Pushed messages stay in the session, where they apply backpressure.
+//! - All connections share one budget for requests and responses (`request_memory.rs`) and another for fetched records
+//!   (`fetch_memory.rs`). Reads wait here for budget. While others wait, a client that holds memory must transfer
+//!   `MOVED_BYTES_MIN` per `HOLD_US_MAX` or is disconnected.
+//! - A panic ends only this connection. The driver counts the panic and tells the shards that the holder is gone.
 
 use crate::net::driver::Driver;
 use crate::net::fetch_memory::FetchShare;
@@ -38,119 +38,119 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
 
-/// Room offered to one read at first, and what it may grow to while a client fills it.
+/// Initial read size. The size doubles up to `READ_BYTES_MAX` while reads fill the buffer.
 const READ_BYTES_MIN: usize = 16 * 1024;
 const READ_BYTES_MAX: usize = 512 * 1024;
-/// Pieces handed to one `writev`.
+/// Buffers per `writev`.
 const PIECES_MAX: usize = 64;
-/// Bytes written in one go. The socket would take 4 MiB at once, which is more than a millisecond of copying while a produce request
-/// waits for the thread. (At 256 KiB the client is woken so often that a replay costs the broker a fifth more.)
+/// Bytes to write before yielding. The socket would accept 4 MiB, but that copy delays other requests by over a
+/// millisecond. At 256 KiB, the extra client wakeups make a replay cost 20% more CPU.
 const WRITE_BYTES_MAX: usize = 1024 * 1024;
-/// How long a connection that is to be closed may take to give its last answers away.
+/// Time that a closing connection has to flush its last responses.
 const LAST_WORDS_US: u64 = 2_000_000;
-/// How long a connection waits before it looks again whether an overfull mailbox has been emptied.
+/// Poll interval while a shard's mailbox is full.
 const MAILBOX_WAIT: Duration = Duration::from_millis(1);
 
-/// Where nothing is due.
+/// Timer duration when no deadline is pending.
 const FAR_AWAY: Duration = Duration::from_secs(3600);
 
-/// How long the one connection that may exceed the fetch memory may take for its answer while others wait.
+/// Time that the privileged connection has to drain its response while others wait for fetch memory.
 const PRIVILEGED_US_MAX: u64 = 5_000_000;
 
-/// How long a connection that holds request memory may hardly move while others wait for it, and what moving is. (A client on a
-/// line of 64 kbit/s still does.)
+/// While others wait for memory, a connection that holds some must transfer `MOVED_BYTES_MIN` in this time. A 64 kbit/s
+/// link is fast enough.
 const HOLD_US_MAX: u64 = 5_000_000;
 const MOVED_BYTES_MIN: usize = STEP_BYTES;
 
-/// What a connection is bound by.
+/// Limits on one connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     pub output_bytes_max: usize,
     pub write_stall_us: u64,
 }
 
-/// Why a connection ended, for one log line and the counters.
+/// The reason that a connection ended, for the log and the metrics.
 #[derive(Debug)]
 pub enum End {
-    /// The client closed, or the node stops.
+    /// The client closed the connection, or the node is stopping.
     Closed,
     /// Evicted to make room.
     Evicted,
     /// The socket failed.
     Socket(io::Error),
-    /// The session's reason.
+    /// A protocol violation or timeout.
     Fault(String),
 }
 
-/// How a loop is done with a connection.
+/// The result of running a connection on one event loop.
 pub enum Outcome<S: Stream> {
     Ended(End),
-    /// It goes on at another.
+    /// The connection migrates to another event loop.
     Leaves(Box<Connection<S>>),
 }
 
-/// One connection, from its acceptance to its end.
+/// One connection, from accept to close.
 pub struct Connection<S: Stream> {
     node: Arc<Node>,
     stream: TcpStream,
     tls: Option<Box<Tls>>,
-    /// What came and is not opened yet.
+    /// Received TLS bytes that are not decrypted yet.
     sealed: BytesMut,
     driver: Driver<S>,
-    /// See `loops.rs`.
+    /// The last rebalancing round that this connection saw (`loops.rs`).
     look: usize,
     bounds: Bounds,
     share: Share,
     fetch: Fetching,
     input: BytesMut,
-    /// Room offered to the next read.
+    /// Buffer size for the next read.
     read_bytes: usize,
-    /// Bytes came since the session last looked at `input`.
+    /// New bytes arrived since the session last parsed `input`.
     input_fresh: bool,
-    /// The session stopped looking because of a bound, not for want of bytes.
+    /// The session stopped parsing because of backpressure, so `input` may hold complete requests.
     input_held: bool,
-    /// The client has ended its side.
+    /// The client has shut down its sending side.
     input_ended: bool,
     output: VecDeque<Bytes>,
     output_bytes: usize,
-    /// The session has more output, which waits until this has left.
+    /// The session may hold more output until `output` drains.
     output_is_ahead: bool,
-    /// When the output last moved, or began to wait.
+    /// Time when the output last made progress or became non-empty.
     output_moved_us: u64,
-    /// Bytes read and written since then: looked at while others wait for memory that this connection holds.
+    /// Bytes read and written since `moved_since_us`.
     moved_bytes: usize,
-    /// `None`: it holds none.
+    /// Start of the current progress window. `None` while the connection holds no memory.
     moved_since_us: Option<u64>,
-    /// Bytes of the client are there and wait for memory: it is not the client that does not move.
+    /// The socket is readable but the budget is exhausted, so the stall is not the client's fault.
     read_held: bool,
-    /// Commands that will be answered and are not yet.
+    /// Commands that await a reply.
     unanswered: usize,
-    /// The node has asked for the end.
+    /// The node has requested a shutdown.
     stop_seen: bool,
-    /// The node stops, or the client has ended its side: what is under way is answered, nothing more is begun.
+    /// Finish pending requests and start no more, because the node is stopping or the client sent EOF.
     finishing: bool,
-    /// The reason, and when even the last answers are given up.
+    /// The close reason, and the deadline for flushing the last responses.
     closing: Option<(End, u64)>,
     deliveries: Vec<Delivery>,
 }
 
-/// Records on their way to this client, as `fetch_memory.rs` counts them.
+/// This connection's use of the budget in `fetch_memory.rs`.
 struct Fetching {
     share: FetchShare,
-    /// One wave of the session's reads that waits for memory.
+    /// One wave of reads that waits for memory.
     waiting: Vec<Submission>,
     waiting_bytes: usize,
-    /// Reads that were sent and are not answered, what they may bring, and since when.
+    /// Reads in flight. The next two fields hold their reserved bytes and start time.
     under_way: usize,
     under_way_bytes: usize,
     since_us: u64,
-    /// A read was answered with records since the output was last looked at.
+    /// Records arrived since output was last collected.
     came: bool,
-    /// What the session held then.
+    /// Record bytes that the session held at that time.
     held_bytes: usize,
-    /// What of the output is records, at most.
+    /// Upper bound on the record bytes in `output`.
     leaving_bytes: usize,
-    /// When a privileged connection's answer began to leave.
+    /// Time when those records entered `output`.
     leaving_us: u64,
 }
 
@@ -170,7 +170,7 @@ impl Fetching {
         }
     }
 
-    /// When the others have waited for this one long enough.
+    /// The deadline for a privileged connection to drain its records.
     fn give_up_us(&self) -> Option<u64> {
         (self.share.is_privileged() && self.leaving_bytes > 0).then(|| self.leaving_us + PRIVILEGED_US_MAX)
     }
@@ -221,17 +221,17 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    /// The socket belongs to the loop that waits for it: from now on this one.
+    /// Registers the socket with the current event loop after a migration.
     ///
     /// # Errors
-    /// The system has no room for one more.
+    /// The system cannot duplicate or register the file descriptor.
     pub fn arrive(&mut self) -> io::Result<()> {
         let socket = std::net::TcpStream::from(self.stream.as_fd().try_clone_to_owned()?);
         self.stream = TcpStream::from_std(socket)?;
         Ok(())
     }
 
-    /// Runs to the end, or until another loop is to carry it.
+    /// Runs until the connection ends or must migrate.
     pub async fn run(mut self) -> Outcome<S> {
         let mut sleep = pin!(tokio::time::sleep(FAR_AWAY));
         let mut armed_us = u64::MAX;
@@ -246,7 +246,7 @@ impl<S: Stream> Connection<S> {
             self.driver.answer_questions(now);
             self.answer_early(now);
             self.send_commands(now);
-            // What is taken of the output makes room for more, and that is said before the next wait.
+            // Taking output frees credit, which must reach the shards before this task waits.
             if self.collect_output(now) {
                 self.send_commands(now);
             }
@@ -265,7 +265,7 @@ impl<S: Stream> Connection<S> {
                 continue;
             }
             if self.input_wanted() {
-                // It has just had a long answer made: the others have their turn before the next.
+                // The session paused after a large response. Let other connections run first.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -287,7 +287,7 @@ impl<S: Stream> Connection<S> {
                 }
                 Event::Read(Err(error)) => return Outcome::Ended(End::Socket(error)),
                 Event::Timer => {
-                    // A sleep that is over stays ready: where nothing is due any more it would end every wait at once.
+                    // An elapsed timer stays ready, so without a reset the loop would spin.
                     armed_us = u64::MAX;
                     sleep.as_mut().reset(tokio::time::Instant::now() + FAR_AWAY);
                     self.handle_timer();
@@ -300,7 +300,7 @@ impl<S: Stream> Connection<S> {
         let mut deliveries = std::mem::take(&mut self.deliveries);
         let pending = self.driver.outbox.take(&mut deliveries);
         if pending.close_asked {
-            // Whatever was still to be said: the demand stands until the task ends.
+            // Close without flushing. The request stays set until the task ends.
             self.closing = Some((self.closing.take().map_or(End::Evicted, |(end, _)| end), now.mono_us));
         }
         if pending.finish_asked && !std::mem::replace(&mut self.stop_seen, true) {
@@ -330,7 +330,7 @@ impl<S: Stream> Connection<S> {
         self.deliveries = deliveries;
     }
 
-    /// The session takes requests only while its answers can be kept.
+    /// The session accepts requests only while their responses can be buffered.
     fn may_take_input(&self) -> bool {
         self.closing.is_none()
             && !self.finishing
@@ -338,7 +338,7 @@ impl<S: Stream> Connection<S> {
             && self.driver.session.wants_input()
     }
 
-    /// Would the session find something new in the input?
+    /// Whether the session has unparsed input and may parse it.
     fn input_wanted(&self) -> bool {
         ((self.input_fresh && !self.input.is_empty()) || self.input_held) && self.may_take_input()
     }
@@ -356,7 +356,7 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    /// Others wait for memory: a fetch that waits for more records answers with those it has.
+    /// Completes a long poll with the records that it has, if other connections wait for memory.
     fn answer_early(&mut self, now: Now) {
         let waits = self.fetch.under_way == 0 && self.fetch.waiting.is_empty();
         if waits && self.fetch.share.is_wanted() && self.driver.session.held_bytes() > 0 {
@@ -387,7 +387,7 @@ impl<S: Stream> Connection<S> {
         self.driver.flush();
     }
 
-    /// A read was answered.
+    /// Accounts for a completed read.
     fn note_records(&mut self, now: Now, bytes: usize) {
         let fetch = &mut self.fetch;
         fetch.came |= bytes > 0;
@@ -398,7 +398,7 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    /// True: there was some.
+    /// Moves the session's output to the write queue. Returns whether any output was added.
     fn collect_output(&mut self, now: Now) -> bool {
         let before = self.output_bytes;
         loop {
@@ -436,7 +436,7 @@ impl<S: Stream> Connection<S> {
         self.output.push_back(piece);
     }
 
-    /// What TLS has to say.
+    /// Queues pending TLS records.
     fn put_sealed(&mut self, now: Now) {
         if let Some(piece) = self.tls.as_mut().and_then(|tls| tls.take()) {
             self.put_output(now, piece);
@@ -478,7 +478,7 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    /// Writes up to `WRITE_BYTES_MAX`. True: the socket took all that was offered and may take more.
+    /// Writes up to `WRITE_BYTES_MAX`. Returns `false` if the socket would block.
     fn write(&mut self, now: Now) -> io::Result<bool> {
         let mut room = WRITE_BYTES_MAX;
         let mut all_taken = true;
@@ -504,7 +504,7 @@ impl<S: Stream> Connection<S> {
         let fetch = &mut self.fetch;
         fetch.leaving_bytes = fetch.leaving_bytes.min(self.output_bytes);
         fetch.share.set(fetch.under_way_bytes + fetch.held_bytes + fetch.leaving_bytes);
-        // Records are counted there and not here: consumers that take nothing are no reason for producers to wait.
+        // Records count only against fetch memory, so stalled consumers cannot block producers.
         self.share
             .set(self.input.len() + self.driver.session.arriving_bytes(), self.output_bytes - fetch.leaving_bytes);
         match (self.holds_memory(), self.moved_since_us) {
@@ -515,7 +515,7 @@ impl<S: Stream> Connection<S> {
         Ok(all_taken)
     }
 
-    /// Memory that others may wait for, and that it is for the client to give back.
+    /// Whether the connection holds shared memory that only the client's progress can free.
     fn holds_memory(&self) -> bool {
         self.share.holds() || self.fetch.leaving_bytes >= STEP_BYTES
     }
@@ -540,14 +540,14 @@ impl<S: Stream> Connection<S> {
 
     fn ended(&mut self, now: Now) -> Option<End> {
         if let Some((_, give_up_us)) = &self.closing {
-            // What came before the fault is answered first.
+            // Respond to the requests that preceded the fault.
             let all_said = self.output.is_empty() && self.unanswered == 0;
             if all_said || *give_up_us <= now.mono_us {
                 return self.closing.take().map(|(end, _)| end);
             }
             return None;
         }
-        // A member that waits for its group may wait for minutes: when its client has gone, or the node goes, it is left.
+        // A group join can take minutes, so do not wait for it after EOF or during shutdown.
         let unanswered = self.unanswered > 0 && !self.driver.session.waits_for_others();
         (self.finishing && !unanswered && self.output.is_empty()).then_some(End::Closed)
     }
@@ -558,7 +558,7 @@ impl<S: Stream> Connection<S> {
 
     fn next_timeout_us(&self) -> u64 {
         if let Some((_, give_up_us)) = &self.closing {
-            // The session is past its time-outs: it would ask for the next one at once, again and again.
+            // The session's expired timeouts are no longer handled and would make the loop spin.
             return *give_up_us;
         }
         let mut next_us = self.driver.session.poll_timeout().unwrap_or(u64::MAX);
@@ -580,7 +580,7 @@ impl<S: Stream> Connection<S> {
             return;
         }
         if self.moved_since_us.is_some_and(|since_us| now.mono_us >= since_us.saturating_add(HOLD_US_MAX)) {
-            // An input that waits for the broker's own answers does not count: its client has nothing to do.
+            // A client that waits for the broker is not stalling.
             let client_is_due = !self.output.is_empty() || (self.unanswered == 0 && !self.read_held);
             if client_is_due && self.moved_bytes < MOVED_BYTES_MIN && self.is_wanted() {
                 let reason = "holds memory that others wait for, and neither sends nor takes anything".to_owned();
@@ -617,10 +617,10 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    /// Waits for whatever comes first.
+    /// Waits for a delivery, memory, socket readiness or the timer.
     async fn event(&mut self, mut sleep: Pin<&mut Sleep>) -> Event {
         if self.input.is_empty() {
-            // Waiting costs no buffer.
+            // An idle connection holds no buffer.
             self.input = BytesMut::new();
         }
         if self.sealed.is_empty() {
@@ -670,7 +670,7 @@ impl<S: Stream> Connection<S> {
     }
 }
 
-/// Puts the front of what is to be written into the slices, `room` bytes of it at most. Tells how many slices that takes.
+/// Fills `slices` with up to `room` bytes from the front of `output`. Returns the number of slices used.
 fn offer<'a>(slices: &mut [IoSlice<'a>], output: &'a VecDeque<Bytes>, mut room: usize) -> usize {
     let mut count = 0;
     for (slice, piece) in slices.iter_mut().zip(output) {

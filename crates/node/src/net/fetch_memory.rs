@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One memory budget for the records on their way to consumers of all connections (`memory.fetch_bytes_max`).
+//! The memory budget for records on their way to consumers, shared by all connections (`memory.fetch_bytes_max`).
 //!
-//! Owns: the count and who has to wait. Must not know: what the bytes are, or who sends them.
+//! Owns: the byte count and the waiters.
+//! Must not know: the content or source of the bytes.
 //!
-//! Counted are: what reads under way may bring, what a fetch that waits for more holds, what of an answer is not taken yet. At the
-//! bound: reads *wait* in their connection until others have given back; nothing is refused. So that consumers who take nothing
-//! cannot keep the others out for ever, one connection at a time is privileged: its reads go out whatever the count says, and it
-//! stays so until its answer is taken, for which it has a bounded time (`connection.rs`). So the most that is ever counted is the
-//! budget, one answer (`kafka.fetch_bytes_max`), and a batch beyond what each read asked for (the first is always whole).
+//! The budget covers reads in flight, records held by long polls, and unsent responses. At the limit, reads wait in
+//! their connection and are never rejected.
+//!
+//! Stalled consumers must not block the others forever, so one connection at a time is *privileged* and may exceed the
+//! budget. The privilege lasts until the response is sent, with a deadline in `connection.rs`. Peak use is therefore
+//! the budget, plus one response (`kafka.fetch_bytes_max`), plus one oversized first batch per read.
 
 use ops::Metrics;
 use parking_lot::Mutex;
@@ -15,13 +17,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Waker};
 
-/// See the module.
+/// The shared budget.
 #[derive(Debug)]
 pub struct FetchMemory {
     used_bytes: AtomicUsize,
     bytes_max: usize,
     waiting: Mutex<Waiting>,
-    /// How many wait, for those who only want to know whether anybody does.
+    /// Number of waiters, readable without the lock.
     waiting_count: AtomicUsize,
     metrics: Arc<Metrics>,
 }
@@ -33,7 +35,7 @@ struct Waiting {
 }
 
 impl FetchMemory {
-    /// A budget of so many bytes.
+    /// Creates a budget of `bytes_max`.
     pub fn new(bytes_max: u64, metrics: Arc<Metrics>) -> Arc<FetchMemory> {
         Arc::new(FetchMemory {
             used_bytes: AtomicUsize::new(0),
@@ -44,13 +46,13 @@ impl FetchMemory {
         })
     }
 
-    /// The share of one connection, empty so far.
+    /// Creates an empty share for one connection.
     pub fn share(self: &Arc<FetchMemory>) -> FetchShare {
         FetchShare { memory: self.clone(), bytes: 0, privileged: false }
     }
 
-    // Who gives back changes the bytes and then looks whether anybody waits; who waits says so and then looks at the bytes. One of
-    // the two must see the other, hence the one order of all (`SeqCst`).
+    // A releaser updates the bytes, then checks for waiters. A waiter registers, then checks the bytes. `SeqCst`
+    // guarantees that at least one side sees the other.
     fn fits(&self, more: usize) -> bool {
         self.used_bytes.load(Ordering::SeqCst).saturating_add(more) <= self.bytes_max
     }
@@ -68,7 +70,7 @@ impl FetchMemory {
     }
 }
 
-/// What one connection has.
+/// One connection's part of the budget.
 #[derive(Debug)]
 pub struct FetchShare {
     memory: Arc<FetchMemory>,
@@ -77,7 +79,7 @@ pub struct FetchShare {
 }
 
 impl FetchShare {
-    /// Reads that may bring so much want to go out. If they may, it is counted, as one byte at least.
+    /// Tries to reserve `more` bytes, and at least one byte, for new reads.
     pub fn may_read(&mut self, more: usize) -> bool {
         if !self.privileged && !self.memory.fits(more) {
             let mut waiting = self.memory.waiting.lock();
@@ -87,12 +89,12 @@ impl FetchShare {
             waiting.privileged = true;
             self.privileged = true;
         }
-        // Two that ask at the same moment may both find room: the bound is exceeded by what they ask for, once.
+        // Two concurrent reservations may both fit and briefly exceed the budget.
         self.set(self.bytes.saturating_add(more.max(1)));
         true
     }
 
-    /// `may_read` has said no: the task is woken when it may make sense to ask again. True when it does right now.
+    /// Registers a waker after `may_read` failed. Returns `true` if the caller should retry now.
     pub fn wait(&self, context: &Context<'_>, more: usize) -> bool {
         let mut waiting = self.memory.waiting.lock();
         if !waiting.privileged || self.memory.fits(more) {
@@ -104,11 +106,11 @@ impl FetchShare {
             self.memory.waiting_count.store(waiting.wakers.len(), Ordering::SeqCst);
         }
         drop(waiting);
-        // What was given back between the look and the entry would wake nobody.
+        // Check again: a release between the first check and the registration would wake nobody.
         self.memory.fits(more)
     }
 
-    /// The connection has this much now.
+    /// Sets the connection's current usage.
     pub fn set(&mut self, bytes: usize) {
         if bytes > self.bytes {
             self.memory.used_bytes.fetch_add(bytes - self.bytes, Ordering::SeqCst);
@@ -129,17 +131,17 @@ impl FetchShare {
         }
     }
 
-    /// Is memory so short that this one should not hold what it has for longer than it must?
+    /// Whether this connection should release its memory as soon as possible.
     pub fn is_wanted(&self) -> bool {
         self.bytes > 0 && (self.privileged || self.others_wait())
     }
 
-    /// Does anybody wait for memory?
+    /// Whether any connection waits for memory.
     pub fn others_wait(&self) -> bool {
         self.memory.waiting_count.load(Ordering::SeqCst) > 0
     }
 
-    /// Is it this connection that goes on although the budget is used up?
+    /// Whether this connection may exceed the budget.
     pub fn is_privileged(&self) -> bool {
         self.privileged
     }

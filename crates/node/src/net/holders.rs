@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Who is connected: from the number that a reply is addressed to, to the outbox it goes into.
+//! Maps holder ids to outboxes, so shards can address replies to connections.
 
 use crate::net::outbox::Outbox;
 use model::HolderId;
@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// See the module.
+/// The outbox of every live holder.
 #[derive(Debug, Default)]
 pub struct Holders {
     outboxes: RwLock<HashMap<HolderId, Arc<Outbox>>>,
@@ -16,7 +16,7 @@ pub struct Holders {
 }
 
 impl Holders {
-    /// Makes a holder with a number that no other ever had or has.
+    /// Registers a holder. A process never reuses an id.
     pub fn join(&self) -> (HolderId, Arc<Outbox>) {
         let holder = HolderId(self.last.fetch_add(1, Ordering::Relaxed) + 1);
         let outbox = Arc::new(Outbox::default());
@@ -24,24 +24,24 @@ impl Holders {
         (holder, outbox)
     }
 
-    /// The connection is gone: what is still addressed to it is dropped.
+    /// Unregisters a holder. Later deliveries to the holder are dropped.
     pub fn leave(&self, holder: HolderId) {
         self.outboxes.write().remove(&holder);
     }
 
-    /// The outbox of a holder that is still here.
+    /// Returns the outbox of a live holder.
     pub fn outbox(&self, holder: HolderId) -> Option<Arc<Outbox>> {
         self.outboxes.read().get(&holder).cloned()
     }
 
-    /// How many there are.
+    /// Number of live holders.
     pub fn count(&self) -> usize {
         self.outboxes.read().len()
     }
 
-    /// Calls `with` for each.
+    /// Calls `with` for each outbox.
     pub fn each(&self, with: impl Fn(&Outbox)) {
-        // Cloned first: `with` wakes tasks, which may leave.
+        // Release the lock first: `with` wakes tasks, which may call `leave`.
         let outboxes: Vec<Arc<Outbox>> = self.outboxes.read().values().cloned().collect();
         outboxes.iter().for_each(|outbox| with(outbox));
     }

@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The threads that carry sockets. Each is a loop of its own with the connections that were given to it.
+//! The socket threads. Each thread runs its own event loop over the connections assigned to it.
 //!
-//! Owns: which loop has a connection, when one goes to another, how tasks are woken from other threads. Must not know: what a connection does.
+//! Owns: the assignment of connections to loops, migration, cross-thread wakeups.
+//! Must not know: the work of a connection.
 //!
-//! A pool whose threads take work from each other wakes a second thread for most messages, to see whether there is something to take, and runs whom a
-//! message is for at once, so that a hundred messages leave one by one. Here a thread goes through all that is ready in turn, and what several
-//! connections have for one leaves it in one write.
+//! A work-stealing pool wakes a second thread for most messages and runs each recipient immediately, so a hundred
+//! messages need a hundred writes. Here one thread runs all ready tasks in turn, so messages from several producers
+//! reach a consumer in one write.
 //!
-//! - Connections stand together while one thread can carry them: what they have for each other wakes nobody. Where what comes has to wait for its turn, because
-//!   a loop hardly rests and has much to do each time, it gives some of them to the one that rests most; loops with little to do come together again (`plan`).
-//! - Tasks that another thread wakes are gathered, and their loop is called at most once, and only where it rests: the sync of a log answers two hundred
-//!   connections at a time.
+//! - Connections share one loop while its thread keeps up, so their traffic needs no cross-thread wakeup. An overloaded
+//!   loop migrates some connections to the idlest loop. Lightly loaded loops merge again (`plan`).
+//! - Wakeups from other threads are batched, because one WAL fsync can complete two hundred requests. A loop is
+//!   signalled at most once, and only while parked.
 
 use parking_lot::Mutex;
 use std::cell::Cell;
@@ -24,46 +25,48 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::Notify;
 
-/// How often the loops are compared.
+/// Interval between rebalancing rounds.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
-/// A loop that is busy for more of the time than this, in thousandths, and for longer than `ROUND_US_MAX` from one rest to the next, gives connections away.
+/// A loop sheds connections if its utilization exceeds this value and its mean time between parks exceeds
+/// `ROUND_US_MAX`.
 const BUSY_PERMILLE_MAX: u64 = 800;
-/// Eight callers that wait for each other's answers keep a loop busy with rounds of a tenth of a millisecond, and are slower on two.
+/// Eight request-reply clients saturate a loop with rounds of 0.1 ms, yet run slower on two loops.
 const ROUND_US_MAX: u64 = 500;
-/// Two loops that are busy for less than this together become one.
+/// Two loops merge if their combined utilization is below this value.
 const CALM_PERMILLE_MAX: u64 = 400;
 
 thread_local! {
     static HERE: Cell<Place> = const { Cell::new(Place::NONE) };
 }
 
-/// The number of a loop.
+/// Identifies an event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place(usize);
 
 impl Place {
-    /// No loop: a task of the node's own.
+    /// Marks a thread that runs no event loop.
     pub const NONE: Place = Place(usize::MAX);
 
-    /// That of the thread that asks.
+    /// The calling thread's loop.
     pub fn here() -> Place {
         HERE.get()
     }
 }
 
-/// A task that waits, and where.
+/// A waiting task and its loop.
 #[derive(Debug)]
 pub struct Sleeper {
     pub place: Place,
     pub waker: Waker,
 }
 
-/// Who is to be woken on a loop by other threads.
+/// Wakeups that other threads have queued for one loop.
 #[derive(Debug, Default)]
 struct Calls {
-    /// One for each connection that waits, at most: who is called is no sleeper any more (`outbox.rs`).
+    /// At most one entry per connection, because `outbox.rs` hands out each waker once.
     waiting: Mutex<VecDeque<Waker>>,
-    /// It rests, or is about to: only then the bell is worth a system call. While it runs it looks by itself, before each connection and before it rests.
+    /// The loop is parked or about to park; only then is a signal worth a system call. A running loop checks the queue
+    /// before each connection and before parking.
     is_asleep: AtomicBool,
     is_called: AtomicBool,
     bell: Notify,
@@ -81,7 +84,7 @@ impl Calls {
     fn answer(&self) {
         if self.is_called.swap(false, Ordering::AcqRel) {
             loop {
-                // The lock is not held while somebody is woken.
+                // Release the lock before waking.
                 let next = self.waiting.lock().pop_front();
                 let Some(waker) = next else { return };
                 waker.wake();
@@ -89,9 +92,9 @@ impl Calls {
         }
     }
 
-    /// Whoever calls from now on rings. Who called before is woken, and the thread does not rest then.
+    /// Makes later callers signal the loop. Wakes tasks that are already queued, which cancels the park.
     fn fall_asleep(&self) {
-        // Swapped as by who calls: one of both sees the other.
+        // Callers also swap this flag, so at least one side sees the other.
         self.is_asleep.swap(true, Ordering::AcqRel);
         self.answer();
     }
@@ -112,14 +115,14 @@ impl Calls {
 struct Loop {
     handle: Handle,
     calls: Arc<Calls>,
-    /// Connections that did something since the last look.
+    /// Connections that ran since the last rebalancing round.
     active_count: AtomicUsize,
-    /// So many of them are to go elsewhere.
+    /// Connections that still have to migrate.
     leaving_count: AtomicUsize,
 }
 
 impl Loop {
-    /// What it did since `before`, which is how long it had been busy by then and how often it had rested.
+    /// Measures the load since `before` (total busy time and park count), and updates `before`.
     fn load(&self, before: &mut (Duration, u64), passed_us: u64) -> Load {
         let metrics = self.handle.metrics();
         let now = (metrics.worker_total_busy_duration(0), metrics.worker_park_count(0));
@@ -133,26 +136,26 @@ impl Loop {
     }
 }
 
-/// See the module.
+/// All event loops and their rebalancing state.
 #[derive(Debug, Default)]
 pub struct Loops {
     all: Vec<Arc<Loop>>,
-    /// Counts the looks: a connection is counted once in each.
+    /// Number of the current rebalancing round. A connection counts once per round.
     look: AtomicUsize,
-    /// Where connections go, new ones and those that leave their loop.
+    /// The loop that receives new and migrating connections.
     open: AtomicUsize,
 }
 
-/// What a loop did since the last look.
+/// A loop's load since the last rebalancing round.
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
     busy_permille: u64,
-    /// From one rest to the next: half of it is what a message waits for its turn.
+    /// Mean busy time between parks. A message waits half of this time on average.
     round_us: u64,
     active_count: usize,
 }
 
-/// Connections that are to go from one loop to another.
+/// A planned migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Move {
     from: usize,
@@ -160,14 +163,14 @@ struct Move {
     count: usize,
 }
 
-/// What to do about it, if anything.
+/// Decides whether to split or merge loops.
 fn plan(loads: &[Load]) -> Option<Move> {
     let active = || loads.iter().enumerate().filter(|(_, load)| load.active_count > 0);
     let is_slow = |load: &Load| load.busy_permille > BUSY_PERMILLE_MAX && load.round_us > ROUND_US_MAX;
     let slow = active().filter(|(_, load)| load.active_count > 1 && is_slow(load));
     if let Some((from, most)) = slow.max_by_key(|(_, load)| load.busy_permille) {
         let (to, least) = loads.iter().enumerate().min_by_key(|(_, load)| load.busy_permille)?;
-        // Half of what they differ by, in connections: as if all were alike.
+        // Move half of the difference, assuming that all connections cost the same.
         let differ_permille = (most.busy_permille - least.busy_permille) as usize;
         let count = most.active_count * differ_permille / (2 * most.busy_permille as usize);
         return (count > 0).then_some(Move { from, to, count });
@@ -179,10 +182,10 @@ fn plan(loads: &[Load]) -> Option<Move> {
 }
 
 impl Loops {
-    /// Starts the threads; they end with the process.
+    /// Starts the threads, which run until the process exits.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// A thread or runtime cannot be created.
     pub fn start(count: usize) -> io::Result<Loops> {
         let mut loops = Loops::default();
         for number in 0..count {
@@ -206,21 +209,23 @@ impl Loops {
         Ok(loops)
     }
 
-    /// Runs a connection where connections go.
+    /// Spawns a connection on the loop that currently receives connections.
     pub fn carry(&self, connection: impl Future<Output = ()> + Send + 'static) {
         if let Some(own) = self.all.get(self.open.load(Ordering::Relaxed)) {
             own.handle.spawn(connection);
         }
     }
 
-    /// Wakes those here whom other threads have called. Said by every connection that runs: a thread that never rests would not hear them.
+    /// Runs the wakeups queued for this loop. Every running connection calls this method, because a busy loop never
+    /// parks.
     pub fn answer_calls(&self) {
         if let Some(own) = self.all.get(Place::here().0) {
             own.calls.answer();
         }
     }
 
-    /// Said by a connection whenever it runs; `look` is its own, 0 at first. True: it is to leave its loop, by `carry`.
+    /// Counts a running connection as active and returns whether it must migrate. `look` stores the connection's last
+    /// round, initially 0.
     pub fn is_to_leave(&self, look: &mut usize) -> bool {
         let now = self.look.load(Ordering::Relaxed);
         if std::mem::replace(look, now) == now {
@@ -232,7 +237,7 @@ impl Loops {
         own.leaving_count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
     }
 
-    /// Compares the loops, for ever.
+    /// Rebalances the loops periodically. Never returns.
     pub async fn balance(&self) {
         let mut before = vec![(Duration::ZERO, 0); self.all.len()];
         let mut since = Instant::now();
@@ -245,7 +250,7 @@ impl Loops {
         }
     }
 
-    /// Connections hear of it when they run next. Who was asked before, and has not left, stays.
+    /// Publishes a plan and cancels pending migrations. Connections see the plan when they next run.
     fn ask(&self, planned: Option<Move>) {
         self.all.iter().for_each(|own| own.leaving_count.store(0, Ordering::Relaxed));
         if let Some(Move { from, to, count }) = planned {
@@ -255,7 +260,7 @@ impl Loops {
         self.look.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Wakes tasks, wherever they wait.
+    /// Wakes tasks on any loop.
     pub fn wake(&self, sleepers: Vec<Sleeper>) {
         for Sleeper { place, waker } in sleepers {
             match self.all.get(place.0) {
@@ -303,7 +308,7 @@ mod tests {
         };
         accept::spawn(&Kafka(Arc::default()), vec![listener], &Arc::new(shared));
         let mut ask = |correlation: u8| {
-            // ApiVersions, version 0, of a client without a name.
+            // ApiVersions v0 with a null client id.
             client.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, correlation, 0xff, 0xff]).unwrap();
             let mut length = [0; 4];
             client.read_exact(&mut length).unwrap();

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Sockets: listeners, connections, TLS and the memory that connections may hold.
 //!
-//! Must not know: what a request means.
+//! Must not know: the meaning of requests.
 
 pub mod accept;
 pub mod admission;

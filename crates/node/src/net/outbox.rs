@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the shards have for one connection: replies, wakes, records of queues, in order, until its task takes them.
+//! Queues replies, wakeups and records from the shards until a connection's task takes them.
 //!
-//! Owns: the queue between a shard's drain (any thread) and the connection's task. Must not know: what is in a reply.
+//! Owns: the ordered queue between a shard's drain (on any thread) and the connection's task.
+//! Must not know: the content of a reply.
 //!
-//! Bound: a connection has at most `kafka.inflight_requests_max` requests under way and one watch a partition of its fetch
-//! session, and consumers are sent no more than the room that they said they have. So the queue cannot outgrow what the session
-//! itself allows; nothing is ever dropped.
+//! The session bounds the queue, so nothing is ever dropped. A Kafka connection has at most
+//! `kafka.inflight_requests_max` requests in flight and one watch per fetched partition. Consumers receive no more than
+//! their credit.
 
 use crate::net::loops::{Place, Sleeper};
 use contract::view::ConnectionView;
@@ -18,21 +19,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc::UnboundedSender;
 
-/// One thing for the connection.
+/// One event for a connection.
 #[derive(Debug)]
 pub enum Delivery {
     Reply(Ticket, Reply),
     Wake(u64),
-    /// Of queues, for its consumers.
+    /// Queue records for the connection's consumers.
     Records(Vec<queue::Delivery>),
     Notice(Notice),
-    /// The password that was asked about: is it right?
+    /// The result of a password check.
     Checked(bool),
-    /// Something about users has changed: who is idle would not notice.
+    /// Users or permissions changed. Wakes idle connections, so they check their access again.
     Access,
-    /// An operator wants to see the connection.
+    /// An operator requests a snapshot of the connection.
     Look(UnboundedSender<ConnectionView>),
-    /// An operator wants it closed, for this reason.
+    /// An operator closes the connection with this reason.
     Close(Arc<str>),
 }
 
@@ -45,47 +46,47 @@ struct Inner {
     finish_asked: bool,
 }
 
-/// See the module.
+/// One connection's event queue and admission flags.
 #[derive(Debug, Default)]
 pub struct Outbox {
     inner: Mutex<Inner>,
-    /// The client has made a request: it is not one of those that only hold a connection open.
+    /// The client has sent a request, which protects the connection from eviction.
     established: AtomicBool,
     /// The connection is no longer counted by `admission.rs`.
     released: AtomicBool,
 }
 
-/// What the waiting task finds.
+/// The outbox state that `take` returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
     pub deliveries: bool,
-    /// Close at once.
+    /// Close immediately.
     pub close_asked: bool,
-    /// Answer what is under way, then close.
+    /// Finish pending requests, then close.
     pub finish_asked: bool,
 }
 
 impl Outbox {
-    /// Adds a delivery. The caller wakes the returned task once it holds no lock.
+    /// Adds a delivery. The caller wakes the returned task after releasing all locks.
     pub fn push(&self, delivery: Delivery) -> Option<Sleeper> {
         let mut inner = self.inner.lock();
         inner.deliveries.push(delivery);
         inner.waker.take()
     }
 
-    /// Adds one from where no lock is held.
+    /// Adds a delivery and wakes the task. The caller must hold no lock.
     pub fn tell(&self, delivery: Delivery) {
         if let Some(sleeper) = self.push(delivery) {
             sleeper.waker.wake();
         }
     }
 
-    /// Asks the connection to close at once.
+    /// Asks the connection to close immediately.
     pub fn ask_close(&self) {
         self.ask(|inner| inner.close_asked = true);
     }
 
-    /// Asks the connection to answer what is under way and then to close.
+    /// Asks the connection to finish pending requests and then close.
     pub fn ask_finish(&self) {
         self.ask(|inner| inner.finish_asked = true);
     }
@@ -101,8 +102,8 @@ impl Outbox {
         }
     }
 
-    /// Moves all deliveries into `into`, which is empty. The task runs, and looks again before it waits: until then nobody wakes it. (It
-    /// drains shards itself, so most of its answers would wake it, and each time another thread to look for work.)
+    /// Moves all deliveries into the empty `into`, and clears the waker until the task polls again. The task drains
+    /// shards itself, so most replies would otherwise cause a needless wakeup.
     pub fn take(&self, into: &mut Vec<Delivery>) -> Pending {
         let mut inner = self.inner.lock();
         inner.waker = None;
@@ -110,7 +111,7 @@ impl Outbox {
         Pending { deliveries: !into.is_empty(), close_asked: inner.close_asked, finish_asked: inner.finish_asked }
     }
 
-    /// Ready as soon as there is a delivery or a demand that the task has not `seen`.
+    /// Ready if a delivery, a close request or an unseen finish request is pending.
     pub fn poll(&self, context: &Context<'_>, seen_finish: bool) -> Poll<()> {
         let mut inner = self.inner.lock();
         if !inner.deliveries.is_empty() || inner.close_asked || (inner.finish_asked && !seen_finish) {
@@ -123,24 +124,24 @@ impl Outbox {
         Poll::Pending
     }
 
-    /// The client has made a request.
+    /// Records that the client has sent a request.
     pub fn set_established(&self) {
         if !self.established.load(Ordering::Relaxed) {
             self.established.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Has it?
+    /// Whether the client has sent a request.
     pub fn is_established(&self) -> bool {
         self.established.load(Ordering::Relaxed)
     }
 
-    /// True for the first caller only: that one takes the connection out of the counts.
+    /// Returns `true` only to the first caller, which must remove the connection from the admission counts.
     pub fn release(&self) -> bool {
         !self.released.swap(true, Ordering::Relaxed)
     }
 
-    /// No longer counted?
+    /// Whether `release` has been called.
     pub fn is_released(&self) -> bool {
         self.released.load(Ordering::Relaxed)
     }

@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One memory budget for the requests and answers of all connections (`memory.request_bytes_max`).
+//! The memory budget for requests and responses, shared by all connections (`memory.request_bytes_max`).
 //!
-//! Owns: the count and who has to wait. Must not know: what the bytes are.
+//! Owns: the byte count and the waiters.
+//! Must not know: the content of the bytes.
 //!
-//! At the bound: connections stop reading until others have given back (they *wait*, nothing is refused). So that many half-read
-//! requests cannot lock each other out for ever, one connection at a time is privileged: it may go on whatever the count says,
-//! until its request is complete. And so that a few large requests cannot lock out all the small ones, a connection that holds
-//! nothing that counts may read a little, until half as much again as the bound is used.
+//! At the limit, connections stop reading until memory is released; nothing is rejected. Two exceptions keep requests
+//! moving:
+//! - One connection at a time is *privileged* and may finish its request regardless of the budget. Half-read requests
+//!   therefore cannot deadlock.
+//! - A connection without counted memory may read a little, up to 150% of the budget. Large requests therefore cannot
+//!   starve small requests.
 //!
-//! Who holds memory that others wait for must move: a client that neither sends its request nor takes its answers is closed by its
-//! connection after some seconds (`connection.rs`), long before its pace alone would be a fault.
+//! While others wait, a client that holds memory must make progress. `connection.rs` closes a stalled client after a
+//! few seconds, well before the normal timeouts.
 
 use ops::Metrics;
 use parking_lot::Mutex;
@@ -17,10 +20,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Waker};
 
-/// Counts are kept in steps, so that small requests do not touch the shared counter at all.
+/// Accounting granularity. Small requests never touch the shared counter.
 pub const STEP_BYTES: usize = 32 * 1024;
 
-/// See the module.
+/// The shared budget.
 #[derive(Debug)]
 pub struct RequestMemory {
     used_bytes: AtomicUsize,
@@ -36,7 +39,7 @@ struct Waiting {
 }
 
 impl RequestMemory {
-    /// A budget of so many bytes.
+    /// Creates a budget of `bytes_max`.
     pub fn new(bytes_max: u64, metrics: Arc<Metrics>) -> Arc<RequestMemory> {
         Arc::new(RequestMemory {
             used_bytes: AtomicUsize::new(0),
@@ -46,7 +49,7 @@ impl RequestMemory {
         })
     }
 
-    /// The share of one connection, empty so far.
+    /// Creates an empty share for one connection.
     pub fn share(self: &Arc<RequestMemory>) -> Share {
         Share { memory: self.clone(), held_bytes: 0, told: (0, 0), privileged: false }
     }
@@ -55,7 +58,7 @@ impl RequestMemory {
         self.used_bytes.load(Ordering::Relaxed) > self.bytes_max
     }
 
-    /// Not even those that hold nothing may read.
+    /// Whether even connections without counted memory must wait.
     fn far_over(&self) -> bool {
         self.used_bytes.load(Ordering::Relaxed) > self.bytes_max.saturating_add(self.bytes_max / 2)
     }
@@ -66,18 +69,18 @@ impl RequestMemory {
     }
 }
 
-/// What one connection holds.
+/// One connection's part of the budget.
 #[derive(Debug)]
 pub struct Share {
     memory: Arc<RequestMemory>,
     held_bytes: usize,
-    /// What of it is told as requests that arrive, and as answers that leave.
+    /// Input and output bytes last reported to the metrics.
     told: (u64, u64),
     privileged: bool,
 }
 
 impl Share {
-    /// The connection holds this much now: of requests that are arriving, and of answers that are leaving.
+    /// Sets the connection's current usage for incoming requests and outgoing responses.
     pub fn set(&mut self, input_bytes: usize, output_bytes: usize) {
         let bytes = (input_bytes + output_bytes) / STEP_BYTES * STEP_BYTES;
         if bytes > self.held_bytes {
@@ -100,7 +103,7 @@ impl Share {
         }
     }
 
-    /// The levels that operators see move in steps, too.
+    /// Updates the gauges, also in steps of `STEP_BYTES`.
     fn tell(&mut self, input_bytes: usize, output_bytes: usize) {
         let metrics = &self.memory.metrics;
         let step = |bytes: usize| (bytes / STEP_BYTES * STEP_BYTES) as u64;
@@ -112,17 +115,17 @@ impl Share {
         }
     }
 
-    /// It holds what counts, and others wait for memory.
+    /// Whether this connection holds counted memory while others wait.
     pub fn is_wanted(&self) -> bool {
         self.held_bytes > 0 && self.memory.over() && !self.memory.waiting.lock().wakers.is_empty()
     }
 
-    /// It holds what counts.
+    /// Whether this connection holds counted memory.
     pub fn holds(&self) -> bool {
         self.held_bytes > 0
     }
 
-    /// How much may the connection read now? If nothing, the task is woken when it may make sense to ask again.
+    /// Returns how many bytes the connection may read. After 0, the task is woken when memory is released.
     pub fn may_read(&mut self, context: &Context<'_>) -> usize {
         if self.privileged || !self.memory.over() {
             return usize::MAX;
@@ -139,7 +142,7 @@ impl Share {
         self.memory.metrics.request_memory_waits.add(1);
         waiting.wakers.push(context.waker().clone());
         drop(waiting);
-        // What was given back between the look and the entry would wake nobody.
+        // Check again: a release between the first check and the registration would wake nobody.
         if self.memory.over() { 0 } else { usize::MAX }
     }
 }

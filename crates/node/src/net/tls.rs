@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! TLS between a socket and a session, for every protocol: sealed bytes in, sealed bytes out.
+//! TLS between a socket and a session of any protocol.
 //!
-//! Owns: certificates from files, one connection's keys. Must not know: sockets, what is spoken inside.
-//! What a client must show, if anything, is decided when a listener is set up; who does not is told by the handshake's own alert.
+//! Owns: loading certificates, one connection's TLS state.
+//! Must not know: sockets, the inner protocol.
+//!
+//! The listener's configuration decides whether clients need a certificate. A client without a valid certificate then
+//! gets a handshake alert.
 
 use crate::settings::TlsFiles;
 use bytes::{Bytes, BytesMut};
@@ -14,10 +17,10 @@ use std::io::{BufRead, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Reads what a listener needs.
+/// Loads a listener's certificate, key and optional client CA.
 ///
 /// # Errors
-/// The file, and what is wrong with it.
+/// A file is unreadable or invalid. The message names the file.
 pub fn config(files: &TlsFiles) -> Result<Arc<ServerConfig>, String> {
     #[expect(deprecated, reason = "the other provider has post-quantum keys, and takes three times as long to build")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -50,22 +53,22 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     if certificates.is_empty() { Err(wrong(&"there is none in it")) } else { Ok(certificates) }
 }
 
-/// One connection.
+/// The TLS state of one connection.
 pub struct Tls(ServerConnection);
 
 impl Tls {
-    /// `None`: the library refuses its own settings.
+    /// Returns `None` if rustls rejects the configuration.
     pub fn new(config: &Arc<ServerConfig>) -> Option<Tls> {
         let mut connection = ServerConnection::new(config.clone()).ok()?;
-        // What is put in is taken out at once.
+        // The caller drains the output after each write, so no limit is needed.
         connection.set_buffer_limit(None);
         Some(Tls(connection))
     }
 
-    /// Takes what came sealed, and adds to `input` what was in it. There may be something to say in return, also after an error.
+    /// Decrypts `sealed` and appends the plaintext to `input`. Output may be pending afterwards, even after an error.
     ///
     /// # Errors
-    /// It is not TLS, or not from who may come.
+    /// The bytes are not valid TLS, or the client's certificate was rejected.
     pub fn open(&mut self, sealed: &mut BytesMut, input: &mut BytesMut) -> Result<(), String> {
         let mut rest = &sealed[..];
         let mut outcome = Ok(());
@@ -90,26 +93,26 @@ impl Tls {
     }
 
     pub fn seal(&mut self, piece: &[u8]) {
-        // There is no limit, and so no error.
+        // Writing to an unlimited buffer cannot fail.
         let _ = self.0.writer().write_all(piece);
     }
 
-    /// Both sides have agreed on keys.
+    /// Whether the handshake is complete.
     pub fn is_established(&self) -> bool {
         !self.0.is_handshaking()
     }
 
-    /// The common name in the certificate that the client has shown.
+    /// The common name in the client's certificate.
     pub fn client_name(&self) -> Option<String> {
         common_name(self.0.peer_certificates()?.first()?)
     }
 
-    /// Nothing more will be said.
+    /// Queues `close_notify`.
     pub fn say_goodbye(&mut self) {
         self.0.send_close_notify();
     }
 
-    /// What is to be sent.
+    /// Takes the encrypted bytes to send.
     pub fn take(&mut self) -> Option<Bytes> {
         if !self.0.wants_write() {
             return None;
@@ -120,7 +123,7 @@ impl Tls {
     }
 }
 
-/// The subject's common name: of a certificate in DER (RFC 5280, section 4.1) whose signature is good. `None`: it has none.
+/// Extracts the subject's common name, if any, from a verified DER certificate (RFC 5280, section 4.1).
 fn common_name(certificate: &[u8]) -> Option<String> {
     const SEQUENCE: u8 = 0x30;
     const OBJECT_ID: u8 = 0x06;
@@ -128,7 +131,7 @@ fn common_name(certificate: &[u8]) -> Option<String> {
     const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
     let (_, certificate, _) = element(certificate)?;
     let (_, mut rest, _) = element(certificate)?;
-    // Serial number, algorithm, issuer, validity; the version before them may be left out.
+    // Skip the optional version, then serial number, algorithm, issuer and validity.
     for _ in 0..4 + usize::from(rest.first() == Some(&VERSION)) {
         rest = element(rest)?.2;
     }
@@ -145,7 +148,7 @@ fn common_name(certificate: &[u8]) -> Option<String> {
     None
 }
 
-/// Tag, content, and what comes behind it.
+/// Splits a DER element into tag, content and remaining bytes.
 fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&[tag, first], mut rest) = bytes.split_first_chunk()?;
     let mut length = usize::from(first);

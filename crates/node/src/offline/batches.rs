@@ -1,24 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The batches of one segment block: walked when the block is good, saved one by one when it is not.
+//! Iterates over the batches of a segment block, and recovers single batches from a damaged block.
 //!
-//! Owns: which batches of damaged bytes may be believed. Must not know: files, topics.
+//! Owns: the decision which batches of a damaged block to trust.
+//! Must not know: files, topics.
 //!
-//! A batch's own checksum covers all from its byte 21 on. Before that stand base offset, length, leader epoch, magic and the
-//! checksum itself. So of a damaged block a batch is kept only if its checksum is right *and* its offsets join up with what is on
-//! both sides of it; then its first 17 bytes are known, whatever stands there. If the whole, so mended, has the block's checksum, the
-//! damage is undone entirely.
+//! A batch's checksum covers byte 21 onward. It excludes base offset, length, leader epoch, magic and the checksum
+//! itself. A batch from a damaged block is therefore kept only if its checksum matches *and* its offsets fit its
+//! neighbours. Its first 17 bytes can then be reconstructed. If the repaired block matches the block checksum, the
+//! repair is complete.
 
 use bytes::Bytes;
 use kernel::format::v1::segment::{Block, Run, SegmentIndex, Shift};
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END};
 use model::{LeaderEpoch, Offset, crc};
 
-/// A whole batch to be kept.
+/// An intact batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
     /// Position in the block.
     pub pos: usize,
-    /// With the offset that it has where it stands.
+    /// The batch as stored, with the stored base offset.
     pub bytes: Bytes,
     pub base: Offset,
     /// The offset after its last record.
@@ -26,28 +27,28 @@ pub struct Kept {
     pub max_timestamp_ms: i64,
 }
 
-/// What a block holds.
+/// The batches and faults of a block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Walk {
     pub kept: Vec<Kept>,
-    /// Position in the block and what is wrong there. Empty: the block is good.
+    /// Position and description of each fault. Empty for an intact block.
     pub faults: Vec<(usize, String)>,
-    /// The damage was undone: nothing is lost.
+    /// The block was repaired without loss.
     pub mended: bool,
 }
 
-/// What the index says of a block.
+/// A block's checksum and offsets according to the index.
 #[derive(Clone, Copy, Debug)]
 pub struct Expected {
     pub crc: u32,
     pub first: Offset,
-    /// The offset before which its last batch ends: the next block's first, or the end of the run.
+    /// Exclusive upper bound on the offsets: the next block's first offset, or the end of the run.
     pub end: Offset,
-    /// Its last batch ends exactly there.
+    /// Whether the last batch must end exactly at `end`.
     pub ends_there: bool,
 }
 
-/// The blocks that a run's records stand in, by their numbers: another run's where it repeats that.
+/// The numbered blocks that hold a run's records. A reference to a shared run yields that run's blocks.
 pub fn blocks<'a>(index: &'a SegmentIndex, run: &Run) -> impl Iterator<Item = (u32, &'a Block, Expected)> + use<'a> {
     let home = run.repeats().and_then(|home| index.runs.get(home as usize)).unwrap_or(run);
     let (begins, ends, last) = (run.block_first, run.block_first + run.block_count, home.last_offset);
@@ -61,14 +62,15 @@ pub fn blocks<'a>(index: &'a SegmentIndex, run: &Run) -> impl Iterator<Item = (u
 }
 
 impl Kept {
-    /// As the partition has it whose run repeats this. `None`: it is not its.
+    /// Translates a shared batch to one partition's offsets. Returns `None` if the partition does not include the
+    /// batch.
     pub fn seen(&self, shift: Option<Shift>) -> Option<Kept> {
         let (base, end) = shift.map_or(Some((self.base, self.end)), |shift| shift.offsets(self.base, self.end))?;
         Some(Kept { base, end, ..self.clone() })
     }
 }
 
-/// Walks the block's bytes.
+/// Verifies a block and returns its usable batches.
 pub fn walk(bytes: &Bytes, expected: Expected) -> Walk {
     let found = crc::crc32c(bytes);
     if found == expected.crc {
@@ -90,7 +92,7 @@ pub fn walk(bytes: &Bytes, expected: Expected) -> Walk {
     }
 }
 
-/// The block's checksum is right: whatever is wrong was written so.
+/// Walks a block with a valid checksum. Any fault here existed when the block was written.
 fn walk_good(bytes: &Bytes, expected: Expected) -> Walk {
     let mut walk = Walk::default();
     let (mut pos, mut next) = (0, expected.first);
@@ -125,7 +127,7 @@ fn kept(pos: usize, bytes: Bytes, header: &Header) -> Kept {
     Kept { pos, bytes, base, end, max_timestamp_ms: header.max_timestamp_ms }
 }
 
-/// The header of a batch that lies whole in `bytes`. Its checksum is not looked at.
+/// Returns the header if `bytes` holds a complete batch. Does not verify the checksum.
 fn whole_batch(bytes: &[u8]) -> Option<Header> {
     Header::read(bytes).filter(|header| {
         header.magic == 2
@@ -135,12 +137,12 @@ fn whole_batch(bytes: &[u8]) -> Option<Header> {
     })
 }
 
-/// A batch whose own checksum is right, at `pos..end` of the block.
+/// A batch with a valid checksum at `pos..end` of the block.
 struct Candidate {
     pos: usize,
     end: usize,
     header: Header,
-    /// Its offsets, once they are certain.
+    /// The base offset, once confirmed.
     base: Option<u64>,
 }
 
@@ -150,7 +152,7 @@ impl Candidate {
     }
 }
 
-/// Finds the batches of a damaged block that may be believed.
+/// Recovers the trustworthy batches of a damaged block.
 fn save(bytes: &Bytes, expected: Expected) -> Walk {
     let mut candidates = find(bytes);
     join(&mut candidates, bytes.len(), expected);
@@ -168,7 +170,7 @@ fn save(bytes: &Bytes, expected: Expected) -> Walk {
     }
     let undone = whole && mend_epochs(&mut mended, &candidates, expected);
     let mended = Bytes::from(mended);
-    // The one thing that neither neighbours nor its own checksum tell: that checksum. The block's tells.
+    // Only the block checksum can reveal damage to a batch's checksum field.
     if !undone && let Some(undone) = with_checksums_renewed(&mended, expected) {
         return Walk { mended: true, ..undone };
     }
@@ -181,7 +183,7 @@ fn save(bytes: &Bytes, expected: Expected) -> Walk {
     Walk { kept: saved.collect(), faults: Vec::new(), mended: undone }
 }
 
-/// The block with the checksum of its one bad batch computed anew, if that makes the block's right.
+/// Recomputes the batch checksums. Succeeds if the block checksum then matches.
 fn with_checksums_renewed(bytes: &Bytes, expected: Expected) -> Option<Walk> {
     let mut renewed = bytes.to_vec();
     let mut pos = 0;
@@ -196,7 +198,7 @@ fn with_checksums_renewed(bytes: &Bytes, expected: Expected) -> Option<Walk> {
     walk.faults.is_empty().then_some(walk)
 }
 
-/// All places where a batch's own checksum is right.
+/// Scans for batches with a valid checksum.
 fn find(bytes: &Bytes) -> Vec<Candidate> {
     let mut candidates: Vec<Candidate> = Vec::new();
     let mut pos = 0;
@@ -215,7 +217,7 @@ fn find(bytes: &Bytes) -> Vec<Candidate> {
     candidates
 }
 
-/// The bytes between the last candidate and `end` may be one batch whose length or magic is damaged: its checksum tells.
+/// Tests by checksum whether the gap before `end` is one batch with a damaged length or magic.
 fn fill(bytes: &Bytes, end: usize, candidates: &mut Vec<Candidate>) {
     let pos = candidates.last().map_or(0, |last| last.end);
     let Some(batch) = bytes.get(pos..end).filter(|batch| batch.len() >= HEADER_BYTES) else { return };
@@ -225,14 +227,14 @@ fn fill(bytes: &Bytes, end: usize, candidates: &mut Vec<Candidate>) {
     }
 }
 
-/// A header whose length field is not believed.
+/// Reads a header and ignores its length field.
 fn read_unbounded(batch: &[u8]) -> Option<Header> {
     let mut header = batch[..HEADER_BYTES].to_vec();
     header[8..LENGTH_END].copy_from_slice(&[0; 4]);
     Header::read(&header)
 }
 
-/// Settles offsets from both ends of the block inwards.
+/// Confirms offsets from both ends of the block inwards.
 fn join(candidates: &mut [Candidate], block_bytes: usize, expected: Expected) {
     let (mut pos, mut next) = (0, expected.first.0);
     let mut front = 0;
@@ -256,7 +258,7 @@ fn join(candidates: &mut [Candidate], block_bytes: usize, expected: Expected) {
         (end_pos, end) = (candidate.pos, base);
         back -= 1;
     }
-    // What lies between, if it fills both the bytes and the offsets exactly.
+    // Accept the middle batches if they exactly fill both the byte gap and the offset gap.
     let between = &mut candidates[front..back];
     let mut joined = !between.is_empty();
     let (mut at, mut offset) = (pos, next);
@@ -272,8 +274,8 @@ fn join(candidates: &mut [Candidate], block_bytes: usize, expected: Expected) {
     }
 }
 
-/// Sets right the one thing that is left, a leader epoch: true if the block's checksum says so. Epochs never go down, so one that
-/// does not fit between its neighbours' is set to that of the one before, certain or not.
+/// Repairs a damaged leader epoch and returns whether the block checksum matches. Epochs never decrease, so even
+/// without a match an out-of-order epoch takes its predecessor's value.
 fn mend_epochs(bytes: &mut [u8], candidates: &[Candidate], expected: Expected) -> bool {
     let put = |bytes: &mut [u8], at: usize, epoch: LeaderEpoch| {
         let pos = candidates[at].pos;
@@ -311,7 +313,7 @@ mod tests {
 
     const FIRST: u64 = 1000;
 
-    /// Five batches of one to five records, the last two of a later epoch.
+    /// Five batches of one to five records. The last two batches have a later epoch.
     fn block() -> (Vec<Bytes>, Bytes, Expected) {
         let mut base = FIRST;
         let batches: Vec<Bytes> = (0..5u64)
@@ -377,7 +379,7 @@ mod tests {
             rotten[start + 70] ^= 0xff;
         }
         let walk = walk(&rotten.into(), expected);
-        // What stands between two lost batches has no neighbour that would vouch for its offset.
+        // A batch between two lost batches has no neighbour to confirm its offset.
         assert_eq!(
             walk.kept.iter().map(|kept| kept.bytes.clone()).collect::<Vec<_>>(),
             [batches[0].clone(), batches[4].clone()]

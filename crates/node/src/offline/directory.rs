@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A data directory opened by a tool: locked against brokers, read only, however damaged.
+//! Opens a possibly damaged data directory read-only and locks it against brokers.
 //!
-//! Owns: the lock, the identity (or what can be told without it), which shards there are. Must not know: what is in the files.
+//! Owns: the lock, the identity (read or inferred), the list of shards.
+//! Must not know: file contents.
 
 use super::{CannotRun, Finding};
 use bytes::Bytes;
@@ -18,22 +19,22 @@ use model::media::{BlobKind, BlobName, Blobs};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Shards looked for when the identity does not say how many there are.
+/// Number of shards to probe if the identity is unreadable.
 const SHARDS_MAX: u32 = 64;
 
 pub struct Directory {
     pub path: PathBuf,
     pub cluster_id: [u8; 16],
     pub shard_count: u32,
-    /// The logs exist. (Otherwise the first start did not get so far.)
+    /// Whether the first start finished creating the WALs.
     pub made: bool,
-    /// What is wrong with the identity.
+    /// Problems with the identity file.
     pub findings: Vec<Finding>,
     _lock: DirLock,
 }
 
 impl Directory {
-    /// Locks and opens it.
+    /// Locks and opens the directory.
     pub fn open(path: &Path) -> Result<Directory, CannotRun> {
         if !path.is_dir() {
             return Err(CannotRun(format!("{} is not a directory", path.display())));
@@ -69,7 +70,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Tells the cluster and the number of shards from the slots and directories that are there.
+    /// Infers the cluster id and shard count from the existing files.
     fn guess(&mut self, disk: &mut RealDisk) -> Result<(), CannotRun> {
         for shard in (0..SHARDS_MAX).map(ShardId) {
             let dirs = [
@@ -97,13 +98,13 @@ impl Directory {
         (0..self.shard_count).map(ShardId)
     }
 
-    /// A handle that changes nothing.
+    /// Opens a read-only disk handle.
     pub fn disk(&self) -> Result<RealDisk, CannotRun> {
         RealDisk::open_read_only(&self.path).map_err(|error| CannotRun(error.to_string()))
     }
 }
 
-/// The blobs of one kind of a shard with their lengths, ascending.
+/// Lists a shard's blobs of one kind with their lengths, in ascending order.
 pub fn blobs_of(disk: &mut dyn Disk, shard: ShardId, kind: BlobKind) -> Result<Vec<(BlobName, u64)>, CannotRun> {
     let dir = DirName::Blobs(shard, kind);
     let files = list(disk, dir).map_err(|error| CannotRun(error.on(dir).to_string()))?;
@@ -116,20 +117,20 @@ pub fn blobs_of(disk: &mut dyn Disk, shard: ShardId, kind: BlobKind) -> Result<V
         .collect())
 }
 
-/// Bytes of a block, which may stand in a slot of the log.
+/// Reads a block from a segment file or a lent WAL slot.
 pub fn read_block(disk: &mut dyn Disk, file: BlobName, at: u64, bytes: u64) -> Result<Bytes, DiskError> {
     let file = file_of(file).ok_or(DiskError::Missing)?;
     read_all(disk, file, at, bytes).map(Bytes::from)
 }
 
-/// Slots that those of these segments have whose index can be read.
+/// The WAL slots lent to the `listed` segments. Skips segments with an unreadable index.
 pub fn lent_to(blobs: &mut dyn Blobs, files: &[(BlobName, u64)], listed: &BTreeSet<u64>) -> BTreeSet<u32> {
     let live = files.iter().filter(|(name, _)| listed.contains(&name.number));
     let indexes = live.filter_map(|(name, length)| segment_index::load(blobs, *name, *length).ok());
     indexes.flat_map(|index| index.slots).map(|lent| lent.slot).collect()
 }
 
-/// Where and why, for a file that cannot be opened.
+/// The byte position and description of an open error.
 pub fn place_of(error: &OpenError) -> (Option<u64>, String) {
     match error {
         OpenError::Corrupt(corrupt) => (Some(corrupt.at), corrupt.why.clone()),

@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog fsck DIR`: looks at every byte that has a checksum, and at whether the files agree with each other.
+//! `polylog fsck DIR` verifies every checksum and checks that the files agree. It changes nothing.
 //!
-//! Owns: which checks there are and what each kind of damage means to the user. Must not know: layouts.
-//! Changes nothing. Exit code 0: clean; 1: something is damaged; 2: it could not run.
+//! Owns: the checks, and the explanation of each kind of damage.
+//! Must not know: file layouts.
 //!
-//! Checks, in this order: identity · checkpoints (every file, every object) · the chain that a start would load · the log from
-//! there on · its records folded over the state, as a start would · segments (footer, every block, every batch, offsets) · runs
-//! against the partitions' offsets.
+//! Exit codes: 0 clean, 1 damaged, 2 could not run. The checks run in this order:
+//! 1. the identity
+//! 2. every checkpoint file and object, then the chain that a start would load
+//! 3. the WAL from that checkpoint on, replayed as at startup
+//! 4. segments: footer, blocks, batches, offsets
+//! 5. runs against partition offsets
 
 use super::batches;
 use super::directory::{Directory, blobs_of, lent_to, place_of, read_block};
@@ -32,20 +35,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Findings of one kind that are listed one by one.
+/// Most findings that a report lists.
 const FINDINGS_MAX: usize = 10_000;
 
-/// What was looked at, and what was found.
+/// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FsckReport {
     pub directory: String,
     pub findings: Vec<Finding>,
-    /// Findings beyond the bound of the list.
+    /// Number of findings beyond `FINDINGS_MAX`.
     pub findings_left_out: u64,
     pub looked_at: LookedAt,
 }
 
-/// How much was looked at.
+/// Counts of checked objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LookedAt {
     pub shards: u64,
@@ -97,7 +100,7 @@ fn check_shard(directory: &Directory, shard: ShardId, report: &mut FsckReport) -
     let files = blobs_of(&mut disk, shard, BlobKind::Segment)?;
     let listed = loaded.iter().flat_map(|loaded| loaded.segments.iter().copied()).collect();
     let lent = lent_to(&mut blobs, &files, &listed);
-    // Without state the log cannot be joined to it; what stands in it is still looked at.
+    // Without a checkpoint the WAL cannot be replayed, but its frames can still be verified.
     let from = loaded.as_ref().map_or(model::Lsn(1), |loaded| loaded.lsn.next());
     let question = Question {
         shard,
@@ -129,7 +132,7 @@ fn check_shard(directory: &Directory, shard: ShardId, report: &mut FsckReport) -
     check_segments(&mut disk, directory, shard, Some((&loaded, &state)), report)
 }
 
-/// Every checkpoint file, whether a start would read it or not. The names of those that are damaged.
+/// Verifies every checkpoint file, needed or not. Returns the names of the damaged files.
 fn check_checkpoints(
     disk: &mut dyn Disk,
     shard: ShardId,
@@ -173,7 +176,7 @@ fn check_checkpoints(
                     "only that version or a later one can open the directory",
                 ));
             }
-            // The newest may be legal to pass over: that is told when the log is known.
+            // Recovery may be able to skip the newest checkpoint, so report it after checking the WAL.
             Err(FormatError::Damaged { .. }) if Some(name) == newest => {
                 bad.insert(name.to_string());
             }
@@ -228,15 +231,15 @@ fn note_log(log: &Survey, shard: ShardId, report: &mut FsckReport) {
     }
 }
 
-/// State as a start would build it. What does not fit is reported.
+/// Rebuilds the state as recovery would, and reports inconsistencies.
 fn fold(loaded: &LoadedCheckpoints, log: Option<&Survey>, shard: ShardId, report: &mut FsckReport) -> State {
     let mut state = State::new(Catalog::new(Arc::from([])), Vec::new());
     let name = loaded.number.map(|number| BlobName { shard, kind: BlobKind::Checkpoint, number });
     let checkpoint = name.map_or_else(|| "no checkpoint".to_owned(), |name| name.to_string());
     for (key, value) in &loaded.objects {
-        // One that cannot be decoded was reported with its file.
+        // `check_checkpoints` has reported undecodable objects.
         let Ok(object) = Object::decode(key, value) else { continue };
-        // What heads' machines remember is opaque here.
+        // Coordinator notes are opaque here.
         if matches!(object, Object::Note { .. }) {
             continue;
         }
@@ -282,7 +285,7 @@ fn fold(loaded: &LoadedCheckpoints, log: Option<&Survey>, shard: ShardId, report
     state
 }
 
-/// All segments of a shard: each by itself, then against the partitions.
+/// Verifies each segment of a shard, then compares the runs with the partitions.
 fn check_segments(
     disk: &mut dyn Disk,
     directory: &Directory,
@@ -347,13 +350,13 @@ fn check_blocks(
     is_live: bool,
     report: &mut FsckReport,
 ) {
-    // What several have is read once, and concerns each of them.
+    // A shared block is read once, but its damage is reported for every partition that uses it.
     let mut damaged: BTreeMap<u32, Vec<(usize, String)>> = BTreeMap::new();
     let (own, shared) = index.runs.split_at(index.runs.partition_point(|run| run.partition < SHARED));
     for run in shared.iter().chain(own) {
         for (number, block, expected) in batches::blocks(index, run) {
             if !is_live && block.place.slot().is_some() {
-                // The log may have written over it.
+                // The WAL may have reused the slot.
                 continue;
             }
             let file = block.file(name);
@@ -389,7 +392,7 @@ fn check_blocks(
     }
 }
 
-/// Runs of one partition must not overlap, and none may go beyond what was appended.
+/// Checks that a partition's runs do not overlap or extend past its spilled offsets.
 fn check_runs(
     state: &State,
     runs: &BTreeMap<PartitionId, Vec<(Run, BlobName)>>,
@@ -434,7 +437,7 @@ fn partition_shard(runs: &BTreeMap<PartitionId, Vec<(Run, BlobName)>>) -> u32 {
     runs.values().flatten().next().map_or(0, |(_, name)| name.shard.0)
 }
 
-/// `orders/3`, `queue tasks`, or what is known of it.
+/// A display name such as `orders/3` or `queue tasks`. Falls back to the id.
 pub fn partition_name(state: Option<&State>, id: PartitionId) -> String {
     match state.and_then(|state| state.partitions.get(id)) {
         Some(Partition { queue: Some(live), .. }) => format!("queue {}", live.queue.name),
@@ -456,7 +459,7 @@ impl FsckReport {
         self.findings.iter().filter(|finding| finding.is_damage).count() as u64 + self.findings_left_out
     }
 
-    /// 0: clean. 1: something is damaged.
+    /// 0 if clean, 1 if damaged.
     pub fn exit_code(&self) -> u8 {
         u8::from(self.damage_count() > 0)
     }

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog inspect FILE`: says what a file of a data directory is and what stands in it.
+//! `polylog inspect FILE` identifies a file from a data directory and prints its contents.
 //!
-//! Owns: telling the kind by the first bytes, and what is shown of each. Must not know: layouts.
-//! Any bytes at all are shown or refused; checksums that are wrong are said and what can be read is shown nevertheless.
+//! Owns: detection by magic bytes, and the output for each kind of file.
+//! Must not know: file layouts.
+//!
+//! No input causes a panic. The tool reports bad checksums and still prints the readable parts.
 
 use super::{CannotRun, bytes, count, thousands};
 use head_kafka::coordinator;
@@ -26,24 +28,24 @@ use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 
-/// Lines of a list in the text; JSON has them all.
+/// Most lines per list in text output. JSON output is complete.
 const LINES_MAX: usize = 100;
-/// A checkpoint beyond this is not read.
+/// Size of the largest checkpoint that the tool reads.
 const CHECKPOINT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
-/// A slot beyond this is not read.
+/// Size of the largest WAL slot that the tool reads.
 const SLOT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// What a file is.
+/// The report on one file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Inspected {
     pub kind: &'static str,
-    /// Something in it is not as written.
+    /// The file is damaged or unrecognized.
     pub is_damaged: bool,
     text: String,
     json: Value,
 }
 
-/// Looks at a file.
+/// Inspects a file.
 pub fn run(path: &Path) -> Result<Inspected, CannotRun> {
     let cannot = |error: std::io::Error| CannotRun(format!("{}: {error}", path.display()));
     let mut file = File::open(path).map_err(cannot)?;
@@ -89,7 +91,7 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Up to `length` bytes, fewer at the end.
+    /// Reads up to `length` bytes, fewer at the end of the file.
     fn read(&mut self, at: u64, length: u64) -> std::io::Result<Vec<u8>> {
         let mut out = Vec::new();
         self.file.seek(SeekFrom::Start(at))?;
@@ -176,7 +178,7 @@ fn segment(source: &mut Source<'_>, start: &[u8]) -> std::io::Result<Inspected> 
                 let mut blocks = Vec::new();
                 let mut rotten_in_run = 0u64;
                 let run_blocks = index.blocks_of(run);
-                // What several partitions have is looked at where it is listed as such.
+                // Shared blocks are checked once, under their shared run.
                 for block in run_blocks.iter().filter(|_| run.repeats().is_none()) {
                     let check = match block.place.slot() {
                         None => block.check(name, &source.read(block.pos(), u64::from(block.bytes))?),
@@ -495,7 +497,7 @@ fn object_text(object: &Object) -> String {
 }
 
 impl Inspected {
-    /// 0: as written. 1: damaged, or nothing that is known.
+    /// 0 if intact, 1 if damaged or unrecognized.
     pub fn exit_code(&self) -> u8 {
         u8::from(self.is_damaged)
     }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tools for a data directory that no broker has open: check it, show a file of it, save what is good of it.
+//! Offline tools that check, inspect and salvage a data directory while no broker uses it.
 //!
-//! Owns: `fsck`, `inspect`, `salvage`, each with one entry function and a report that prints as text and as JSON.
-//! Must not know: settings, sockets. The formats are the kernel's and the media's; nothing here lays out a byte.
-//! `fsck` and `inspect` change nothing. `salvage` writes only into a new directory.
+//! Owns: `fsck`, `inspect` and `salvage`, each with one entry function and a report in text and JSON.
+//! Must not know: settings, sockets, file layouts (which belong to `kernel` and `media`).
+//! Invariants: `fsck` and `inspect` change nothing. `salvage` writes only into a new directory.
 
 mod batches;
 mod directory;
@@ -16,7 +16,7 @@ mod tests;
 
 use std::fmt;
 
-/// Why a tool could not do its work. Exit code 2.
+/// An error that prevented a tool from running (exit code 2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CannotRun(pub String);
 
@@ -28,16 +28,16 @@ impl fmt::Display for CannotRun {
 
 impl std::error::Error for CannotRun {}
 
-/// One thing found.
+/// One entry of a report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// Relative to the data directory.
     pub file: String,
-    /// Byte in it.
+    /// Byte position in the file.
     pub at: Option<u64>,
     pub what: String,
     pub consequence: String,
-    /// Something is wrong. Otherwise it is only worth knowing.
+    /// `false` for an informational note.
     pub is_damage: bool,
 }
 

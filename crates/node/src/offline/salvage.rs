@@ -1,22 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog salvage DIR --out NEW`: a new data directory with everything that is good, and a list of exactly what is not in it.
+//! `polylog salvage DIR --out NEW` copies all intact data into a new directory and lists exactly what is lost.
 //!
-//! Owns: which of several damaged sources is believed, and in what order. Must not know: layouts.
-//! The old directory is not changed. The new one opens with the ordinary recovery. Exit code 0: nothing is lost; 1: something is;
-//! 2: it could not run.
+//! Owns: the choice and order of sources.
+//! Must not know: file layouts.
+//!
+//! The old directory stays unchanged, and normal recovery opens the new directory. Exit codes: 0 nothing lost, 1 data
+//! lost, 2 could not run.
 //!
 //! Rules:
-//!   1. A record keeps its partition and offset for ever; what is lost leaves a gap. A gap at a partition's end is closed by an empty
-//!      batch, so that its offsets are never given out again and no reader waits there.
-//!   2. Only bytes that a checksum proves are copied; of a block whose checksum is wrong, only batches that prove themselves
-//!      (`batches.rs`).
-//!   3. Sources of records, in this order: segments that the checkpoint names, other segments, frames of the log. An offset that is
-//!      covered already is not taken again.
-//!   4. Records whose topic's name is lost are saved under a name that says so (`salvaged-...`), and are kept whatever their age.
-//!   5. What is lost = what a partition should have (start to next) less what was saved. Where even that is not known the file is named.
+//! 1. A record keeps its partition and offset, so a loss leaves a gap. An empty batch fills a gap at a partition's end,
+//!    so offsets are never reused and readers do not stall.
+//! 2. Only checksum-verified bytes are copied. A damaged block contributes only its verifiable batches (`batches.rs`).
+//! 3. Records come from checkpointed segments first, then other segments, then WAL frames. The first source of an
+//!    offset wins.
+//! 4. Records whose topic name is lost go to a topic named `salvaged-...` with unlimited retention.
+//! 5. The loss is a partition's offset range minus the saved offsets. If the range is unknown, the report names the
+//!    damaged file.
 //!
-//! The new directory: segments under their numbers, one more for what came out of the log, one base checkpoint before frame 1, an
-//! identity that says that the logs are still to be made. The identity comes last: without it no broker takes the directory.
+//! The new directory holds the rewritten segments, one more segment for WAL records, and a base checkpoint before
+//! frame 1. Its identity tells the next start to create the WALs. The identity is written last, so no broker opens an
+//! incomplete directory.
 
 use super::batches::{self, Kept};
 use super::directory::{Directory, blobs_of, lent_to, place_of, read_block};
@@ -53,23 +56,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What became of everything.
+/// The saved and lost data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SalvageReport {
     pub source: String,
     pub target: String,
     pub topics: u64,
     pub partitions: u64,
-    /// Offsets that have their record.
+    /// Number of saved offsets.
     pub records: u64,
     pub bytes: u64,
-    /// Records that are lost, by partition and offset.
+    /// Lost offset ranges, by partition.
     pub lost: Vec<Lost>,
-    /// Damaged places; those whose consequence could be undone are notes.
+    /// The damage found. Repaired damage appears as notes.
     pub findings: Vec<Finding>,
 }
 
-/// Records that were there and are not any more: `from..to`.
+/// The lost offsets `from..to` of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lost {
     pub shard: ShardId,
@@ -80,7 +83,7 @@ pub struct Lost {
     pub to: Offset,
 }
 
-/// Copies what is good of `source` into `target`, which must not exist or be empty.
+/// Copies the intact data of `source` into `target`, which must be missing or empty.
 pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
     let directory = Directory::open(source)?;
     let is_free = match std::fs::read_dir(target) {
@@ -118,29 +121,29 @@ pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
     Ok(report)
 }
 
-/// One shard: its state, and where its records may be found.
+/// One shard's recovered state and record sources.
 struct OneShard {
     shard: ShardId,
     shard_count: u32,
     state: State,
     epoch: ShardEpoch,
-    /// The state is certain up to this frame: later ones are folded over it.
+    /// The state is reliable up to this frame. Later frames are replayed.
     lsn: Lsn,
-    /// Some checkpoint, good or not, went up to this frame: the log need not reach further back.
+    /// The highest frame in any checkpoint, intact or not. The WAL may lack earlier frames.
     lsn_reached: Lsn,
-    /// Of the state something is missing.
+    /// Part of the state is lost.
     state_is_damaged: bool,
     /// Segments that the checkpoint names.
     listed: BTreeSet<u64>,
     checkpoint_highest: u64,
-    /// What compaction has made of partitions.
+    /// The compaction state of each partition.
     compacted: BTreeMap<PartitionId, Compacted>,
-    /// Batches out of the log, by partition and offset.
+    /// Batches from the WAL, by partition and offset.
     from_log: BTreeMap<(PartitionId, Offset), Kept>,
 }
 
 impl OneShard {
-    /// Reads checkpoints and log, and folds them as far as possible.
+    /// Loads the checkpoints and replays the WAL as far as possible.
     fn read(directory: &Directory, shard: ShardId, report: &mut SalvageReport) -> Result<OneShard, CannotRun> {
         let mut disk = directory.disk()?;
         let mut one = OneShard {
@@ -229,7 +232,7 @@ impl OneShard {
                 self.epoch = self.epoch.max(state.epoch);
                 self.lsn_reached = self.lsn_reached.max(state.lsn);
                 self.listed.extend(&state.segments);
-                // A base that is whole makes all before it superfluous; a delta that is whole is certain only on such.
+                // An intact base supersedes all earlier checkpoints. A delta is reliable only on top of an intact base.
                 if state.is_base && remains.damage.is_empty() {
                     objects.clear();
                     self.lsn = state.lsn;
@@ -246,7 +249,7 @@ impl OneShard {
         if !bases_seen && self.checkpoint_highest > 0 {
             self.state_is_damaged = true;
         }
-        // Partitions need their hosted topics first: objects are sorted by kind, so they come in that order.
+        // Objects are sorted by kind, so hosted topics load before their partitions.
         for (key, value) in &objects {
             let loaded = match Object::decode(key, value) {
                 Ok(Object::Note { which, key, value }) => {
@@ -284,7 +287,7 @@ impl OneShard {
         Ok(())
     }
 
-    /// Of a topic whose partition is there, what a shard knows of it may be lost.
+    /// Recreates the hosted topic of a surviving partition, if that topic is lost.
     fn host_unnamed(&mut self, topic: TopicId, report: &mut SalvageReport) -> Result<(), CannotRun> {
         if self.state.hosted.contains_key(&topic) {
             return Ok(());
@@ -300,7 +303,7 @@ impl OneShard {
         self.state.load(Object::Hosted(hosted)).map_err(|error| CannotRun(error.to_string()))
     }
 
-    /// Makes the partitions of which only records are left.
+    /// Recreates partitions that survive only as records.
     fn host_orphans(
         &mut self,
         directory: &Directory,
@@ -314,7 +317,7 @@ impl OneShard {
                 Ok(index) => index,
                 Err(_) => {
                     let mut read = |file, at, bytes| read_block(&mut disk, file, at, bytes).ok();
-                    // What cannot be read here either is reported when its records are looked for.
+                    // `read_segment` reports unreadable segments.
                     let Ok((index, _)) = salvage_index(name, length, &mut read) else { continue };
                     index
                 }
@@ -339,7 +342,7 @@ impl OneShard {
         Ok(())
     }
 
-    /// Folds the good frames of the log over the state, and remembers every batch in it.
+    /// Replays the intact WAL frames and collects their batches.
     fn read_log(
         &mut self,
         directory: &Directory,
@@ -349,7 +352,7 @@ impl OneShard {
         let dir = DirName::Wal(self.shard);
         self.read_epochs(disk, dir)?;
         let (shard, cluster_id) = (self.shard, directory.cluster_id);
-        // What stands in these is read as their segments': of a large directory they are the most.
+        // Lent slots are read with their segments. Most slots of a large directory are lent.
         let files = blobs_of(disk, self.shard, BlobKind::Segment)?;
         let lent = &lent_to(&mut LocalBlobs::new(directory.disk()?), &files, &self.listed);
         let question = Question { shard, cluster_id, from: Lsn(1), may_be_new: true, lent };
@@ -358,7 +361,7 @@ impl OneShard {
             let consequence = "no frame that was durable is lost by it, except those named";
             report.findings.push(Finding::note(note.name, note.at, note.why, consequence));
         }
-        // Frames that a checkpoint has made superfluous may be gone; those still there may have what a segment has lost.
+        // Checkpointed frames may be gone. Any that remain can replace records that a segment has lost.
         let needed = self.lsn_reached.next();
         for lost in found.lost.iter().filter(|lost| lost.last >= needed) {
             let what = format!("frames {} to {} were durable and are lost", lost.first.max(needed), lost.last);
@@ -395,7 +398,7 @@ impl OneShard {
                     let Some(end) = pos.checked_add(append.header.bytes).filter(|end| *end <= body.len()) else {
                         continue;
                     };
-                    // Queues that share it have the same bytes.
+                    // Queues that share the batch get the same slice.
                     let bytes = body.slice(pos..end);
                     let (base, end) = (append.header.base_offset, append.header.next_offset());
                     let max_timestamp_ms = append.header.max_timestamp_ms;
@@ -409,7 +412,7 @@ impl OneShard {
         Ok(())
     }
 
-    /// The highest epoch of the log: that of the new one is above it.
+    /// Finds the WAL's highest epoch, which the new directory must exceed.
     fn read_epochs(&mut self, disk: &mut dyn Disk, dir: DirName) -> Result<(), CannotRun> {
         for (file, _) in list(disk, dir).map_err(|error| CannotRun(error.on(dir).to_string()))? {
             if let Ok(page) = read_all(disk, file, 0, PAGE_BYTES as u64)
@@ -423,7 +426,7 @@ impl OneShard {
 
     fn apply(&mut self, lsn: Lsn, record: &Record) {
         match record {
-            // Already in the state: frames can be older than what was saved of a checkpoint.
+            // Skip appends that the state already has: a frame can be older than a partly recovered checkpoint.
             Record::Share(share) => {
                 share.appends().for_each(|append| self.apply(lsn, &Record::Append(append)));
             }
@@ -446,7 +449,7 @@ impl OneShard {
         beside.machine.apply(note);
     }
 
-    /// Reads the records of all segments and writes what is good, then the checkpoint that names it.
+    /// Writes all intact records as segments, then the checkpoint that lists them.
     fn write(
         &mut self,
         directory: &Directory,
@@ -505,7 +508,7 @@ impl OneShard {
         Ok(())
     }
 
-    /// The good batches of a segment that are wanted and not yet covered.
+    /// Returns a segment's intact, live batches that no earlier source supplied.
     fn read_segment(
         &self,
         directory: &Directory,
@@ -560,7 +563,7 @@ impl OneShard {
             };
             match self.compacted.get(&run.partition) {
                 Some(row) if row.replaces(name.number, run.first_offset) => continue,
-                // What stood before it, compaction has taken away.
+                // Compaction removed the records before this run.
                 Some(row) if run.first_offset < row.replaced => {
                     covered.known(run.partition, partition.start, run.first_offset);
                 }
@@ -574,7 +577,7 @@ impl OneShard {
                     continue;
                 }
                 let file = block.file(name);
-                // What no checkpoint names has no slots any more: the log may have written over them.
+                // An unlisted segment no longer owns its slots, and the WAL may have reused them.
                 let is_its = is_listed || block.place.slot().is_none();
                 let walk = walks.entry(number).or_insert_with(|| {
                     match read_block(disk, file, block.pos(), u64::from(block.bytes)) {
@@ -595,7 +598,7 @@ impl OneShard {
                     });
                 }
                 if walk.faults.is_empty() || walk.mended {
-                    // Offsets that have no batch here have had none before the damage.
+                    // Gaps inside an intact block predate the damage.
                     covered.known(run.partition, first, end);
                 }
                 for kept in walk.kept.iter().filter_map(|kept| kept.seen(shift)) {
@@ -608,7 +611,8 @@ impl OneShard {
         Ok(batches)
     }
 
-    /// What the segments do not have: batches of the log, and an empty batch where a partition's end is lost. Settles `next`.
+    /// Returns the WAL batches that the segments lack, plus an empty batch for each lost partition end. Finalizes
+    /// `next`.
     fn read_rest(&mut self, covered: &mut Covered) -> Vec<(PartitionId, Kept)> {
         let mut batches = Vec::new();
         for ((id, _), kept) in std::mem::take(&mut self.from_log) {
@@ -622,7 +626,7 @@ impl OneShard {
             let Some(partition) = self.state.partitions.get_mut(id) else { continue };
             let (first, end) = covered.bounds(id).unwrap_or((partition.start, partition.start));
             if partition.next == Offset(0) {
-                // Made anew: where it began is not known.
+                // The partition was recreated, so its original start is unknown.
                 partition.start = partition.start.max(first);
             }
             partition.next = partition.next.max(end).max(partition.start);
@@ -638,7 +642,7 @@ impl OneShard {
         batches
     }
 
-    /// Writes a segment; false if there is nothing to be in it.
+    /// Writes a segment. Returns `false` if `batches` is empty.
     fn write_segment(
         &self,
         target: &mut dyn Blobs,
@@ -656,20 +660,20 @@ impl OneShard {
         for (partition, kept) in batches {
             report.bytes += kept.bytes.len() as u64;
             let gap = before.filter(|(before, end)| *before == partition && *end < kept.base);
-            // A run must not reach over what stands in another segment.
+            // A run must not span offsets that another segment holds.
             let is_cut = gap.is_some_and(|(_, end)| !covered.is_known_gap(partition, end, kept.base));
             if is_cut || before.is_none_or(|(before, _)| before != partition) {
                 pieces.push(PartitionPiece { partition, batches: Vec::new() });
             }
             before = Some((partition, kept.end));
             let batch = PlannedBatch {
-                // Queues that share it have the same bytes of memory.
+                // Shared batches have the same address.
                 name: kept.bytes.as_ptr() as u64,
                 bytes: kept.bytes,
                 base_offset: kept.base,
                 last_delta: (kept.end.0 - kept.base.0 - 1) as u32,
                 max_timestamp_ms: kept.max_timestamp_ms,
-                // Which stay as they are.
+                // The segment builder copies these batches unchanged.
                 origin: Origin::VERBATIM,
             };
             pieces.last_mut().expect("one was begun").batches.push(batch);
@@ -694,17 +698,17 @@ impl OneShard {
     }
 }
 
-/// Which offsets are saved, and which are known never to have had a record.
+/// Tracks saved offsets, and offsets known to have had no record.
 #[derive(Default)]
 struct Covered {
-    /// By partition: from -> to, not overlapping.
+    /// Disjoint ranges (from -> to) by partition.
     saved_ranges: BTreeMap<PartitionId, BTreeMap<Offset, Offset>>,
     known_ranges: BTreeMap<PartitionId, BTreeMap<Offset, Offset>>,
     saved: u64,
 }
 
 impl Covered {
-    /// Takes a range, unless some of it is taken already.
+    /// Claims a range, unless it overlaps a saved range.
     fn take(&mut self, partition: PartitionId, from: Offset, to: Offset) -> bool {
         let ranges = self.saved_ranges.entry(partition).or_default();
         if ranges.range(..to).next_back().is_some_and(|(_, end)| *end > from) {
@@ -719,7 +723,7 @@ impl Covered {
         add(self.known_ranges.entry(partition).or_default(), from, to);
     }
 
-    /// Nothing stood there before the damage either, and nothing does now.
+    /// Whether the range was empty before the damage and is still empty.
     fn is_known_gap(&self, partition: PartitionId, from: Offset, to: Offset) -> bool {
         let last_before =
             |ranges: &BTreeMap<Offset, Offset>, at: Offset| ranges.range(..at).next_back().map(|(_, end)| *end);
@@ -728,13 +732,13 @@ impl Covered {
         known.is_some_and(|end| end >= to) && saved.is_none_or(|end| end <= from)
     }
 
-    /// First offset and the one after the last.
+    /// The first saved offset and the exclusive end.
     fn bounds(&self, partition: PartitionId) -> Option<(Offset, Offset)> {
         let ranges = self.saved_ranges.get(&partition)?;
         Some((*ranges.first_key_value()?.0, *ranges.last_key_value()?.1))
     }
 
-    /// What of `from..to` is neither saved nor known to be empty.
+    /// The parts of `from..to` that are neither saved nor known to be empty.
     fn missing(&self, partition: PartitionId, from: Offset, to: Offset) -> Vec<(Offset, Offset)> {
         let mut ranges: Vec<(Offset, Offset)> = [&self.saved_ranges, &self.known_ranges]
             .into_iter()
@@ -760,7 +764,7 @@ impl Covered {
     }
 }
 
-/// Adds a range, joined to the one that ends where it begins.
+/// Adds a range and merges it with an adjacent predecessor.
 fn add(ranges: &mut BTreeMap<Offset, Offset>, from: Offset, to: Offset) {
     match ranges.range_mut(..=from).next_back() {
         Some((_, end)) if *end >= from => *end = (*end).max(to),
@@ -768,8 +772,7 @@ fn add(ranges: &mut BTreeMap<Offset, Offset>, from: Offset, to: Offset) {
     }
 }
 
-/// Where something of the state is lost: makes partitions that a topic names, and topics that partitions name, and sees to it that
-/// no id is given out twice.
+/// Repairs damaged state: recreates missing partitions and topics from each other, and prevents id reuse.
 fn mend_catalog(shards: &mut [OneShard], directory: &Directory, report: &mut SalvageReport) -> Result<(), CannotRun> {
     if !shards.iter().any(|one| one.state_is_damaged) {
         return Ok(());
@@ -820,7 +823,7 @@ fn mend_catalog(shards: &mut [OneShard], directory: &Directory, report: &mut Sal
         .map(|(producer, _)| producer.0.unsigned_abs() + 1)
         .max()
         .unwrap_or(0);
-    /// Ids may have been given out that nothing shows any more: as many are left out.
+    /// Skip this many ids, because some assigned ids may have left no trace.
     const IDS_LEFT_OUT: u64 = 1_000_000;
     for one in shards.iter_mut().filter(|one| one.state_is_damaged) {
         let issued = partitions.iter().filter(|id| id.issuer() == one.shard);
@@ -831,7 +834,7 @@ fn mend_catalog(shards: &mut [OneShard], directory: &Directory, report: &mut Sal
     Ok(())
 }
 
-/// A topic whose name is not known. Its records stay, whatever their age: an operator wants to look at them first.
+/// A placeholder for a topic whose name is lost. Retention is off, so an operator can inspect the records.
 fn unnamed(topic: TopicId, name: String) -> Hosted {
     Hosted {
         topic,
@@ -844,7 +847,7 @@ fn unnamed(topic: TopicId, name: String) -> Hosted {
     }
 }
 
-/// Topics that only their partitions remember.
+/// Recreates topics that survive only through their partitions.
 fn mend_topics(
     shards: &mut [OneShard],
     topics: &[Arc<Topic>],
@@ -914,7 +917,7 @@ fn mend_topics(
     }
 }
 
-/// A batch that has offsets and no records, as Kafka's compaction leaves them; every client goes on behind it.
+/// Builds a batch with offsets but no records, as Kafka's compaction does. All clients skip such batches.
 fn empty_batch(base: Offset, count: u64, leader_epoch: i32) -> Bytes {
     let mut batch = vec![0; HEADER_BYTES];
     batch[0..8].copy_from_slice(&base.0.to_be_bytes());
@@ -922,7 +925,7 @@ fn empty_batch(base: Offset, count: u64, leader_epoch: i32) -> Bytes {
     batch[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
     batch[16] = 2;
     batch[23..27].copy_from_slice(&((count - 1) as i32).to_be_bytes());
-    // No times, no producer: all ones is -1 in each of these fields. Then no records.
+    // Timestamps and producer fields are -1. The record count stays 0.
     batch[27..57].fill(0xff);
     let crc = crc::crc32c(&batch[CRC_START..]);
     batch[17..CRC_START].copy_from_slice(&crc.to_be_bytes());
@@ -939,7 +942,7 @@ fn put(target: &mut dyn Blobs, name: BlobName, parts: Vec<Bytes>) -> Result<(), 
     }
 }
 
-/// Opens a shard of the new directory as a start would.
+/// Verifies a new shard by opening it as recovery would.
 fn prove(blobs: &mut dyn Blobs, one: &OneShard) -> Result<(), CannotRun> {
     let config = ShardConfig { shard: one.shard, shard_count: one.shard_count, ..ShardConfig::default() };
     let refused = |error| CannotRun(format!("the new directory does not open, which is a bug of salvage: {error:?}"));
@@ -956,13 +959,13 @@ fn prove(blobs: &mut dyn Blobs, one: &OneShard) -> Result<(), CannotRun> {
     Ok(())
 }
 
-/// The head's own machine where there is one, because it knows which of its notes go with a topic that is deleted in the log.
+/// Prefers the head's real coordinator, which knows the notes to drop when the WAL deletes a topic.
 fn machine(which: u8) -> Box<dyn Coordinator> {
     let known = heads::coordinators(&settings::defaults()).into_iter().find(|machine| machine.which() == which);
     known.unwrap_or_else(|| Box::new(NoteKeeper { which, notes: BTreeMap::new() }))
 }
 
-/// Stands in for the machine of a head that this program does not have: keeps its notes as they are.
+/// Preserves the notes of a coordinator that this build lacks.
 struct NoteKeeper {
     which: u8,
     notes: BTreeMap<Bytes, Bytes>,
@@ -1000,7 +1003,7 @@ impl SalvageReport {
         self.findings.iter().filter(|finding| finding.is_damage).count() as u64
     }
 
-    /// 0: nothing is lost. 1: something is, or may be.
+    /// 0 if nothing is lost, 1 if data is or may be lost.
     pub fn exit_code(&self) -> u8 {
         u8::from(!self.lost.is_empty() || self.damage_count() > 0)
     }

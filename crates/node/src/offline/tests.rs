@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The tools on real data directories: made by the kernel on the real disk, damaged, looked at, saved, opened again.
+//! Tests the offline tools on real directories: the kernel writes them, then the tests damage, check, salvage and
+//! reopen them.
 
 use super::directory::blobs_of;
 use super::{fsck, inspect, salvage};
@@ -27,7 +28,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 const NOW: Now = Now { mono_us: 1, wall_ms: 1_700_000_000_000 };
 
-/// A directory that goes with the test.
+/// A temporary directory, removed on drop.
 struct TestDir(PathBuf);
 
 impl TestDir {
@@ -48,7 +49,7 @@ impl TestDir {
         self.0.join("out")
     }
 
-    /// A copy of the data directory to be damaged.
+    /// Copies the data directory, so a test can damage the copy.
     fn copy(&self) -> TestDir {
         let copy = TestDir::new();
         copy_dir(&self.data(), &copy.data());
@@ -86,7 +87,7 @@ fn flip(file: &Path, at: u64, bit: u32) {
     std::fs::write(file, bytes).unwrap();
 }
 
-/// Shards on a directory, driven to rest after every command.
+/// Shards on a real directory, run until idle after every command.
 struct Broker {
     shards: Vec<OneShard>,
     replies: BTreeMap<u64, Reply>,
@@ -138,7 +139,7 @@ impl Broker {
         Ok(broker)
     }
 
-    /// Runs everything until nothing moves.
+    /// Runs all effects until the shards are idle.
     fn settle(&mut self) {
         loop {
             let mut moved = false;
@@ -221,7 +222,7 @@ impl Broker {
         (topic.partitions[index].partition, topic.partitions[index].shard)
     }
 
-    /// Appends a batch of `count` records; each says where it belongs.
+    /// Appends a batch of `count` records. Each value encodes its partition and offset.
     fn publish(&mut self, name: &str, index: usize, first: u64, count: u64) {
         let records: Vec<NewRecord> = (first..first + count)
             .map(|offset| NewRecord {
@@ -247,7 +248,7 @@ impl Broker {
         }
     }
 
-    /// Sends records to all these queues at once.
+    /// Routes each record to all of `queues`.
     fn send(&mut self, queues: &[&str], numbers: std::ops::Range<u64>) {
         for number in numbers {
             let record = NewRecord { value: Some(sent(number)), ..NewRecord::default() };
@@ -258,7 +259,7 @@ impl Broker {
         }
     }
 
-    /// Takes all of a queue.
+    /// Consumes a whole queue.
     fn drain(&mut self, queue: &str) -> Vec<Bytes> {
         let mut values = Vec::new();
         loop {
@@ -298,7 +299,7 @@ impl Broker {
         }
     }
 
-    /// What a group has committed: topic, partition, offset and the text beside it.
+    /// A group's commits: topic, partition, offset and metadata.
     fn committed(&mut self, group: &str) -> BTreeSet<(TopicId, i32, i64, String)> {
         let fetch = FetchOffsets { group: Text::from(group), topics: None, member_id: Text::EMPTY, member_epoch: -1 };
         let Answer::FetchedOffsets(fetched) = self.ask_groups(Ask::FetchOffsets(fetch)) else { panic!() };
@@ -317,7 +318,7 @@ impl Broker {
         assert!(self.shards.iter().all(|one| one.shard.idle()));
     }
 
-    /// All that can be read, as offsets and values; reading goes on behind what is refused as corrupt.
+    /// Reads all values of a partition, by offset.
     fn read(&mut self, name: &str, index: usize) -> BTreeMap<u64, Bytes> {
         let (partition, shard) = self.placement(name, index);
         let mut found = BTreeMap::new();
@@ -354,7 +355,7 @@ impl Broker {
     }
 }
 
-/// Long enough that dozens of them are shared, also when they are compressed.
+/// An incompressible value, large enough that a few dozen form a shared run.
 fn sent(number: u64) -> Bytes {
     let mut state = number + 1;
     let mut next = || {
@@ -399,13 +400,13 @@ fn value(name: &str, index: usize, offset: u64) -> Bytes {
 }
 
 const PARTITIONS: [(&str, usize); 4] = [("orders", 0), ("orders", 1), ("orders", 2), ("audit", 0)];
-/// Records of each partition in the first segment, the second, and the log.
+/// End offsets of the first segment, the second segment and the WAL.
 const FIRST: u64 = 900;
 const SECOND: u64 = 1200;
 const END: u64 = 1400;
 const PER_BATCH: u64 = 10;
 
-/// Two topics; two spills with their checkpoints; more in the log.
+/// Creates two topics with two checkpointed spills and more records in the WAL.
 fn filled(shard_count: u32) -> TestDir {
     let dir = TestDir::new();
     let mut broker = Broker::open(&dir.data(), shard_count).unwrap();
@@ -424,7 +425,7 @@ fn filled(shard_count: u32) -> TestDir {
     dir
 }
 
-/// Opens a directory and reads it; each record must be the one that was written there.
+/// Opens a directory, reads all records and verifies their values.
 fn contents(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
     let mut broker = Broker::open(dir, 9).unwrap();
     let mut all = BTreeMap::new();
@@ -437,7 +438,7 @@ fn contents(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
     all
 }
 
-/// Saves what is good, opens it, and compares: what is not there is what was said to be lost, and the new directory is clean.
+/// Salvages a directory. Checks that the result is clean and lacks exactly the records reported as lost.
 fn salvaged(dir: &TestDir) -> (salvage::SalvageReport, u64) {
     let report = salvage::run(&dir.data(), &dir.out()).unwrap();
     let checked = fsck::run(&dir.out()).unwrap();
@@ -500,7 +501,7 @@ fn what_groups_committed_is_shown_and_saved() {
         broker.commit("billing", name, index, offset);
     }
     broker.checkpoint();
-    // Behind the checkpoint: one more, one again, and a topic that takes its offsets along.
+    // After the checkpoint: a new commit, an overwrite, and a topic deletion that removes its offsets.
     broker.commit("billing", "orders", 1, 55);
     broker.commit("billing", "orders", 0, 950);
     let Reply::Deleted(Ok(())) = broker.ask(ShardId::META, Command::DeleteTopic { topic: topic_id("brief") }) else {
@@ -573,7 +574,7 @@ fn a_lost_or_unreadable_segment_costs_its_records() {
         assert_eq!(fsck::run(&dir.data()).unwrap().exit_code(), 1);
         assert!(Broker::open(&dir.data(), 1).is_err(), "a broker refuses it");
         let (report, lost) = salvaged(&dir);
-        // What the log still has of the second is saved from there.
+        // The WAL may still supply records of the second segment.
         let most = 4 * if damage > 1 { SECOND - FIRST } else { FIRST };
         assert!(lost <= most, "{lost} of {most}: {}", report.to_text());
         assert_eq!(report.exit_code(), 1);
@@ -599,7 +600,7 @@ fn the_lost_end_of_a_partition_is_never_given_out_again() {
     let dir = filled(1);
     drop(Broker::open(&dir.data(), 1).map(|mut broker| broker.checkpoint()));
     let segments = blob_files(&dir, BlobKind::Segment);
-    // The log, too, which may still have it.
+    // Also wipe the WAL, which may still hold the records.
     for file in files_of(&dir.data().join("wal")) {
         let mut bytes = std::fs::read(&file).unwrap();
         bytes[4096..].fill(0);
@@ -643,7 +644,7 @@ fn a_damaged_checkpoint_is_rebuilt_from_what_is_left() {
             let checked = fsck::run(&dir.data()).unwrap();
             assert_ne!(checked.findings.len(), 0, "{} byte {at}", file.display());
             let report = salvage::run(&dir.data(), &dir.out()).unwrap();
-            // Every record is saved; a topic's name may be lost, then under another one.
+            // Every record is saved, possibly under a placeholder topic name.
             assert_eq!(report.records, 4 * END, "{} byte {at}: {}", file.display(), report.to_text());
             let mut broker = Broker::open(&dir.out(), 1).unwrap();
             broker.checkpoint();
@@ -653,7 +654,7 @@ fn a_damaged_checkpoint_is_rebuilt_from_what_is_left() {
     }
 }
 
-/// The data directory that a checkpoint file stands in.
+/// The data directory that contains a checkpoint file.
 fn dir_of(file: &Path) -> PathBuf {
     file.ancestors().nth(3).unwrap().to_owned()
 }
@@ -669,8 +670,8 @@ fn a_lost_identity_is_told_from_the_other_files() {
     assert_eq!((identity.cluster_id, identity.shard_count), ([7; 16], 2));
 }
 
-/// The one property: whatever bit flips, what a broker or a salvage then serves is what was written, and fsck tells of any flip that
-/// a broker minds.
+/// After any bit flip, broker and salvage serve only the data that was written. `fsck` reports every flip that affects
+/// a broker.
 #[test]
 fn a_flip_anywhere_is_found_or_harmless() {
     let dir = filled(1);
@@ -707,7 +708,7 @@ fn a_flip_anywhere_is_found_or_harmless() {
     }
 }
 
-/// Like `contents`, of the topics that are there.
+/// Like `contents`, but skips missing topics.
 fn contents_there(dir: &Path) -> BTreeMap<(String, u64), Bytes> {
     let mut broker = Broker::open(dir, 1).unwrap();
     let mut all = BTreeMap::new();
@@ -838,14 +839,14 @@ fn segment_bytes(dir: &Path) -> u64 {
     files_of(&dir.join("seg")).iter().map(|file| std::fs::metadata(file).unwrap().len()).sum()
 }
 
-/// What several queues have stands in a segment once: looked at, damaged and saved with the offsets of each.
+/// A segment stores shared records once. The tools report and save them under each queue's own offsets.
 #[test]
 fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
     let dir = TestDir::new();
     let mut broker = Broker::open(&dir.data(), 1).unwrap();
     let queues = ["a", "b", "c"];
     queues.iter().for_each(|name| declare_queue(&mut broker, name));
-    // So that offsets differ.
+    // Give the queues different offsets.
     broker.send(&["b"], 0..5);
     broker.send(&queues, 5..40);
     broker.checkpoint();
@@ -871,7 +872,7 @@ fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
     assert!(queues.iter().all(|queue| report.contains(&format!("queue {queue} offsets "))), "{report}");
     flip(file, 6_000, 0);
 
-    // Whose they are is lost with the checkpoint: they are saved by partition.
+    // Queue names are lost with the checkpoint, so records are saved by partition.
     blob_files(&dir, BlobKind::Checkpoint).iter().for_each(|file| std::fs::write(file, b"gone").unwrap());
     std::fs::remove_dir_all(dir.out()).unwrap();
     assert_eq!(salvage::run(&dir.data(), &dir.out()).unwrap().records, 5 + 3 * 35);

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The node's two clocks. The only file of the product that reads them for the kernel and the heads.
+//! The node's monotonic and wall clocks, and the only source of time for the kernel and the heads.
 
 use model::Now;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// See the module. Copies agree: they count from the same start.
+/// Reads both clocks. Copies share the same origin.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,
@@ -27,8 +27,8 @@ impl Clock {
         self.start.elapsed().as_micros() as u64
     }
 
-    /// The instant of a monotonic reading, for the timers of the runtime. Far futures are cut to a day, after which the caller
-    /// looks again.
+    /// Converts a monotonic time for the runtime's timers. Caps the result at one day ahead, when the caller must
+    /// rearm.
     pub fn instant(&self, mono_us: u64) -> Instant {
         const FAR: Duration = Duration::from_secs(24 * 3600);
         let at = Duration::from_micros(mono_us);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The end that nobody wanted: the log failed, or the kernel has a bug. What is in flight is failed, readiness turns red, and the
-//! process ends, so that a restart begins with what is really on the medium.
+//! Fatal errors: a WAL failure or a kernel bug. The node fails pending requests, reports not ready and exits, so a
+//! restart recovers from the real disk contents.
 
 use ops::Health;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 /// The process's exit code after a failure while serving.
 pub const EXIT_CODE: u8 = 70;
 
-/// Tells whoever waits for the end. The first failure counts.
+/// Records the first fatal error and wakes its waiters.
 #[derive(Clone)]
 pub struct Failure {
     health: Arc<Health>,
@@ -17,12 +17,11 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// No failure so far.
     pub fn new(health: Arc<Health>) -> Failure {
         Failure { health, why: watch::Sender::new(None) }
     }
 
-    /// It has happened.
+    /// Reports a fatal error. Later reports are ignored.
     pub fn report(&self, why: String) {
         let first = self.why.send_if_modified(|slot| {
             let first = slot.is_none();
@@ -37,7 +36,7 @@ impl Failure {
         }
     }
 
-    /// Waits for it.
+    /// Waits for a fatal error and returns its text.
     pub async fn wait(&self) -> String {
         let mut receiver = self.why.subscribe();
         match receiver.wait_for(Option::is_some).await {
@@ -46,7 +45,7 @@ impl Failure {
         }
     }
 
-    /// Has it happened?
+    /// Whether a fatal error was reported.
     pub fn happened(&self) -> bool {
         self.why.borrow().is_some()
     }

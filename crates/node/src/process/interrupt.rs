@@ -1,25 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Ctrl-C (and SIGTERM) for commands that run until they are told to stop: the first asks for a clean end, the second ends.
+//! Ctrl-C and SIGTERM for long-running commands. The first signal requests a clean stop; the second exits immediately.
 //!
-//! Owns: whether it has happened. A command looks between two steps, a wait several times a second.
+//! Owns: the interrupt flag. Commands check the flag between steps, and several times per second while waiting.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Exit code after a second Ctrl-C: 128 and the signal's number, as shells have it.
+/// Exit code after a second signal: 128 + SIGINT, by shell convention.
 const EXIT_CODE: i32 = 130;
 
 static HAPPENED: AtomicBool = AtomicBool::new(false);
 
-/// Has it happened?
+/// Whether a signal has arrived.
 pub fn happened() -> bool {
     HAPPENED.load(Ordering::Relaxed)
 }
 
-/// Listens from now on.
+/// Installs the signal handlers.
 ///
 /// # Errors
-/// The system has no thread or no signal for us.
+/// The thread or a handler cannot be created.
 pub fn listen() -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let (mut interrupt, mut terminate) = {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Log lines, on standard error. Nothing is logged per message above `debug`.
+//! Logging to standard error. Per-message events never log above `debug`.
 
 use std::io::IsTerminal;
 use tracing_subscriber::filter::LevelFilter;
@@ -14,7 +14,7 @@ pub fn start(format: &str, level: &str) {
         _ => LevelFilter::INFO,
     };
     let lines = tracing_subscriber::fmt().with_max_level(level).with_writer(std::io::stderr);
-    // Fails only when logging was started before, and then it is on.
+    // Initialization fails only if logging is already on.
     let _ = if format == "json" {
         lines.json().flatten_event(true).try_init()
     } else {

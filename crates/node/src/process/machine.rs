@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What this machine allows: open files, memory, processors.
+//! The machine's limits: open files, memory, processors.
 //!
-//! Owns: the reading of limits, container limits included. Must not know: what they are divided into.
+//! Owns: reading the limits, including container limits.
+//! Must not know: the budgets derived from them.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Raises the soft limit on open files to the hard one and returns what holds now.
+/// Raises the soft limit on open files to the hard limit. Returns the effective limit.
 pub fn raise_open_files() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -22,14 +23,13 @@ pub fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Memory of this process that is in use, as the system counts it.
+/// The resident set size of this process.
 pub fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     kib_of(&status, "VmRSS:")
 }
 
-/// Bytes of memory that this process may use: the smallest of the machine's memory and the limits of its control groups
-/// (version 1 and 2, each up to the root).
+/// The memory available to this process: the minimum of physical memory and all enclosing cgroup limits (v1 and v2).
 pub fn memory_limit_bytes() -> u64 {
     let machine =
         fs::read_to_string("/proc/meminfo").ok().and_then(|text| kib_of(&text, "MemTotal:")).unwrap_or(1 << 30);
@@ -37,7 +37,7 @@ pub fn memory_limit_bytes() -> u64 {
     smallest_limit(machine, limit_files(&groups).iter().filter_map(|file| fs::read_to_string(file).ok()))
 }
 
-/// The figure that stands behind a name, in bytes.
+/// Parses a `NAME: N kB` line into bytes.
 fn kib_of(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -57,7 +57,7 @@ fn limit_files(groups: &str) -> Vec<PathBuf> {
         } else {
             continue;
         };
-        // In a container the path may be that of the host and not exist here; the root then is the container's own group.
+        // In a container the path may refer to the host and not exist. The root is then the container's own cgroup.
         for ancestor in Path::new(path.trim_start_matches('/')).ancestors() {
             files.push(Path::new(root).join(ancestor).join(name));
         }

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Tells the service manager how the node is: ready, stopping, and one line for people.
+//! Reports readiness, shutdown and a status line to the service manager.
 //!
-//! Owns: the datagrams to the socket that `NOTIFY_SOCKET` names (systemd's `sd_notify(3)`: lines of `NAME=value`). Must not know:
-//! when a node is ready. Without the variable nothing is sent; a datagram that cannot be sent is logged and changes nothing, because
-//! a node that serves is worth more than a manager that hears of it.
+//! Owns: the datagrams to `NOTIFY_SOCKET` (systemd's `sd_notify(3)`: lines of `NAME=value`).
+//! Must not know: the conditions for readiness.
+//!
+//! Without the variable nothing is sent. A failed send is only logged, because serving clients matters more than the
+//! notification.
 
 use std::ffi::OsStr;
 use std::io;
@@ -13,17 +15,17 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// The variable that names the socket.
 const VARIABLE: &str = "NOTIFY_SOCKET";
-/// The line for people is cut to this: it may hold an error's text.
+/// Length limit of the status line, which may contain an error text.
 const STATUS_BYTES_MAX: usize = 1024;
 
-/// See the module.
+/// The socket to the service manager, if any.
 #[derive(Debug, Default)]
 pub struct Notify {
     manager: Option<(UnixDatagram, SocketAddr)>,
 }
 
 impl Notify {
-    /// Finds out whether there is somebody to tell.
+    /// Uses `NOTIFY_SOCKET` if it is set.
     pub fn from_env() -> Notify {
         let Some(name) = std::env::var_os(VARIABLE).filter(|name| !name.is_empty()) else { return Notify::default() };
         match Notify::to(&name) {
@@ -41,22 +43,22 @@ impl Notify {
             _ => SocketAddr::from_pathname(name)?,
         };
         let socket = UnixDatagram::unbound()?;
-        // A manager that does not read must not hold up a start or a stop.
+        // A stalled manager must not block startup or shutdown.
         socket.set_nonblocking(true)?;
         Ok(Notify { manager: Some((socket, address)) })
     }
 
-    /// Clients are served from now on.
+    /// Reports that the node serves clients.
     pub fn ready(&self, status: &str) {
         self.send(&format!("READY=1\n{}", line(status)));
     }
 
-    /// What the node is at.
+    /// Updates the status line.
     pub fn status(&self, status: &str) {
         self.send(&line(status));
     }
 
-    /// The node was asked to stop and does so.
+    /// Reports that shutdown has begun.
     pub fn stopping(&self, status: &str) {
         self.send(&format!("STOPPING=1\n{}", line(status)));
     }
@@ -70,7 +72,7 @@ impl Notify {
     }
 }
 
-/// One line, whatever the text holds: a second one would be another message.
+/// Replaces control characters, because a newline would inject another message.
 fn line(status: &str) -> String {
     let mut text: String = status.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
     text.truncate(text.floor_char_boundary(STATUS_BYTES_MAX));

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Test builds only: switches on the bug named by `POLYLOG_PLANTED`.
+//! Enables the bug named by `POLYLOG_PLANTED`, in test builds only.
 
-/// See the module. Any other build refuses the variable, so that nobody takes a clean run for a planted one.
+/// Plants the named bug. Other builds reject the variable, so a normal run cannot pass for a planted run.
 ///
 /// # Errors
-/// No such bug, or this build has none.
+/// The name is unknown, or this build has no planted bugs.
 pub fn switch_on() -> Result<(), String> {
     let Some(name) = std::env::var_os("POLYLOG_PLANTED") else { return Ok(()) };
     let name = name.to_string_lossy();

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Random bits, from the system. The only file of the product that asks for them.
+//! Randomness from the operating system. No other file of the broker requests it.
 
 use rustix::rand::{GetRandomFlags, getrandom};
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 
-/// Fills an array.
+/// Returns `N` random bytes.
 pub fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     let mut filled = 0;
@@ -13,7 +13,7 @@ pub fn bytes<const N: usize>() -> [u8; N] {
         match getrandom(&mut bytes[filled..], GetRandomFlags::empty()) {
             Ok(count) => filled += count,
             Err(rustix::io::Errno::INTR) => {}
-            // Not on any Linux of this century; the library's own source of random keys then has to do.
+            // `getrandom` works on any current Linux. Fall back to the standard library's random hash keys.
             Err(_) => {
                 bytes[filled] = RandomState::new().build_hasher().finish() as u8;
                 filled += 1;
@@ -23,7 +23,7 @@ pub fn bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// 64 bits.
+/// Returns 64 random bits.
 pub fn seed() -> u64 {
     u64::from_ne_bytes(bytes())
 }

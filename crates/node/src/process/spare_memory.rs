@@ -1,48 +1,50 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the allocator keeps of freed memory, and when it gives that back to the system.
+//! Controls how much freed memory the allocator keeps, and when that memory returns to the system.
 //!
-//! Owns: the bound of what is kept, and the look after a flood. Must not know: what the memory was used for.
+//! Owns: the allocator thresholds, and trimming after a burst.
+//! Must not know: the users of the memory.
 //!
-//! glibc maps a large block afresh, and pays for each of its pages, until it has seen one of that size come back: from then on it
-//! keeps blocks of that size, up to 32 MiB. So the size is fixed: buffers up to `BUFFER_BYTES_KEPT` are used again, whatever is larger
-//! leaves when it is freed. (Under the flood rig's waves, with half-sent messages of 15 MiB: 265 MiB at most instead of 426.)
+//! glibc serves large blocks with `mmap`, but raises that threshold up to 32 MiB as large blocks are freed. The node
+//! pins the threshold: buffers up to `BUFFER_BYTES_KEPT` are reused, and larger buffers are unmapped. With half-sent 15
+//! MiB messages in the flood benchmark, peak memory fell from 426 to 265 MiB.
 //!
-//! Of small blocks it gives back what is free at the end of its heaps and keeps what is free between two pieces in use: 222 MiB after a million
-//! idempotent producers came and went. `malloc_trim` gives back every whole free page, and for some milliseconds holds up whoever allocates meanwhile.
-//! So it is called when little comes and goes, and only when the process has grown since the last time.
+//! glibc releases small blocks only from the end of a heap. Fragmentation retained 222 MiB after a million short-lived
+//! idempotent producers. `malloc_trim` releases every free page but blocks allocations for some milliseconds. The node
+//! therefore trims only when traffic is low and the process has grown.
 
 use crate::node::Node;
 use crate::process::machine;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bodies of frames, pieces of segments, what is read of blobs.
+/// Large enough for frame bodies, segment parts and blob reads.
 const BUFFER_BYTES_KEPT: i32 = 4 * 1024 * 1024;
 
-/// How often it is looked at.
+/// Interval between checks.
 const LOOK_PAUSE: Duration = Duration::from_secs(10);
-/// Little has come and gone since the last look.
+/// Most traffic per interval that counts as quiet.
 const QUIET_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// The process has grown.
+/// Least growth that justifies a trim.
 const GROWN_BYTES_MIN: u64 = 32 * 1024 * 1024;
 
-/// Sets what is kept. Before the first thread starts: each of them reads it when it allocates.
+/// Sets the allocator thresholds. Call before starting any thread, because every allocation reads them.
 #[cfg(target_env = "gnu")]
 #[allow(unsafe_code)]
 pub fn set_bounds() {
-    // SAFETY: it takes numbers and sets two of the allocator's own. No library wraps it. A refusal leaves the size moving: more is kept.
+    // SAFETY: `mallopt` takes integers and only sets allocator parameters. No library wraps the call. On failure the
+    // threshold stays dynamic, which only retains more memory.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, BUFFER_BYTES_KEPT);
-        // What is kept free at the end of a heap: it does not move with the size any more, and would stay at 128 KiB.
+        // Pinning the mmap threshold also freezes the trim threshold, which would stay at 128 KiB.
         libc::mallopt(libc::M_TRIM_THRESHOLD, 2 * BUFFER_BYTES_KEPT);
     }
 }
 
-/// Other allocators have their own ways.
+/// Only glibc needs tuning.
 #[cfg(not(target_env = "gnu"))]
 pub fn set_bounds() {}
 
-/// Starts the task; it ends with the runtime.
+/// Starts the trimming task, which ends with the runtime.
 pub fn start(node: &Arc<Node>) {
     let for_task = node.clone();
     node.runtime.spawn(async move {
@@ -51,7 +53,7 @@ pub fn start(node: &Arc<Node>) {
             tokio::time::sleep(LOOK_PAUSE).await;
             let resident_bytes = machine::resident_bytes().unwrap_or(0);
             if looks.is_due(for_task.metrics.moved_bytes(), resident_bytes) {
-                // On a thread for which nobody waits.
+                // Trim on a blocking thread, so other tasks keep running.
                 let _ = tokio::task::spawn_blocking(give_back).await;
                 looks.left_bytes = machine::resident_bytes().unwrap_or(0);
                 tracing::debug!(resident_bytes, left_bytes = looks.left_bytes, "gave spare memory back");
@@ -62,9 +64,9 @@ pub fn start(node: &Arc<Node>) {
 
 #[derive(Default)]
 struct Looks {
-    /// All that had come and gone at the last look.
+    /// Total traffic at the last check.
     moved_bytes: u64,
-    /// What the process had when it last gave something back, or the least it had since.
+    /// Lowest resident size since the last trim.
     left_bytes: u64,
 }
 
@@ -80,13 +82,14 @@ impl Looks {
 #[cfg(target_env = "gnu")]
 #[allow(unsafe_code)]
 fn give_back() {
-    // SAFETY: it takes a number and touches nothing but free memory, under the allocator's own locks. No library wraps it.
+    // SAFETY: `malloc_trim` takes an integer and touches only free memory, under the allocator's locks. No library
+    // wraps the call.
     unsafe {
         libc::malloc_trim(0);
     }
 }
 
-/// Other allocators have their own ways.
+/// Only glibc needs trimming.
 #[cfg(not(target_env = "gnu"))]
 fn give_back() {}
 
@@ -113,7 +116,7 @@ mod tests {
     #[test]
     #[cfg(target_env = "gnu")]
     fn what_is_freed_goes_back_to_the_system() {
-        // One test, because all threads of a process have their memory in one count.
+        // Both cases share one test, because the resident size covers the whole process.
         set_bounds();
         drop(vec![1u8; 24 << 20]);
         let before = machine::resident_bytes().unwrap();

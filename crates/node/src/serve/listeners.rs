@@ -17,7 +17,7 @@ use ops::metrics::Limits;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Open files kept for everything but clients' connections.
+/// File descriptors reserved for everything except client connections.
 const OTHER_FILES: u64 = 512;
 
 /// The listeners of one protocol.
@@ -39,13 +39,13 @@ impl Listening {
     }
 }
 
-/// From other machines only clients that prove who they are, unless the operator says otherwise.
+/// Rejects non-loopback listeners that admit anonymous clients, unless the operator allows them.
 pub fn check_bind_rule(loaded: &Loaded) -> Result<(), String> {
     let settings = &loaded.settings;
     if settings.insecure_allow_anonymous {
         return Ok(());
     }
-    // Whom a certificate vouches for, is no stranger.
+    // A client certificate counts as authentication.
     let is_vouched = |listener: &&Listener| listener.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
     let named = heads::protocols().filter(|protocol| !protocol.requires_login).flat_map(|protocol| {
         let open = loaded.listeners_of(protocol.name).filter(|listener| !is_vouched(listener));

@@ -36,7 +36,7 @@ use stop::Signals;
 use threads::Threads;
 use tokio::runtime::Runtime;
 
-/// What a producer takes that is remembered in one partition.
+/// Memory for one producer's state in one partition.
 const PRODUCER_BYTES: u64 = 350;
 
 /// Serves until the node stops, and returns the exit code.
@@ -113,7 +113,7 @@ fn runtime() -> Result<Runtime, String> {
 fn parts(runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
     let health = Arc::new(Health::default());
     health.tell(move |phase| {
-        // The other two are told with more to say.
+        // `Ready` and `Stopping` are reported separately, with more detail.
         if matches!(phase, Phase::Starting { .. } | Phase::Failed { .. }) {
             notify.status(&phase.to_string());
         }

@@ -64,11 +64,11 @@ impl Report {
             text.push('\n');
         }
         let mut out = std::io::stdout().lock();
-        // Standard output may be closed; the node serves all the same.
+        // A closed standard output must not stop the node.
         let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
     }
 
-    /// The descriptor was opened by whoever started the process; its name under `/proc` is the safe way to it.
+    /// Writes the ready line to an inherited descriptor. Opening the descriptor through `/proc` avoids unsafe code.
     pub fn write_to(&self, fd: u32) -> Result<(), String> {
         let wrong =
             |error: &dyn std::fmt::Display| format!("cannot write the ready line to file descriptor {fd}: {error}");

@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// A stop takes at most this long, checkpoint included.
+/// Deadline for the whole shutdown, including the checkpoint.
 const STOP_MAX: Duration = Duration::from_millis(4_500);
-/// Kept of that for the log's last sync.
+/// The part of `STOP_MAX` reserved for the final WAL sync.
 const LOG_STOP: Duration = Duration::from_millis(500);
-/// How long answers may take to leave after a failure.
+/// Time to flush responses after a fatal error.
 const LAST_ANSWERS: Duration = Duration::from_millis(500);
-/// How often a stopping node looks whether it is done.
+/// Poll interval during shutdown.
 pub const STOP_LOOK: Duration = Duration::from_millis(5);
 
 /// Blocks until the node has stopped, and returns the exit code. Requests in flight get `drain` to finish.
@@ -37,7 +37,7 @@ pub fn wait(mut signals: Signals, shared: &Shared, threads: Threads, notify: &No
             notify.stopping(&format!("stopping after {signal}"));
             runtime.block_on(stop_gently(node, drain, asked_at + STOP_MAX - LOG_STOP));
             threads.stop(node, asked_at + STOP_MAX);
-            // A log that failed on the way out must not look like a clean end.
+            // A WAL failure during shutdown must not look like a clean exit.
             if node.failure.happened() { failure::EXIT_CODE } else { 0 }
         }
         Ending::Failed => {
@@ -54,7 +54,7 @@ enum Ending {
     Failed,
 }
 
-/// The signals that ask for a stop. Listened for from the start, so that one that comes during recovery is obeyed after it.
+/// The shutdown signals. Handlers are installed first, so a signal during recovery takes effect afterwards.
 pub struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -95,7 +95,7 @@ async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
     }
 }
 
-/// Looks until `done` or the deadline; true when done.
+/// Polls `done` until the deadline. Returns `false` on a timeout.
 async fn until(deadline: Instant, mut done: impl FnMut() -> bool) -> bool {
     loop {
         if done() {

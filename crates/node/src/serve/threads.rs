@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-/// The threads beside the runtime's.
+/// The dedicated threads outside the async runtime.
 pub struct Threads {
     wal: JoinHandle<()>,
     background: JoinHandle<()>,
@@ -53,7 +53,7 @@ impl Threads {
         let looks = spawn(
             "polylog-look",
             Box::new(move || {
-                // Whoever sends what takes long to look into waits for the others, not they for him.
+                // Lower the priority, so expensive scans yield to other clients' work.
                 let _ = rustix::process::setpriority_process(None, 5);
                 guarded(&for_looks, "look", |node| jobs::run(node, &node.looks, &mut *blobs, None));
             }),
@@ -61,8 +61,8 @@ impl Threads {
         Ok(Threads { wal, background, cold_reads: readers, looks })
     }
 
-    /// Lets them finish what they have, log last: spills may still append. What is not finished by the deadline is left: a
-    /// half-written file is cleared away at the next start.
+    /// Lets the threads finish, the WAL last because spills may still append. Abandons them at the deadline; the next
+    /// start removes half-written files.
     pub fn stop(self, node: &Node, deadline: Instant) {
         node.background.stop();
         node.cold_reads.stop();
@@ -78,7 +78,7 @@ impl Threads {
     }
 }
 
-/// A thread that ends by a panic takes the node with it: half of it would go on without answering.
+/// Makes a thread's panic fatal. Otherwise the node would keep running without responding.
 fn guarded(node: &Arc<Node>, name: &'static str, body: impl FnOnce(&Arc<Node>)) {
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| body(node)));
     if outcome.is_err() {

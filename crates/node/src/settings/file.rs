@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The settings file: TOML to (name, text, line).
+//! Parses the TOML settings file into (name, text, line) entries.
 //!
-//! Owns: the shape of the file, and the line in every complaint. Must not know: what a value means (`value.rs`) or which source
-//! wins (`mod.rs`).
+//! Owns: the file's structure, and line numbers in errors.
+//! Must not know: value syntax (`value.rs`), precedence (`mod.rs`).
 
 use super::SettingsError;
 use super::list;
@@ -15,7 +15,7 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// One value of the file, not yet looked at.
+/// One setting from the file, not yet validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub name: &'static str,
@@ -23,7 +23,7 @@ pub struct Entry {
     pub line: usize,
 }
 
-/// One `[[kafka.listener]]` or its like, not yet looked at: `(key, text, line)`.
+/// One table such as `[[kafka.listener]]`, as unvalidated `(key, text, line)` entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerTable {
     pub protocol: &'static str,
@@ -31,7 +31,7 @@ pub struct ListenerTable {
     pub entries: Vec<(&'static str, String, usize)>,
 }
 
-/// What the file says.
+/// The parsed file.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct File {
     pub entries: Vec<Entry>,
@@ -40,10 +40,10 @@ pub struct File {
 
 const LISTENER_KEYS: [&str; 5] = ["name", "bind", "tls_certificate", "tls_key", "tls_client_ca"];
 
-/// Reads the file's text; `path` is for messages.
+/// Parses the file's text. `path` appears only in errors.
 ///
 /// # Errors
-/// Not TOML, or a name that is no setting: with the line and the nearest right name.
+/// Invalid TOML or an unknown setting. The error gives the line and suggests a similar name.
 pub fn parse(path: &Path, text: &str) -> Result<File, SettingsError> {
     let mut reader = Reader { path, text, file: File::default() };
     let table = DeTable::parse(text).map_err(|error| {
@@ -102,7 +102,7 @@ impl Reader<'_> {
         };
         let keys = || LISTENER_KEYS.into_iter().chain(protocol.setting("advertise").map(|_| "advertise"));
         let mut found = ListenerTable { protocol: protocol.name, line, entries: Vec::new() };
-        // A table's own span is its header line; its keys know better when there is none.
+        // Use the line of the first key, because an inline table has no header line.
         found.line = table.keys().map(|key| self.line(&key.span())).min().unwrap_or(line);
         for (key, value) in table {
             let line = self.line(&key.span());

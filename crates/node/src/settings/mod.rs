@@ -19,14 +19,14 @@ use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-/// Variables under the same prefix that are no settings.
+/// `POLYLOG_` variables that are not settings.
 const OTHER_VARIABLES: [&str; 5] =
     ["POLYLOG_API", "POLYLOG_CONFIG", "POLYLOG_LOGIN", "POLYLOG_PLANTED", "POLYLOG_SERVER"];
 
-/// What an orchestrator sets for a service that happens to be called `polylog`.
+/// Variables that Kubernetes and Docker inject for a service named `polylog`.
 const FOREIGN_PREFIXES: [&str; 2] = ["POLYLOG_SERVICE_", "POLYLOG_PORT"];
 
-/// A setting that cannot be used.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingsError {
     /// File and line, variable or flag.
@@ -42,7 +42,7 @@ impl fmt::Display for SettingsError {
 
 impl std::error::Error for SettingsError {}
 
-/// Where a value came from, strongest last.
+/// The origin of a value, in ascending precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     Default,
@@ -62,7 +62,7 @@ impl fmt::Display for Source {
     }
 }
 
-/// One place where clients connect.
+/// The configuration of one listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     pub protocol: &'static str,
@@ -70,19 +70,19 @@ pub struct Listener {
     pub bind: SocketAddr,
     /// The host that clients are told to connect to, and the port if it differs from the bound port.
     pub advertise: Option<(String, Option<u16>)>,
-    /// Somebody has asked for it: without it the node does not start.
+    /// Whether a failure to bind stops the start.
     pub is_wanted: bool,
-    /// `None`: what is said there can be read by whoever is on the way.
+    /// `None` means plaintext.
     pub tls: Option<TlsFiles>,
 }
 
-/// Files in PEM.
+/// Paths of PEM files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The listener's own certificate, and those between it and one that clients know.
+    /// The listener's certificate, followed by any intermediates.
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// Clients must show a certificate that one of these has signed.
+    /// If set, clients need a certificate signed by one of these CAs.
     pub client_ca: Option<PathBuf>,
 }
 
@@ -97,21 +97,21 @@ pub struct Loaded {
     pub sources: BTreeMap<&'static str, Source>,
 }
 
-/// The texts to be looked at, strongest source last.
+/// The unparsed sources, in ascending precedence.
 #[derive(Debug, Default)]
 pub struct Sources<'a> {
     /// Path (for messages) and text.
     pub file: Option<(&'a Path, &'a str)>,
-    /// The process's variables.
+    /// Environment variables.
     pub env: Vec<(String, String)>,
     /// Setting name and text.
     pub flags: Vec<(&'static str, String)>,
 }
 
-/// Reads all sources.
+/// Merges all sources.
 ///
 /// # Errors
-/// The first setting that is unknown or does not fit.
+/// The first unknown or invalid setting.
 pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
     let mut values = BTreeMap::new();
     for setting in list::all() {
@@ -225,7 +225,7 @@ fn read(setting: &Declaration, text: &str, place: impl Fn() -> String) -> Result
         .map_err(|why| SettingsError { place: place(), why: format!("{} {why}", setting.name) })
 }
 
-/// The listeners of one kind that stand in the file.
+/// Validates the file's listeners of one kind.
 fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> Result<Vec<Listener>, SettingsError> {
     let mut listeners: Vec<Listener> = Vec::new();
     for table in file.listeners.iter().filter(|table| table.protocol == section) {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog settings`: the list as a table for people and as JSON for programs.
+//! `polylog settings` prints all settings as a table or as JSON.
 
 use super::Loaded;
 use super::list;
 use serde::Serialize;
 use std::fmt::Write;
 
-/// The list as a table: a line of facts each, and the meaning under it.
+/// Formats each setting as one table row with its description underneath.
 pub fn table(loaded: &Loaded) -> String {
     let rows: Vec<[String; 4]> = list::shown()
         .map(|setting| {
@@ -64,10 +64,10 @@ struct Row {
     meaning: &'static str,
 }
 
-/// The list as a JSON array.
+/// Formats the settings as a JSON array.
 ///
 /// # Errors
-/// The library's, which text never gives.
+/// Serialization errors, which plain strings never cause.
 pub fn json(loaded: &Loaded) -> Result<String, serde_json::Error> {
     let rows: Vec<Row> = list::shown()
         .map(|setting| {

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Asks the shards on the node's own behalf: for pages and figures that no client's connection asks for.
+//! Sends commands to shards on behalf of the node itself, for HTTP handlers and metrics.
 //!
-//! Owns: a holder of its own, how many asks are under way, when the answers are given up. Must not know: what is asked.
+//! Owns: a holder, the number of commands in flight, the deadline.
+//! Must not know: the meaning of the commands.
 //!
-//! Asks go out `AT_ONCE_MAX` at a time and the task yields in between, so that a shard of thousands of partitions is asked in pieces
-//! and clients' commands come in between. Nothing asked here sets a watch or belongs to a session, so nothing is left at the shards
-//! when an asker ends; answers that are still on their way are dropped with its outbox.
+//! At most `AT_ONCE_MAX` commands are in flight, and the task yields between waves. Client commands therefore
+//! interleave with a scan of thousands of partitions. These commands set no watches and create no session state, so
+//! dropping the client needs no cleanup at the shards.
 
 use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
@@ -18,19 +19,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Asks of one asker under way at once; the next go out as answers come.
+/// Most commands in flight. Each reply lets another command go out.
 const AT_ONCE_MAX: usize = 64;
 
-/// There is no answer, and there will be none.
+/// The reason that a reply will never arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unanswered {
-    /// The time is up.
+    /// The deadline passed.
     TooLate,
-    /// The node is closing what is open.
+    /// The node is shutting down.
     Stopping,
 }
 
-/// See the module.
+/// An in-process client of the shards.
 pub struct Asker {
     node: Arc<Node>,
     ctx: Arc<Ctx>,
@@ -41,7 +42,7 @@ pub struct Asker {
 }
 
 impl Asker {
-    /// For what the node itself has to change.
+    /// Creates a client with system privileges.
     pub fn join_as_system(node: &Arc<Node>, patience: Duration) -> Asker {
         Asker::join_in(node, Principal::System, NamespaceId::DEFAULT, patience)
     }
@@ -60,11 +61,10 @@ impl Asker {
         }
     }
 
-    /// Asks `count` times what `ask` says for each number from 0, and gives each answer with its number to `take`, in the order in
-    /// which they come.
+    /// Sends the commands `ask(0..count)` and passes each reply with its index to `take`, in arrival order.
     ///
     /// # Errors
-    /// Some were not answered. The asker is of no use then.
+    /// Some replies are missing. The client must not be used again.
     pub async fn ask_each(
         &mut self,
         count: usize,
@@ -100,7 +100,7 @@ impl Asker {
                 _ => {}
             }
             let outbox = &self.outbox;
-            // What a stopping node lets finish, it lets finish here, too: `true`.
+            // `true` ignores the finish request, so these commands can complete during a graceful shutdown.
             let arrived = poll_fn(|context| outbox.poll(context, true));
             timeout_at(self.deadline, arrived).await.map_err(|_| Unanswered::TooLate)?;
             if outbox.take(&mut self.deliveries).close_asked {
@@ -116,10 +116,10 @@ impl Asker {
         }
     }
 
-    /// Asks one thing.
+    /// Sends one command and waits for its reply.
     ///
     /// # Errors
-    /// It was not answered.
+    /// The deadline passed, or the node is stopping.
     pub async fn ask(&mut self, shard: ShardId, command: Command) -> Result<Reply, Unanswered> {
         let mut answer = None;
         self.ask_each(1, |_| (shard, command.clone()), |_, reply| answer = Some(reply)).await?;
@@ -187,7 +187,7 @@ mod tests {
         let Rig { node, runtime } = rig();
         let _inside = runtime.enter();
         let mut asker = Asker::join_as_system(&node, Duration::from_millis(1));
-        // Nobody answers for the log, so this is never durable.
+        // No WAL thread runs, so this command never becomes durable.
         let declare = Command::DeclareTopic(DeclareTopic {
             topic: TopicId([7; 16]),
             name: Arc::from("t"),

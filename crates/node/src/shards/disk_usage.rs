@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What the data directory takes, and what its file system has left.
+//! Measures the size of the data directory and the free space of its file system.
 //!
-//! Owns: the walk over the directory and its age: it is done again after `KEPT_MAX`, and by one asker at a time. Must not know:
-//! what the files are.
+//! Owns: the directory walk and its cached result. One caller at a time refreshes the result after `KEPT_MAX`.
+//! Must not know: file contents.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,26 +10,26 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// How old an answer may be.
+/// Lifetime of a cached result.
 const KEPT_MAX: Duration = Duration::from_secs(10);
 /// Directory levels below the data directory: kind, shard.
 const DEPTH_MAX: usize = 3;
-/// `st_blocks` counts these, whatever the file system's own blocks are.
+/// The unit of `st_blocks`, regardless of the file system's block size.
 const BLOCK_BYTES: u64 = 512;
 
-/// In bytes.
+/// Disk usage in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// Taken by files of the directory, holes not counted.
+    /// Space allocated to the directory's files, excluding holes.
     pub used_bytes: u64,
     pub disk_bytes: u64,
-    /// What this process may still use.
+    /// Space available to this process.
     pub disk_free_bytes: u64,
 }
 
-/// See the module.
+/// The cached usage of one directory.
 pub struct DiskUsage {
-    /// `None`: nothing is at rest.
+    /// `None` for in-memory storage.
     dir: Option<PathBuf>,
     last: Mutex<Option<(Instant, Option<Usage>)>>,
 }
@@ -39,7 +39,7 @@ impl DiskUsage {
         DiskUsage { dir, last: Mutex::default() }
     }
 
-    /// The usage, at most `KEPT_MAX` old. `None`: there is no directory, or the system does not tell.
+    /// Returns the usage, at most `KEPT_MAX` old. Returns `None` without a directory or if `statvfs` fails.
     pub async fn look(&self) -> Option<Usage> {
         let dir = self.dir.clone()?;
         let mut last = self.last.lock().await;
@@ -63,7 +63,7 @@ fn measure(dir: &Path) -> Option<Usage> {
     })
 }
 
-/// Files that go away during the walk are not counted.
+/// Sums allocated bytes and skips files deleted during the walk.
 fn taken_bytes(dir: &Path, depth: usize) -> u64 {
     let mut bytes = 0;
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {

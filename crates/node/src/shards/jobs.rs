@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Work that would hold a shard or a socket too long: reads, writes and deletes of blobs, computations, zero-filling of log slots.
+//! Runs work that would block a shard or socket thread: blob IO, computations, zero-filling of WAL slots.
 //!
-//! Owns: the queue and the loop of the threads that serve it: one background thread (writes in the order in which they were asked
-//! for), a small pool for cold reads, and one that looks into batches. Must not know: what is in a blob.
+//! Owns: the job queue and the worker loop. One background thread writes in request order, a small pool serves cold
+//! reads, and one thread scans batches.
+//! Must not know: blob contents.
 //!
-//! Bound: a shard has one spill, one checkpoint and one merge under way, and one read a read command, which connections bound; so
-//! the queue holds what the kernel allows and needs no bound of its own. Slots are filled a step at a time, between jobs.
+//! The queue needs no bound of its own. A shard runs one spill, one checkpoint and one merge at a time, and connections
+//! bound the reads. Slots are filled in steps between jobs.
 
 use crate::node::Node;
 use crate::shards::shard_cell::Mail;
@@ -29,7 +30,7 @@ pub enum Job {
         tag: BlobTag,
         op: BlobOp,
     },
-    /// Blocks to be read and checked.
+    /// Read and verify blocks.
     Blocks {
         shard: ShardId,
         tag: BlobTag,
@@ -51,7 +52,7 @@ struct Queue {
     stopping: bool,
 }
 
-/// See the module.
+/// A job queue for one or more worker threads.
 #[derive(Default)]
 pub struct Jobs {
     queue: Mutex<Queue>,
@@ -65,13 +66,13 @@ impl Jobs {
         self.more.notify_one();
     }
 
-    /// Lets the threads end once the queue is empty.
+    /// Makes the workers exit once the queue is empty.
     pub fn stop(&self) {
         self.queue.lock().stopping = true;
         self.more.notify_all();
     }
 
-    /// The next job; waits for one, unless `busy`.
+    /// Takes the next job. Blocks on an empty queue unless `busy` is set.
     fn take(&self, busy: bool) -> Next {
         let mut queue = self.queue.lock();
         loop {
@@ -96,27 +97,27 @@ enum Next {
     Stop,
 }
 
-/// A slot that is being filled, and the handle through which.
+/// A WAL slot that is being zero-filled.
 struct Filling {
     shard: ShardId,
     preparation: SlotPreparation,
-    /// After an error (no space, mostly) the next step waits.
+    /// Retry time after an error, usually a full disk.
     not_before: Option<Instant>,
 }
 
-/// How long the filling of slots rests after an error.
+/// Backoff after a failed fill step.
 const REST_AFTER_ERROR: Duration = Duration::from_millis(500);
 
-/// The loop of one thread that serves a queue. `disk` is for log slots, where there are any.
+/// The loop of one worker thread. `disk` fills WAL slots and is `None` for other workers.
 pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Option<RealDisk>) {
     let mut filling: VecDeque<Filling> = VecDeque::new();
-    // Said once when it begins and once when it ends.
+    // Log only the start and the end of an outage.
     let mut puts_fail = false;
     let mut reserve_fails = false;
     loop {
         let ready = filling.front().is_some_and(|slot| slot.not_before.is_none_or(|at| at <= Instant::now()));
         if !ready && let Some(slot) = filling.front() {
-            // Resting: wait for a job, but not for ever.
+            // Wait for a job or for the backoff to end.
             let rest = slot.not_before.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()));
             let mut queue = jobs.queue.lock();
             if queue.jobs.is_empty() && !queue.stopping {
@@ -172,7 +173,7 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
                 answer(node, shard, Mail::Blob(tag, done));
             }
             Next::Job(Job::Blocks { shard, tag, read }) => {
-                // Each piece is checked while it is in this processor's cache.
+                // Verify each piece while it is still in the CPU cache.
                 let checked = read.run(|op| {
                     node.wal.go_first();
                     let started = node.clock.mono_us();
@@ -247,7 +248,7 @@ fn making(kind: BlobKind) -> Making {
         BlobKind::Segment => Making::Segment,
         BlobKind::Checkpoint => Making::Checkpoint,
         BlobKind::Scratch => Making::Scratch,
-        // The log makes its own: this is refused.
+        // Only the WAL writes slots, so the medium rejects such a put.
         BlobKind::Slot => Making::Segment,
     }
 }

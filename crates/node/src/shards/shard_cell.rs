@@ -1,20 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A shard behind its token.
+//! Shares a shard between threads through a mailbox and a token.
 //!
-//! Owns: the mailbox, the token, the routing of effects. Must not know: what a command means.
+//! Owns: the mailbox, the token, the routing of effects.
+//! Must not know: the meaning of commands.
 //!
-//! Whoever puts mail into the mailbox tries to take the token; who gets it drains the mailbox, there and then, on its own thread.
-//! So an uncontended message needs no thread switch to reach its shard. One owner at a time, and no owner waits for the token:
-//! who does not get it leaves, because the one who has it looks into the mailbox once more after giving the token back.
+//! A sender adds mail and tries to take the token. On success the sender drains the mailbox on its own thread, so an
+//! uncontended message needs no thread switch. On failure the sender returns immediately, because the token holder
+//! checks the mailbox again after unlocking.
 //!
 //! ```text
-//! push mail -> try_lock(token) -> { take up to MAIL_MAX -> handle each -> finish -> route effects } until empty or DRAIN_US_MAX
-//!           -> unlock -> wake connections, log thread -> mailbox empty? no: once more (as a task, when over time)
+//! push mail -> try_lock(token)
+//!           -> { take up to MAIL_MAX -> handle each -> finish -> route effects } until empty or DRAIN_US_MAX
+//!           -> unlock -> wake connections and WAL thread -> more mail? repeat (as a task if over time)
 //! ```
 //!
-//! Effects are routed while the token is held, which keeps their order; the wakes they cause come after it is given back.
-//! Bound: mail is at most what connections have under way (`kafka.inflight_*` each) plus one completion an operation; a connection
-//! that finds more than `MAILBOX_BYTES_MAX` waiting stops reading until it is less.
+//! Effects are routed under the token, which preserves their order. Wakeups follow after the unlock.
+//!
+//! Bound: the mailbox holds each connection's in-flight commands plus one completion per operation. Connections stop
+//! reading while the mailbox exceeds `MAILBOX_BYTES_MAX`.
 
 use crate::net::loops::Sleeper;
 use crate::net::outbox::Delivery;
@@ -31,17 +34,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-/// A drain holds its thread about this long; what is left is handed to a task.
+/// Time budget of one drain. A task takes over the remaining mail.
 const DRAIN_US_MAX: u64 = 200;
-/// Mail handled between two looks at the clock, and at most so much ends up in one frame.
+/// Most mail handled between two clock checks, and in one call of `finish`.
 const MAIL_MAX: usize = 256;
-/// Partitions that count as one piece of mail when a topic is made, changed or removed: one takes about as long as a publish takes,
-/// divided by this. So a request for 100 topics of 100 partitions is some turns of a millisecond, with others' mail in between.
+/// Creating, changing or removing this many partitions costs about one publish. A request for 100 topics of 100
+/// partitions thus splits into turns of about a millisecond.
 const PARTITIONS_A_MAIL: usize = 8;
-/// Batches waiting in one mailbox; beyond, connections stop reading.
+/// Connections stop reading while one mailbox holds more batch bytes than this.
 pub const MAILBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Something for a shard.
+/// An input for a shard.
 #[derive(Debug)]
 pub enum Mail {
     Command {
@@ -57,9 +60,9 @@ pub enum Mail {
     Blob(BlobTag, BlobDone),
     Blocks(BlobTag, Checked),
     Work(WorkDone),
-    /// The shard's timer came due.
+    /// The shard's timer fired.
     Timeout,
-    /// Clean stop: spill and checkpoint now.
+    /// Spill and checkpoint now, for a clean shutdown.
     Checkpoint,
 }
 
@@ -74,7 +77,7 @@ impl Mail {
         }
     }
 
-    /// What it counts of `MAIL_MAX`.
+    /// The mail's cost against `MAIL_MAX`.
     fn weight(&self) -> usize {
         let partitions = match self {
             Mail::Command { command: Command::DeclareTopic(declare), .. } => declare.partition_count as usize,
@@ -87,7 +90,7 @@ impl Mail {
     }
 }
 
-/// Takes the mail of one turn: the first piece whatever it weighs, others as long as they fit.
+/// Takes mail up to a total weight of `MAIL_MAX`, but always at least one item.
 fn take_turn(mailbox: &mut VecDeque<Mail>, mails: &mut Vec<Mail>) {
     let mut left = MAIL_MAX;
     while let Some(mail) = mailbox.front() {
@@ -103,28 +106,28 @@ fn take_turn(mailbox: &mut VecDeque<Mail>, mails: &mut Vec<Mail>) {
     }
 }
 
-/// See the module.
+/// A shard with its mailbox and token.
 pub struct ShardCell {
     id: ShardId,
     mailbox: Mutex<VecDeque<Mail>>,
     mailbox_bytes: AtomicUsize,
     token: Mutex<Shard>,
-    /// A panic left the shard in the middle of something: nothing is asked of it any more.
+    /// A panic left the shard inconsistent, so it handles no more mail.
     broken: AtomicBool,
-    /// A task that will drain is on its way.
+    /// A drain task is already scheduled.
     handed_over: AtomicBool,
-    /// When the shard wants its timer (monotonic microseconds); `u64::MAX` = never.
+    /// The shard's next deadline in monotonic microseconds, or `u64::MAX` for none.
     timeout_us: AtomicU64,
-    /// Told when `timeout_us` has become earlier.
+    /// Notified when `timeout_us` moves earlier.
     pub timeout_earlier: tokio::sync::Notify,
 }
 
-/// What is to be done once the token is given back.
+/// Wakeups deferred until the token is released.
 #[derive(Default)]
 struct After {
     sleepers: Vec<Sleeper>,
     wal: bool,
-    /// Mail for peers: drained in turn.
+    /// Other shards that received mail and need a drain.
     peers: Vec<ShardId>,
     timeout_earlier: bool,
 }
@@ -137,7 +140,7 @@ enum Stopped {
 }
 
 impl ShardCell {
-    /// An opened shard, which has said hello.
+    /// Wraps an opened shard after `hello`.
     pub fn new(id: ShardId, shard: Shard) -> ShardCell {
         ShardCell {
             id,
@@ -151,35 +154,35 @@ impl ShardCell {
         }
     }
 
-    /// Adds mail and drains if nobody else does.
+    /// Adds mail and drains, unless another thread holds the token.
     pub fn send(&self, node: &Arc<Node>, mail: Mail) {
         self.put(mail);
         self.drain(node);
     }
 
-    /// Adds mail without draining: for many pieces in a row, followed by `drain`.
+    /// Adds mail without draining. Call `drain` after the last item.
     pub fn put(&self, mail: Mail) {
         self.mailbox_bytes.fetch_add(mail.bytes(), Ordering::Relaxed);
         self.mailbox.lock().push_back(mail);
     }
 
-    /// Bytes of batches waiting.
+    /// Bytes of batches in the mailbox.
     pub fn mailbox_bytes(&self) -> usize {
         self.mailbox_bytes.load(Ordering::Relaxed)
     }
 
-    /// When the shard wants `Mail::Timeout`.
+    /// The time at which the shard needs `Mail::Timeout`.
     pub fn timeout_us(&self) -> Option<u64> {
         Some(self.timeout_us.load(Ordering::Acquire)).filter(|at| *at != u64::MAX)
     }
 
-    /// The timer of the shard has come due: asks for it once.
+    /// Clears the deadline and sends `Mail::Timeout`.
     pub fn send_timeout(&self, node: &Arc<Node>) {
         self.timeout_us.store(u64::MAX, Ordering::Release);
         self.send(node, Mail::Timeout);
     }
 
-    /// Handles what is in the mailbox, unless another thread is at it.
+    /// Handles the mail, unless another thread holds the token.
     pub fn drain(&self, node: &Arc<Node>) {
         loop {
             if self.broken.load(Ordering::Acquire) {
@@ -193,24 +196,24 @@ impl ShardCell {
                 self.hand_over(node);
                 return;
             }
-            // Mail that came while the token was held was left to us.
+            // Senders that found the token taken rely on this check.
             if self.mailbox.lock().is_empty() {
                 return;
             }
         }
     }
 
-    /// Looks at the shard between two drains.
+    /// Runs a read-only closure on the shard between two drains.
     pub fn with<R>(&self, node: &Arc<Node>, look: impl FnOnce(&Shard) -> R) -> R {
         let result = look(&self.token.lock());
-        // Mail that came meanwhile was left to us.
+        // Senders that found the token taken rely on this check.
         if !self.mailbox.lock().is_empty() {
             self.drain(node);
         }
         result
     }
 
-    /// Figures for a scrape.
+    /// The shard's statistics for metrics.
     pub fn figures(&self, node: &Arc<Node>) -> ShardFigures {
         self.with(node, Shard::figures)
     }
@@ -312,14 +315,14 @@ impl ShardCell {
             self.timeout_earlier.notify_one();
         }
         for peer in after.peers {
-            // A task, not a call: two shards that answer each other must not grow the stack.
+            // Use a task, so two shards that message each other cannot recurse.
             if let Some(cell) = node.shard(peer) {
                 cell.drain_soon(node);
             }
         }
     }
 
-    /// Lets a task drain.
+    /// Schedules a drain task.
     pub fn drain_soon(&self, node: &Arc<Node>) {
         self.start_task(node);
     }
@@ -343,7 +346,7 @@ impl ShardCell {
     }
 }
 
-/// A panic in the middle of a shard leaves a state that nobody can vouch for. The process ends; recovery reads what is durable.
+/// Makes a panic inside a shard fatal, because the state may be inconsistent. Recovery then restores the durable state.
 struct PanicIsFatal<'a> {
     node: &'a Arc<Node>,
     cell: &'a ShardCell,
@@ -396,12 +399,12 @@ pub mod tests {
         pub node: Arc<Node>,
     }
 
-    /// A node without threads of its own: the test answers for the log.
+    /// A node without dedicated threads. The test plays the WAL.
     pub fn rig() -> Rig {
         rig_with(Loops::default())
     }
 
-    /// The same, with threads for connections.
+    /// Like `rig`, with socket threads.
     pub fn rig_with(loops: Loops) -> Rig {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let media = MemoryMedia::new();
@@ -499,7 +502,7 @@ pub mod tests {
                 let node = &node;
                 scope.spawn(move || {
                     for number in 0..EACH {
-                        // Refused, and so answered at once: the name is not allowed.
+                        // An invalid name is rejected immediately, without the WAL.
                         let (outbox, mail) = declare(node, &format!("no/such name {thread} {number}"));
                         node.shards[0].send(node, mail);
                         while replies(&outbox).is_empty() {

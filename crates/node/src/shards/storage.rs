@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! From a data directory to recovered shards.
+//! Opens the storage and recovers its shards.
 //!
-//! Owns: which medium, the lock and the identity of the directory, the order of recovery. Must not know: sockets, threads.
+//! Owns: the choice of medium, the directory's lock and identity, the order of recovery.
+//! Must not know: sockets, threads.
 //!
 //! ```text
-//! lock -> identity (made if there is none) -> for each shard: checkpoint -> log from there -> replay
-//!      -> identity says "made" -> hello to every shard
+//! lock -> identity (created if missing) -> for each shard: checkpoint -> WAL from there -> replay
+//!      -> mark the identity as complete -> hello to every shard
 //! ```
 
 use crate::heads;
@@ -28,35 +29,36 @@ use ops::Health;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Smallest memory tail of one shard: a spill of less is not worth a file.
+/// Minimum memory tail per shard. A smaller spill is not worth a file.
 const SHARD_TAIL_BYTES_MIN: u64 = 4 * 1024 * 1024;
-/// On any machine: records go from a topic to the queues that are bound to it only inside a shard, and what works on a laptop must work on a server.
+/// The default ignores the CPU count. Topics feed bound queues only within a shard, and a server must behave like a
+/// laptop.
 const SHARDS_DEFAULT: u32 = 1;
-/// What records of volatile queues may take on the disk that memory has no room for. It is the disk of what must last.
+/// Disk space for volatile records that overflow memory. Durable data shares the same disk.
 const SCRATCH_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 
-/// What the storage is made from.
+/// The settings that storage and recovery need.
 #[derive(Clone, Debug)]
 pub struct StorageSettings {
     pub mode: String,
     pub data_dir: PathBuf,
-    /// What was asked for; the directory's own number rules.
+    /// The requested count, which must match an existing directory.
     pub shards: Option<u32>,
-    /// Over all shards.
+    /// Total for all shards.
     pub tail_bytes_max: u64,
-    /// Over all shards.
+    /// Total for all shards.
     pub read_ahead_bytes_max: u64,
     pub slot_bytes: Option<u64>,
     pub retention_check_ms: u64,
     pub producer_expiry_ms: u64,
-    /// Over all shards.
+    /// Total for all shards.
     pub producers_max: u32,
     /// Configures the heads' coordinators.
     pub values: Values,
 }
 
 enum Medium {
-    /// The handle of which all others are made: they share their open files.
+    /// All other disk handles derive from `disk` and share its open files.
     Local {
         identity: Identity,
         disk: RealDisk,
@@ -74,14 +76,14 @@ pub struct Storage {
     medium: Medium,
 }
 
-/// A shard's log on whichever medium.
+/// A shard's WAL on any medium.
 pub enum AnyWal {
     Local(Box<LocalWal<RealDisk>>),
     Memory(MemoryWal),
 }
 
 impl AnyWal {
-    /// Takes an operation.
+    /// Stages an operation.
     pub fn submit(&mut self, op: WalOp) {
         match self {
             AnyWal::Local(wal) => wal.submit(op),
@@ -89,7 +91,7 @@ impl AnyWal {
         }
     }
 
-    /// Writes and syncs what is staged; the next outcome.
+    /// Writes and syncs the staged frames, and returns the next completion.
     pub fn poll_done(&mut self) -> Option<WalDone> {
         match self {
             AnyWal::Local(wal) => wal.poll_done(),
@@ -97,7 +99,7 @@ impl AnyWal {
         }
     }
 
-    /// A slot to be filled by another thread.
+    /// Takes a slot for another thread to zero-fill.
     pub fn take_preparation(&mut self) -> Option<SlotPreparation> {
         match self {
             AnyWal::Local(wal) => wal.take_preparation(),
@@ -105,14 +107,14 @@ impl AnyWal {
         }
     }
 
-    /// It cannot be filled for now.
+    /// Reports that the slot cannot be filled at the moment.
     pub fn preparation_fails(&mut self, error: MediaError) {
         if let AnyWal::Local(wal) = self {
             wal.preparation_fails(error);
         }
     }
 
-    /// The slot, filled.
+    /// Hands back a filled slot.
     pub fn give_preparation(&mut self, preparation: SlotPreparation) {
         if let AnyWal::Local(wal) = self {
             wal.give_preparation(preparation);
@@ -120,17 +122,17 @@ impl AnyWal {
     }
 }
 
-/// What recovery gives.
+/// The recovered shards and their WALs.
 pub struct Recovered {
     pub shards: Vec<Shard>,
     pub wals: Vec<AnyWal>,
 }
 
 impl Storage {
-    /// Locks the directory and reads or makes its identity.
+    /// Locks the directory and reads or creates its identity.
     ///
     /// # Errors
-    /// Why it cannot be used, for the operator.
+    /// The directory is unusable. The message is meant for the operator.
     pub fn open(settings: &StorageSettings) -> Result<Storage, String> {
         if settings.mode == "memory" {
             return Ok(Storage {
@@ -162,15 +164,15 @@ impl Storage {
         })
     }
 
-    /// The word of the setting `storage`.
+    /// The value of the `storage` setting.
     pub fn mode(&self) -> &str {
         &self.settings.mode
     }
 
-    /// Recovers every shard and lets them say hello to each other.
+    /// Recovers every shard, then gives each shard the epochs of all shards.
     ///
     /// # Errors
-    /// What is damaged or missing, with its place.
+    /// Data is damaged or missing. The message gives the location.
     pub fn recover(&mut self, health: &Health, clock: Clock) -> Result<Recovered, String> {
         let mut shards = Vec::new();
         let mut wals = Vec::new();
@@ -241,7 +243,7 @@ impl Storage {
         let machines = heads::coordinators(&self.settings.values);
         let opened_shard =
             Shard::open(config, loaded, opened, machines, clock.now()).map_err(|error| failed(&Told(&error)))?;
-        // What a start's time depends on, beside the time: docs/internals/recovery.md has the formula.
+        // These figures determine the startup time. docs/internals/recovery.md has the formula.
         tracing::info!(
             %shard,
             epoch = opened_shard.epoch().0,
@@ -282,17 +284,17 @@ impl Storage {
         }
     }
 
-    /// How many shards the data is divided into.
+    /// Number of shards.
     pub fn shard_count(&self) -> u32 {
         self.shard_count
     }
 
-    /// The most of its log that one shard holds in memory.
+    /// Memory tail limit of one shard.
     pub fn shard_tail_bytes_max(&self) -> u64 {
         (self.settings.tail_bytes_max / u64::from(self.shard_count.max(1))).max(SHARD_TAIL_BYTES_MIN)
     }
 
-    /// A handle on the blobs for a thread that reads.
+    /// A blob handle for a reader thread.
     pub fn blobs_for_reading(&self) -> Box<dyn Blobs + Send> {
         match &self.medium {
             Medium::Memory(media) => Box::new(media.blobs()),
@@ -300,7 +302,7 @@ impl Storage {
         }
     }
 
-    /// A handle on the blobs for the thread that writes: its writes are paced, so that the log's syncs do not queue behind them.
+    /// A blob handle for the writer thread. Its writes are paced, so WAL syncs do not queue behind them.
     pub fn blobs_for_writing(&self) -> Box<dyn Blobs + Send> {
         match &self.medium {
             Medium::Memory(media) => Box::new(media.blobs()),
@@ -308,7 +310,7 @@ impl Storage {
         }
     }
 
-    /// A handle on the disk for the filling of log slots, where there is one.
+    /// A disk handle for filling WAL slots, or `None` for in-memory storage.
     pub fn disk(&self) -> Option<RealDisk> {
         match &self.medium {
             Medium::Memory(_) => None,
@@ -317,7 +319,7 @@ impl Storage {
     }
 }
 
-/// The kernel's reason in words.
+/// Formats an open error for the operator.
 struct Told<'a>(&'a OpenError);
 
 impl std::fmt::Display for Told<'_> {

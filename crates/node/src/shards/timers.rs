@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One task a shard that calls it when its timer comes due. Connections keep their own.
+//! Runs one timer task per shard. Connections manage their own timers.
 
 use crate::node::Node;
 use model::ShardId;
 use std::sync::Arc;
 
-/// Starts the tasks; they end with the runtime.
+/// Starts the tasks, which end with the runtime.
 pub fn start(node: &Arc<Node>) {
     for number in 0..node.shards.len() {
         let node = node.clone();
@@ -21,7 +21,7 @@ async fn keep(node: &Arc<Node>, shard: ShardId) {
             None => cell.timeout_earlier.notified().await,
             Some(at) if at <= node.clock.mono_us() => {
                 cell.send_timeout(node);
-                // A shard in the middle of a long piece of work asks for its timer again at once.
+                // During a long job, a shard requests its next timeout immediately.
                 tokio::task::yield_now().await;
             }
             Some(at) => {

@@ -10,14 +10,14 @@ use tokio::runtime::Runtime;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Looks at once, then again and again until the runtime ends.
+/// Measures now, then periodically until the runtime ends.
 pub fn start(runtime: &Runtime, dir: PathBuf, volume: Arc<Volume>) {
     tell(&dir, &volume);
     runtime.spawn(async move {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let (dir, volume) = (dir.clone(), volume.clone());
-            // A file system that hangs holds this task and nothing else.
+            // A hung file system blocks only this task.
             if tokio::task::spawn_blocking(move || tell(&dir, &volume)).await.is_err() {
                 return;
             }
@@ -25,7 +25,7 @@ pub fn start(runtime: &Runtime, dir: PathBuf, volume: Arc<Volume>) {
     });
 }
 
-/// What the system does not tell is left as it was.
+/// Updates the sizes. Keeps the old values if `statvfs` fails.
 fn tell(dir: &Path, volume: &Volume) {
     let Ok(system) = rustix::fs::statvfs(dir) else { return };
     let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(system.f_frsize)).unwrap_or(i64::MAX);

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The thread of the log: one for a disk, serving the logs of all shards.
+//! The WAL thread, which writes and syncs the logs of all shards on one disk.
 //!
-//! Owns: the queue from the shards to their logs, and the thread that writes and syncs. Must not know: what is in a frame.
+//! Owns: the queue from the shards to their WALs, and the thread.
+//! Must not know: frame contents.
+//! Bound: the kernel admits frames only within the memory tail (`memory.tail_bytes_max`).
 //!
-//! Group commit needs no knob: while the thread is in a sync, each shard gathers in its open frame, and what is too large for that in
-//! the queue; when it returns, all of it goes out with one write and one sync. When nothing is under way, a frame goes out at once. After `SETTLE_MS` of silence the log writes its
-//! proof frame.
-//!
-//! Bound: the memory tail (`memory.tail_bytes_max`), from which the kernel admits frames.
+//! Group commit needs no tuning. During an fsync, new records collect in each shard's open frame and overflow into the
+//! queue. The next round commits them with one write and one fsync. An idle WAL writes a frame immediately, and writes
+//! its proof frame after `SETTLE_MS` without appends.
 
 use crate::node::Node;
 use crate::shards::jobs::Job;
@@ -22,15 +22,15 @@ use std::time::Duration;
 
 use crate::shards::storage::AnyWal;
 
-/// Silence after which a log proves its last frame durable.
+/// Idle time after which a WAL writes a proof that its last frame is durable.
 const SETTLE_MS: u64 = 20;
-/// A log that waits for space looks again after this long.
+/// Retry interval while a WAL waits for disk space.
 const BLOCKED_MS: u64 = 100;
 
-/// What became of a slot's filling.
+/// The result of filling a slot.
 enum Prepared {
     Ready(SlotPreparation),
-    /// Not yet: it is tried again.
+    /// The fill failed and will be retried.
     Fails(MediaError),
 }
 
@@ -42,20 +42,20 @@ struct Inbox {
     asleep: bool,
 }
 
-/// How long a read of stored records lets flushes go first.
+/// Longest time that a cold read yields to a WAL flush.
 const READ_WAIT_MAX: Duration = Duration::from_millis(2);
 
-/// See the module.
+/// The inbox of the WAL thread.
 #[derive(Default)]
 pub struct WalQueue {
     inbox: Mutex<Inbox>,
     more: Condvar,
-    /// Held while something is written and synced.
+    /// Held during each write and fsync.
     flush: Mutex<()>,
 }
 
 impl WalQueue {
-    /// Adds an operation; `wake` follows once the shard's token is given back.
+    /// Adds an operation. Call `wake` after releasing the shard's token.
     pub fn put(&self, shard: ShardId, op: WalOp, mono_us: u64) {
         self.inbox.lock().ops.push((shard, op, mono_us));
     }
@@ -68,45 +68,45 @@ impl WalQueue {
         }
     }
 
-    /// Waits for the flush under way, but not for long: producers wait for it, and it for the disk, which a reader could keep busy alone.
+    /// Waits briefly for the current flush. Otherwise a reader could saturate the disk and delay every producer.
     pub fn go_first(&self) {
         drop(self.flush.try_lock_for(READ_WAIT_MAX));
     }
 
-    /// Gives a slot back after its filling.
+    /// Hands back a filled slot.
     pub fn give_preparation(&self, shard: ShardId, preparation: SlotPreparation) {
         self.inbox.lock().prepared.push((shard, Prepared::Ready(preparation)));
         self.wake();
     }
 
-    /// Tells the log that a slot cannot be filled for now.
+    /// Tells the WAL that a slot cannot be filled at the moment.
     pub fn preparation_fails(&self, shard: ShardId, error: MediaError) {
         self.inbox.lock().prepared.push((shard, Prepared::Fails(error)));
         self.wake();
     }
 
-    /// Lets the thread end once everything is written and settled.
+    /// Makes the thread exit once all frames are written and proved durable.
     pub fn stop(&self) {
         self.inbox.lock().stopping = true;
         self.wake();
     }
 }
 
-/// A log, and what the thread knows of it.
+/// One shard's WAL and its bookkeeping.
 struct Lane {
     shard: ShardId,
     wal: AnyWal,
-    /// Something was appended since the last proof frame.
+    /// Frames were appended since the last proof frame.
     unsettled: bool,
-    /// Hand-over times of appended frames that are not yet known to be durable.
+    /// Submission times of frames that are not durable yet.
     appended: VecDeque<(Lsn, u64)>,
     failed: bool,
 }
 
-/// The loop of the thread: until `stop`.
+/// The thread's loop. Returns after `stop`.
 pub fn run(node: &Arc<Node>, wals: Vec<AnyWal>) {
-    // Ahead of everything else that wants a processor: a sync that waits for one holds up every acknowledgement. Not allowed
-    // without the privilege, and then it works without.
+    // Raise the priority, because a delayed fsync delays every acknowledgement. Without the privilege, the thread keeps
+    // its normal priority.
     let _ = rustix::process::setpriority_process(None, -10);
     let mut lanes: Vec<Lane> = wals
         .into_iter()
@@ -153,7 +153,7 @@ pub fn run(node: &Arc<Node>, wals: Vec<AnyWal>) {
             return;
         }
         let wait_ms = if lanes.iter().any(|lane| !lane.failed && !lane.appended.is_empty()) {
-            // Nothing came of the last look, yet frames are waiting: the log has no room on its medium.
+            // Frames are pending but made no progress, so the disk is full.
             BLOCKED_MS
         } else if lanes.iter().any(|lane| lane.unsettled) {
             SETTLE_MS
@@ -168,7 +168,7 @@ pub fn run(node: &Arc<Node>, wals: Vec<AnyWal>) {
     }
 }
 
-/// Waits for mail; false when it did not come in time.
+/// Waits for mail. Returns `false` on a timeout.
 fn sleep(node: &Node, wait_ms: u64) -> bool {
     let mut inbox = node.wal.inbox.lock();
     if !inbox.ops.is_empty() || !inbox.prepared.is_empty() || inbox.stopping {
@@ -196,7 +196,7 @@ impl Lane {
         self.wal.submit(op);
     }
 
-    /// Writes and syncs what is staged, and tells the shard. True if anything came of it.
+    /// Writes and syncs the staged frames and notifies the shard. Returns whether anything progressed.
     fn advance(&mut self, node: &Arc<Node>) -> bool {
         let mut progress = false;
         loop {

@@ -1,36 +1,38 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Places in a log and times, as people write them.
+//! Parses and formats times and log positions.
 //!
-//! Owns: RFC 3339 both ways, durations that lie back, offsets. Dates are of the Gregorian calendar, in both directions from 1970,
-//! by counting days from 1 March of year 0 (years that begin in March have their leap day at the end).
+//! Owns: RFC 3339, relative times, offsets.
 //! Must not know: the clock; `now_ms` is an argument.
+//!
+//! Dates use the proleptic Gregorian calendar. The conversion counts days from 1 March of year 0, which puts each leap
+//! day at the end of a year.
 
 use contract::settings::{Kind, Value};
 
-/// A place in each partition's log.
+/// A position in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     Earliest,
     Latest,
-    /// This offset.
+    /// An absolute offset.
     Offset(i64),
-    /// That many records before the end.
+    /// This many records before the end.
     BeforeEnd(i64),
     /// The first record at or after this time, in milliseconds since 1970.
     Time(i64),
 }
 
-/// Shown where a place is asked for.
+/// The accepted forms of a position, for help and error texts.
 pub const PLACES: &str = "earliest, latest, an offset (-10: ten before the end), a time such as \
                           2026-11-25T08:00:00Z, or how long ago such as 10m";
 
 const DAY_MS: i64 = 86_400_000;
 const FAR_MS: u64 = 100 * 366 * DAY_MS as u64;
 
-/// Reads a place.
+/// Parses a position.
 ///
 /// # Errors
-/// What can be written instead.
+/// The text is invalid. The message lists the accepted forms.
 pub fn read_place(text: &str, now_ms: i64) -> Result<Place, String> {
     let text = text.trim();
     match text {
@@ -47,10 +49,10 @@ pub fn read_place(text: &str, now_ms: i64) -> Result<Place, String> {
     }
 }
 
-/// Reads a time: RFC 3339, a date, or how long ago.
+/// Parses an RFC 3339 time, a date, or an age such as `10m`.
 ///
 /// # Errors
-/// What can be written instead.
+/// The text is invalid. The message lists the accepted forms.
 pub fn read_time(text: &str, now_ms: i64) -> Result<i64, String> {
     let text = text.trim();
     if let Some(time) = read_rfc3339(text) {
@@ -63,10 +65,10 @@ pub fn read_time(text: &str, now_ms: i64) -> Result<i64, String> {
     Err(format!("{text:?} is no time: write one such as 2026-11-25T08:00:00Z or how long ago such as 10m"))
 }
 
-/// Reads a duration with its unit: `500ms`, `10m`, `2h`, `7d`.
+/// Parses a duration with a unit: `500ms`, `10m`, `2h`, `7d`.
 ///
 /// # Errors
-/// What can be written instead.
+/// The text is invalid or out of range.
 pub fn read_duration_ms(text: &str) -> Result<i64, String> {
     match (Kind::Time { min_ms: 0, max_ms: FAR_MS }).read(text) {
         Ok(Value::Number(ms)) => Ok(i64::try_from(ms).unwrap_or(i64::MAX)),
@@ -123,7 +125,7 @@ fn read_rfc3339(text: &str) -> Option<i64> {
     Some(date_ms + ((hour * 60 + minute - zone_minutes) * 60 + second) * 1000 + fraction_ms)
 }
 
-/// `2026-11-25T08:00:00.000Z`; nothing for years that have not four digits.
+/// Formats a time as `2026-11-25T08:00:00.000Z`. Returns `None` outside the years 0 to 9999.
 pub fn write_rfc3339(ms: i64) -> Option<String> {
     let (days, in_day) = (ms.div_euclid(DAY_MS), ms.rem_euclid(DAY_MS));
     let (year, month, day) = date_from_1970(days);
@@ -135,14 +137,14 @@ pub fn write_rfc3339(ms: i64) -> Option<String> {
     Some(format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{thousandths:03}Z"))
 }
 
-/// Days of 400 years, and of 1 March 0000 to 1 January 1970.
+/// Days in 400 years. `EPOCH_DAYS` counts from 1 March 0000 to 1 January 1970.
 const ERA_DAYS: i64 = 146_097;
 const EPOCH_DAYS: i64 = 719_468;
 
 fn days_from_1970(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    // Months from March have 31 30 31 30 31 | 31 30 31 30 31 | 31 days: 153 each five.
+    // From March, months have 31 30 31 30 31 | 31 30 31 30 31 | 31 days: 153 days per five months.
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     era * ERA_DAYS + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - EPOCH_DAYS
 }

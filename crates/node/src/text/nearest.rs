@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The nearest right name for a wrong one.
+//! "Did you mean" suggestions.
 
-/// The candidate with the fewest single-letter edits, if it is near enough to be what was meant.
+/// Returns the candidate with the smallest edit distance, if it is close enough.
 pub fn nearest(wrong: &str, candidates: impl IntoIterator<Item = String>) -> Option<String> {
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_owned();
     candidates
         .into_iter()
         .map(|candidate| {
-            // Someone who knows the name but not its section is near, too.
+            // A missing or wrong section counts as one edit.
             let whole = distance(wrong, &candidate);
             let without_section = 1 + distance(&last(wrong), &last(&candidate));
             (whole.min(without_section), whole, candidate)
@@ -17,7 +17,7 @@ pub fn nearest(wrong: &str, candidates: impl IntoIterator<Item = String>) -> Opt
         .map(|(_, _, candidate)| candidate)
 }
 
-/// Letters to add, remove or replace.
+/// Levenshtein distance.
 fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

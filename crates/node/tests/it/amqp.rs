@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AMQP clients of the real binary: what is confirmed stays, what is held comes back, and who does not listen harms nobody.
+//! AMQP against the real binary: confirmed messages survive, unacknowledged messages return, and stalled consumers harm
+//! nobody.
 
 use crate::amqp_client::{AmqpClient, Said};
 use crate::management;
@@ -11,7 +12,7 @@ use std::net::TcpListener;
 const MIB: u64 = 1024 * 1024;
 const ANN: &str = r#"PUT users/ann {"password":"secret","tags":""}"#;
 
-/// Makes what was not there before.
+/// Sends management requests that must each create an object.
 fn set_up(node: &Node, requests: &[&str]) {
     for request in requests {
         assert_eq!(management::ask(node, request, management::GUEST).0, 201, "{request}");
@@ -30,7 +31,7 @@ fn confirmed_messages_survive_a_kill_and_held_ones_come_back() {
     assert_eq!(client.get("q").unwrap(), (false, "one".into()));
     drop(client);
     let mut other = AmqpClient::connect(node.amqp());
-    // The node learns of the end of a socket when it looks.
+    // The node notices the closed socket asynchronously.
     while other.declare("q") < 3 {}
     assert_eq!(other.get("q").unwrap(), (true, "one".into()), "back in its place");
     node.kill();
@@ -100,7 +101,7 @@ fn a_consumer_that_does_not_listen_costs_little_and_delays_nobody() {
     deaf.consume("q", true);
     let mut quick = AmqpClient::connect(node.amqp());
     quick.consume("q", true);
-    // What the deaf one has no room for comes here.
+    // Messages beyond the stalled consumer's credit go to the other consumer.
     client.declare("last");
     for _ in 0..COUNT / 2 {
         assert!(matches!(quick.hear(), Said::Content(Method::BasicDeliver(_), _)));
@@ -169,7 +170,7 @@ fn a_node_that_stops_takes_its_leave() {
 
 #[test]
 fn where_another_broker_has_the_port_the_node_serves_without_it_unless_it_was_asked_for() {
-    // Taken by this test, or by whoever was here before.
+    // The port is in use either way: by this test or by another process.
     let _other = TcpListener::bind("127.0.0.1:5672");
     let dir = TestDir::new();
     let start = |arguments: &[&str]| {

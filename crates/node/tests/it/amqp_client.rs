@@ -13,13 +13,13 @@ use std::net::{SocketAddr, TcpStream};
 
 const CHANNEL: u16 = 1;
 
-/// What the broker says.
+/// An event from the broker.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Said {
     Method(Method),
-    /// With the body that followed.
+    /// A method with its message body.
     Content(Method, Bytes),
-    /// It has closed the socket.
+    /// The broker closed the socket.
     Nothing,
 }
 
@@ -29,7 +29,7 @@ pub struct AmqpClient {
 }
 
 impl AmqpClient {
-    /// As far as the answer to the password: `connection.tune`, or a close.
+    /// Sends the credentials and returns the reply: `connection.tune` or a close.
     pub fn log_in(address: SocketAddr, user: &str, password: &str) -> (AmqpClient, Said) {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(LONG)).unwrap();
@@ -50,7 +50,7 @@ impl AmqpClient {
         (client, answer)
     }
 
-    /// With one channel, which confirms.
+    /// Connects as `guest` and opens one channel in confirm mode.
     pub fn connect(address: SocketAddr) -> AmqpClient {
         AmqpClient::connect_to(address, "/")
     }
@@ -64,7 +64,7 @@ impl AmqpClient {
         client
     }
 
-    /// As far as the answer of the vhost.
+    /// Logs in and returns the reply to `connection.open`.
     pub fn open(address: SocketAddr, user: &str, password: &str) -> (AmqpClient, Method) {
         AmqpClient::open_vhost(address, "/", user, password)
     }
@@ -120,7 +120,7 @@ impl AmqpClient {
         Said::Content(method, body.freeze())
     }
 
-    /// Makes a durable queue. How many messages it has.
+    /// Declares a durable queue and returns its message count.
     pub fn declare(&mut self, queue: &str) -> u32 {
         let declare = QueueDeclare { queue: queue.into(), durable: true, ..QueueDeclare::default() };
         match self.ask(CHANNEL, declare) {
@@ -157,7 +157,7 @@ impl AmqpClient {
         assert!(matches!(answer, Method::BasicConsumeOk(_)), "{answer:?}");
     }
 
-    /// Takes a message without acknowledging it: whether it was delivered before, and its body.
+    /// Gets a message without acknowledging it. Returns the redelivered flag and the body.
     pub fn get(&mut self, queue: &str) -> Option<(bool, Bytes)> {
         self.say(CHANNEL, BasicGet { queue: queue.into(), no_ack: false });
         match self.hear() {

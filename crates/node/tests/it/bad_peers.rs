@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Peers that say nothing, say too little, say it too slowly, or do not listen: they end, others are unharmed, memory stays bounded.
+//! Silent, slow and stalled peers get disconnected, other clients keep working, and memory stays bounded.
 
 use crate::client::{Client, fetch_request, fetch_request_from, frame};
 use crate::process::{LONG, Node, TestDir};
@@ -12,7 +12,7 @@ const CLOSED_FOR_FAULT: &str = "polylog_connections_closed_total{reason=\"fault\
 const RECEIVED: &str = "polylog_received_bytes_total{protocol=\"kafka\"}";
 const MIB: u64 = 1024 * 1024;
 
-/// So many peers that send this, and do no more.
+/// Opens `count` connections that send `bytes` and then stall.
 fn that_send(node: &Node, bytes: &[u8], count: usize) -> Vec<TcpStream> {
     let peers = (0..count).map(|_| {
         let mut peer = TcpStream::connect(node.kafka).unwrap();
@@ -36,7 +36,7 @@ fn a_connection_that_says_nothing_and_a_request_that_does_not_arrive_are_ended()
     half_open.stream.write_all(&[0, 0]).unwrap();
     let mut half_said = Client::connect(node.kafka);
     half_said.stream.write_all(&[0, 0, 1, 0, 0, 18, 0, 0]).unwrap();
-    // One byte at a time, with pauses in which the end would be noticed.
+    // Send one byte at a time, and check for a disconnect after each byte.
     let mut slow = Client::connect(node.kafka);
     slow.stream.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
     let mut announced = vec![0, 16, 0, 0];
@@ -68,7 +68,7 @@ fn a_length_over_the_bound_and_a_negative_one_end_the_connection_at_once() {
         client.stream.write_all(&length.to_be_bytes()).unwrap();
         assert!(client.closed_silently(), "{length}");
     }
-    // Counted just after the socket is closed.
+    // The counter rises just after the socket closes.
     while node.figure(CLOSED_FOR_FAULT) < 4 {}
 }
 
@@ -83,12 +83,12 @@ fn announced_lengths_are_not_allocated() {
         .map(|_| {
             let mut peer = TcpStream::connect(node.kafka).unwrap();
             peer.write_all(&announced).unwrap();
-            // The beginning of a Produce request, so that nothing is wrong with it yet.
+            // A valid prefix of a Produce request.
             peer.write_all(&[0, 0, 0, 9, 0, 0, 0, 1, 0, 1, b't', 0]).unwrap();
             peer
         })
         .collect();
-    // All were read once a later one is answered and the node has counted every byte.
+    // Wait until the node has read every byte.
     while node.figure(RECEIVED) < 500 * 16 {
         assert!(Client::connect(node.kafka).api_versions() > 0);
     }
@@ -100,7 +100,7 @@ fn announced_lengths_are_not_allocated() {
 #[test]
 fn ten_thousand_half_open_connections_harm_nobody() {
     let open_files_max = raise_open_files();
-    // This process needs one descriptor a connection, the node one more.
+    // Each connection needs one descriptor here and one in the node.
     let count = 10_000.min(open_files_max.saturating_sub(600)) as usize;
     let dir = TestDir::new();
     let connections_max = (count + 100).to_string();
@@ -159,7 +159,7 @@ fn a_client_that_does_not_take_its_answers_is_ended_and_memory_stays_bounded() {
     let before = node.resident_bytes();
     let mut deaf = TcpStream::connect(node.kafka).unwrap();
     deaf.set_write_timeout(Some(LONG)).unwrap();
-    // Asks for 2 MB a hundred times and more, until the node has had enough of it.
+    // Keep requesting 2 MB until the node disconnects.
     let request = frame(12, 1, &fetch_request("t", 0));
     let mut sent = 0;
     while deaf.write_all(&request).is_ok() {
@@ -188,7 +188,7 @@ fn consumers_that_take_nothing_hold_one_budget_and_keep_nobody_out() {
     let node = Node::start_with(&dir.data(), &settings);
     let mut client = Client::connect(node.kafka);
     client.make_topic("t");
-    // More than the tail holds, so that answers are made of bytes read for them.
+    // Exceed the tail, so responses need freshly read buffers.
     for partition in 0..PARTITIONS {
         client.produce_to("t", partition, &[&vec![partition as u8; 900_000]]);
         client.produce_to("t", partition, &[&vec![partition as u8; 900_000]]);
@@ -199,14 +199,14 @@ fn consumers_that_take_nothing_hold_one_budget_and_keep_nobody_out() {
     let before = node.resident_bytes();
     let request = frame(12, 1, &fetch_request_from("t", PARTITIONS, 0));
     let deaf = that_send(&node, &request, DEAF);
-    // 24 answers of 14 MB and more do not fit into 20 MiB: some wait.
+    // 24 responses of at least 14 MB exceed 20 MiB, so some fetches must wait.
     let mut most = 0;
     while node.figure("polylog_memory_waits_total{owner=\"fetch\"}") == 0 {
         most = most.max(node.resident_bytes());
     }
     let held = node.figure("polylog_memory_bytes{owner=\"fetch\"}");
     assert!(held <= (20 + 16 + 2) * MIB, "{} MiB", held / MIB);
-    // Whoever takes what it asked for comes to its turn.
+    // A client that reads its response is still served.
     let answer = client.call(12, &fetch_request_from("t", PARTITIONS, 0));
     let count = answer.responses[0].partitions.iter().filter(|partition| partition.records.is_some()).count();
     assert!(count >= 8, "{count}");
@@ -233,12 +233,12 @@ fn fetches_that_wait_for_memory_past_their_time_do_not_ask_again_and_again() {
     for partition in 0..16 {
         client.produce_to("t", partition, &[&vec![partition as u8; 900_000]]);
     }
-    // They ask for 14 MB within 100 ms, and the first does not take it.
+    // Each peer requests 14 MB with a 100 ms wait and never reads.
     let request = frame(12, 1, &fetch_request_from("t", 16, 0).with_max_wait_ms(100));
     let deaf = that_send(&node, &request, DEAF);
     let waits = || node.figure("polylog_memory_waits_total{owner=\"fetch\"}");
     while waits() < DEAF as u64 - 2 {}
-    // Two seconds, in which those who wait have nothing to do.
+    // The idle timeout takes two seconds, during which the waiters must not spin.
     assert!(Client::connect(node.kafka).closed_silently());
     assert!(waits() < 100 * DEAF as u64, "{} waits of {DEAF} connections", waits());
     drop(deaf);
@@ -251,7 +251,7 @@ fn large_requests_that_stop_half_way_lock_nobody_out_and_are_ended() {
     let mut client = Client::connect(node.kafka);
     client.make_topic("t");
     let mut half = (8 * MIB as u32).to_be_bytes().to_vec();
-    // The beginning of a Produce request, so that nothing is wrong with it yet.
+    // A valid prefix of a Produce request.
     half.extend_from_slice(&[0, 0, 0, 9, 0, 0, 0, 1, 0, 1, b't', 0]);
     half.resize(1_100_000, 0);
     let mut peers = that_send(&node, &[], 2);
@@ -264,14 +264,14 @@ fn large_requests_that_stop_half_way_lock_nobody_out_and_are_ended() {
     }
     assert_eq!(node.figure(CLOSED_FOR_FAULT), 0);
     client.produce("t", &[b"small"]);
-    // What needs memory waits until they are ended; long before their requests are too slow (30 s and more).
+    // A large request waits until the stalled peers are closed, well before the 30 s grace period ends.
     client.produce("t", &[&vec![7; 900_000]]);
-    // Counted a moment after its memory is free.
+    // The counter rises just after the memory is released.
     while node.figure(CLOSED_FOR_FAULT) == 0 {}
     drop(peers);
 }
 
-/// Raises this process's limit; what it is then.
+/// Raises this process's limit on open files and returns the new limit.
 fn raise_open_files() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);

@@ -32,7 +32,8 @@ fn body(vhost: &str) -> String {
     format!("a message for {vhost}")
 }
 
-/// Gives every vhost an exchange `e` that feeds a queue `q` and a stream `s`. A policy keeps one of two messages in `q`.
+/// Gives every vhost an exchange `e` that feeds a queue `q` and a stream `s`. A policy keeps one of two messages in
+/// `q`.
 fn fill(node: &Node) {
     for (vhost, path) in VHOSTS {
         must(node, &format!("PUT vhosts/{path} {{}}"));

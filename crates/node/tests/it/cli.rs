@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The commands that talk to a broker, as a script uses them: what they print, what they say, how they end.
+//! Runs the client commands as a script would, and checks their output and exit codes.
 
 use crate::amqp_client::{AmqpClient, Said};
 use crate::process::{LONG, Node, TestDir, polylog, serve};
@@ -9,7 +9,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-/// What a command did.
+/// A command's exit code and output.
 #[derive(Debug, PartialEq, Eq)]
 struct Done {
     code: i32,
@@ -27,7 +27,7 @@ impl Done {
         serde_json::from_str(&self.ok()).unwrap()
     }
 
-    /// One object a line.
+    /// Parses one JSON object per line.
     fn json_lines(self) -> Vec<Value> {
         self.ok().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
@@ -52,7 +52,7 @@ impl Cli {
         command
     }
 
-    /// Runs a command line of words.
+    /// Splits `line` at whitespace and runs the command.
     fn run(&self, line: &str) -> Done {
         self.run_with(line, "")
     }
@@ -61,7 +61,7 @@ impl Cli {
         finish(self.command(line), input)
     }
 
-    /// Names of topics are all that the id of a topic hides behind.
+    /// Lists only the topic names, because ids are random.
     fn topics(&self) -> Vec<String> {
         let list = self.run("topic list --json").json();
         list["topics"].as_array().unwrap().iter().map(|topic| topic["name"].as_str().unwrap().to_owned()).collect()
@@ -72,7 +72,7 @@ fn finish(mut command: Command, input: &str) -> Done {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_owned();
-    // A command that ends early reads no more.
+    // The command may exit before reading all input.
     let writer = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
     let output = child.wait_with_output().unwrap();
     let _ = writer.join().unwrap();
@@ -126,7 +126,7 @@ fn users_are_made_let_in_where_they_may_be_and_sent_away() {
     assert!(cli.run("exchange list --vhost /").ok().contains("amq.topic"));
     assert!(cli.run("binding list").ok().contains("orders"));
 
-    // Who only listens is told at once that it may not any more, and a limit holds for who comes.
+    // An idle client is disconnected as soon as its permissions are revoked.
     cli.run("permission set ann").ok();
     let mut idle = AmqpClient::open(cli.node.amqp(), "ann", "second").0;
     cli.run("permission clear ann").ok();
@@ -183,7 +183,7 @@ fn topics_are_made_listed_described_and_deleted() {
     );
 
     cli.run_with("produce orders --partition 1", "a\nb\n").ok();
-    // One batch: 61 bytes of header, and 8 for each record of one letter.
+    // One batch: a 61-byte header plus 8 bytes per one-letter record.
     let described = "topic     orders\n\
                      id        ID\n\
                      size      77 B\n\
@@ -300,7 +300,7 @@ fn lines_come_back_as_they_were_written() {
         assert_eq!(cli.run("consume t --from -20000").ok(), lines, "{compression}");
     }
     assert_eq!(cli.run("consume t").ok(), lines.repeat(5));
-    // A last line without an end, an empty line, and a line of the largest size that a topic takes by default and one more.
+    // An empty line, and a last line without a newline.
     cli.run_with("produce t", "\nno end").ok();
     assert_eq!(cli.run("consume t --from -2").ok(), "\nno end\n");
 }
@@ -319,7 +319,7 @@ fn keys_headers_nulls_and_times_make_the_round_trip() {
     shown.sort();
     let headers = "[source=test,empty=]";
     assert_eq!(shown, ["NIL=4", "a=1", "b=", "c=NIL", "key=with:more"].map(|pair| format!("{pair}{headers}")));
-    // Other clients put these keys there, too: murmur2 modulo 4.
+    // Other clients choose the same partitions: murmur2 modulo 4.
     for (key, partition) in [("a", 0), ("b", 0), ("c", 2), ("key", 1)] {
         let found = cli.run(&format!("consume t -p {partition} -f %k\\n")).ok();
         assert!(found.lines().any(|line| line == key), "{key} is not in {partition}: {found}");
@@ -333,7 +333,7 @@ fn keys_headers_nulls_and_times_make_the_round_trip() {
     assert_eq!(of("a")["topic"], "t");
     assert!(of("a")["timestamp"].as_str().unwrap().ends_with('Z'));
 
-    // Bytes that are no text, from one topic to another.
+    // Copy binary data from one topic to another.
     cli.run("topic create u --partitions 4 --config retention.ms=-1").ok();
     let given = json!({"key_base64": "/wA=", "value_base64": "AP8=", "partition": 2, "timestamp_ms": 1_700_000_000_000_i64,
                        "headers": [{"name": "h", "value": null}]});
@@ -356,7 +356,7 @@ fn keys_headers_nulls_and_times_make_the_round_trip() {
 fn consume_begins_and_ends_where_it_is_told() {
     let cli = Cli::new();
     cli.run("topic create t --config retention.ms=-1").ok();
-    // A second apart, by their own time.
+    // The timestamps are one second apart.
     let records: String = (0..10)
         .map(|number| {
             format!("{{\"value\": \"{number}\", \"timestamp_ms\": {}}}\n", 1_700_000_000_000_i64 + 1000 * number)
@@ -416,7 +416,7 @@ fn typed_lines_are_written_as_they_are_typed() {
     }
     interrupt(&child);
     let output = child.wait_with_output().unwrap();
-    // This is no terminal: whoever wrote into it had not come to an end, and what he wrote last may not have been read.
+    // The input is an open pipe, so the interrupt may have left lines unread.
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(said.starts_with("2 records written to t"), "{said}");
@@ -441,7 +441,7 @@ fn what_is_refused_names_its_line() {
         "what was too large together is written in pieces"
     );
 
-    // Several batches under way, each too large.
+    // Several oversized batches are in flight at once.
     cli.run("topic create narrow --config max.message.bytes=100000").ok();
     let many: String = (0..200_000).map(|number| format!("{number}\n")).collect();
     cli.run_with("produce narrow", &many).ok();
@@ -510,7 +510,7 @@ fn a_group_goes_on_where_it_stopped() {
     assert_eq!(consume(""), ["new"]);
     assert_eq!(consume("--from latest"), Vec::<String>::new(), "where something is committed it counts");
 
-    // A group that begins at the end has committed where that was.
+    // A group that starts at the end commits that position.
     assert_eq!(cli.run("consume t --group late --from latest").ok(), "");
     assert_eq!(cli.run("consume t --group beyond --from 50").ok(), "");
     cli.run_with("produce t --partition 2", "later\n").ok();
@@ -594,7 +594,7 @@ fn members_share_the_partitions_and_one_that_leaves_is_replaced() {
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         (child, lines)
     };
-    // What the group says of itself, once it is as it should be.
+    // Waits until the group is stable with this many members, and returns its description.
     let wait_for = |members: usize| {
         let deadline = Instant::now() + LONG;
         loop {
@@ -670,7 +670,7 @@ fn a_broker_that_is_killed_and_comes_back_costs_nothing_and_doubles_nothing() {
             writeln!(stdin, "{number}").unwrap();
         }
     });
-    // Batches are under way, and more come while nobody is there.
+    // Batches are in flight at the kill, and more input arrives while the broker is down.
     assert_eq!(seen.next().unwrap().unwrap(), "0");
     cli.node.kill();
     let mut command = serve(&cli.dir.data());
@@ -696,7 +696,7 @@ fn without_a_broker_it_is_said_where_one_was_looked_for() {
     assert_eq!((nobody.code, nobody.out.as_str()), (4, ""));
     assert!(nobody.err.starts_with("polylog: cannot reach a broker at 127.0.0.1:1: "), "{}", nobody.err);
     assert!(nobody.err.contains("POLYLOG_SERVER"), "{}", nobody.err);
-    // Something is there, but it speaks HTTP.
+    // The port is open but serves HTTP.
     let other = cli.run(&format!("topic list --timeout 2s --server {}", cli.node.http));
     assert!([1, 4].contains(&other.code), "{other:?}");
     assert_eq!(cli.run("topic list --server no/host").code, 2);

@@ -72,12 +72,12 @@ impl Client {
         self.receive::<R>(version).unwrap()
     }
 
-    /// Asks what the node speaks: the cheapest proof that it answers.
+    /// Sends ApiVersions, the cheapest liveness check.
     pub fn api_versions(&mut self) -> usize {
         self.call(0, &ApiVersionsRequest::default()).api_keys.len()
     }
 
-    /// Names a topic until it is there.
+    /// Requests metadata until the topic is auto-created.
     pub fn make_topic(&mut self, topic: &str) -> MetadataResponse {
         let wanted = MetadataRequestTopic::default().with_name(Some(name(topic).into()));
         let request = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(true);
@@ -91,25 +91,25 @@ impl Client {
         }
     }
 
-    /// Appends to partition 0 and gives the offset of the first record.
+    /// Appends to partition 0 and returns the first record's offset.
     pub fn produce(&mut self, topic: &str, values: &[&[u8]]) -> i64 {
         self.try_produce(topic, values).unwrap()
     }
 
-    /// The same, or the error code.
+    /// Like `produce`, but returns the error code on failure.
     pub fn try_produce(&mut self, topic: &str, values: &[&[u8]]) -> Result<i64, i16> {
         let answer = self.call(PRODUCE_VERSION, &produce_request(topic, values));
         let partition = &answer.responses[0].partition_responses[0];
         if partition.error_code == 0 { Ok(partition.base_offset) } else { Err(partition.error_code) }
     }
 
-    /// Appends to a partition of a topic that has several.
+    /// Appends to a given partition.
     pub fn produce_to(&mut self, topic: &str, partition: i32, values: &[&[u8]]) {
         let answer = self.call(PRODUCE_VERSION, &produce_request_to(topic, partition, values));
         assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
     }
 
-    /// Everything in partition 0 from an offset on.
+    /// Reads partition 0 from `offset` to the end.
     pub fn fetch_all(&mut self, topic: &str, mut offset: i64) -> Vec<Bytes> {
         let mut values = Vec::new();
         loop {
@@ -133,7 +133,7 @@ impl Client {
         }
     }
 
-    /// Waits until the node closes the connection; true if it did so without a word.
+    /// Waits for the node to close the connection. Returns `false` if bytes arrive instead.
     pub fn closed_silently(&mut self) -> bool {
         let mut byte = [0; 1];
         match self.stream.read(&mut byte) {
@@ -173,7 +173,7 @@ pub fn fetch_request(topic: &str, offset: i64) -> FetchRequest {
     fetch_request_from(topic, 1, offset)
 }
 
-/// Of the first partitions of a topic.
+/// Builds a fetch for the first `partitions` partitions.
 pub fn fetch_request_from(topic: &str, partitions: i32, offset: i64) -> FetchRequest {
     let partition = |number| {
         let partition = FetchPartition::default().with_partition(number).with_fetch_offset(offset);

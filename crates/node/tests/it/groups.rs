@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Consumer groups on the real binary: what a kill keeps, and connections whose members wait for others.
+//! Consumer groups against the real binary: state survives a kill, and pending joins do not block a close.
 
 use crate::client::Client;
 use crate::process::{Node, TestDir};
@@ -18,7 +18,7 @@ fn text(text: &'static str) -> StrBytes {
     StrBytes::from_static_str(text)
 }
 
-/// In a version in which a member need not know its id first.
+/// A join request for versions that need no member id up front.
 fn join() -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));
     JoinGroupRequest::default()
@@ -29,7 +29,7 @@ fn join() -> JoinGroupRequest {
         .with_protocols(vec![protocol])
 }
 
-/// The only member of a stable group.
+/// Joins and syncs as the group's only member.
 fn settle(client: &mut Client) -> JoinGroupResponse {
     let joined = client.call(2, &join());
     assert_eq!((joined.error_code, joined.generation_id), (0, 1));
@@ -100,7 +100,7 @@ fn a_client_that_ends_while_its_member_waits_is_let_go_and_so_is_a_node_that_sto
     let wait = |first: &mut Client| {
         let mut second = Client::connect(node.kafka);
         second.send(2, &join());
-        // From the join on, the first member must come again.
+        // The second join starts a rebalance, which the first member's heartbeat reports.
         while heartbeat(first, &joined) == 0 {}
         second
     };

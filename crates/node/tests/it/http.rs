@@ -27,7 +27,7 @@ fn good(node: &Node, path: &str) -> Value {
     value
 }
 
-/// Status line, headers and body as they come.
+/// Returns the raw response: status line, headers and body.
 fn raw(node: &Node, request: &str) -> String {
     let mut stream = TcpStream::connect(node.http).unwrap();
     stream.set_read_timeout(Some(LONG)).unwrap();
@@ -68,7 +68,7 @@ fn every_route_is_in_the_document_and_answers_what_it_says() {
             assert_eq!(content["text/plain"]["schema"]["type"], "string");
         }
     }
-    // What the front page leads to is there, too.
+    // Every link on the index page is documented too.
     for link in node.get("/").1.split("href=\"").skip(1) {
         assert!(paths.contains_key(link.split('"').next().unwrap()), "{link}");
     }
@@ -204,7 +204,7 @@ fn commit(client: &mut Client, group: &str, topic: &str, offset: i64) {
     assert_eq!(client.call(7, &request).topics[0].partitions[0].error_code, 0);
 }
 
-/// Becomes the only member of a group; its member id.
+/// Joins as the group's only member and returns the member id.
 fn join(client: &mut Client, group: &str) -> String {
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));
     let request = JoinGroupRequest::default()
@@ -271,7 +271,7 @@ fn groups_show_members_offsets_and_lag() {
     let (status, problem) = get(&node, "/v1/groups/nobody");
     assert_eq!((status, &problem["detail"]), (404, &json!("there is no group \"nobody\"")));
 
-    // The first scrape counts.
+    // The first scrape measures the lag.
     let (_, text) = node.get("/metrics");
     for line in [
         "polylog_kafka_groups{state=\"Empty\"} 1",

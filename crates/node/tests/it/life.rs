@@ -135,7 +135,7 @@ const STORAGE_ERROR: i16 = 56;
 
 #[test]
 fn a_full_disk_refuses_appends_serves_reads_and_takes_appends_again_when_there_is_space() {
-    // A small file system of the node's own, which ends with it.
+    // Give the node a small private tmpfs, which disappears with the process.
     let allowed = Command::new("unshare").args(["-rm", "mount", "-t", "tmpfs", "none", "/mnt"]).output();
     if !allowed.is_ok_and(|output| output.status.success()) {
         eprintln!("skipped: a full disk, because this system lets a user mount nothing (unshare -rm)");

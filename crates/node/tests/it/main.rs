@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The real binary, started as a user starts it: one test binary for all of it.
+//! Integration tests that start the real binary as a user would. All tests share one test executable.
 //!
-//! Nodes listen on port 0 and say where in their ready line; tests wait on events (a line, an answer, an end), never on time.
+//! Nodes listen on port 0 and report their addresses in the ready line. Tests wait for events (a line, a response, an
+//! exit), never for time.
 
 mod admin;
 mod amqp;

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! RabbitMQ's management API as its tools use it: a script of requests, each with what is answered.
+//! Tests RabbitMQ's management API with a script of requests and expected responses.
 //!
-//! `VERB path [body]`, and below it the status and the answer, indented. What differs from run to run is written as `*`.
+//! Each `VERB path [body]` line is followed by the indented status and response. `*` replaces values that vary between
+//! runs.
 
 use crate::amqp_client::AmqpClient;
 use crate::process::{LONG, Node, TestDir};
@@ -11,7 +12,7 @@ use std::fmt::Write as _;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// Fields whose values are this run's alone.
+/// Fields that vary between runs.
 const OWN: [&str; 7] =
     ["node", "cluster_state", "cluster_name", "password_hash", "idle_since", "product_version", "listeners"];
 
@@ -35,7 +36,7 @@ pub fn ask(node: &Node, request: &str, user: &str) -> (u16, Value) {
     (status, value)
 }
 
-/// `guest:guest` as a header has it.
+/// `guest:guest` in base64.
 pub const GUEST: &str = "Z3Vlc3Q6Z3Vlc3Q=";
 
 fn hide(value: &mut Value) {
@@ -53,7 +54,7 @@ fn hide(value: &mut Value) {
     }
 }
 
-/// A line a row, so that a change is a line of a diff.
+/// Prints one row per line, which keeps diffs small.
 fn show(out: &mut String, value: &Value) {
     match value {
         Value::Null => {}

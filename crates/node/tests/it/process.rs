@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A node in a process of its own, in a directory of its own.
+//! Runs a node in its own process and directory.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -9,10 +9,10 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// However busy the machine is, by then something is wrong.
+/// A timeout that only a real failure reaches, even on a busy machine.
 pub const LONG: Duration = Duration::from_secs(60);
 
-/// A directory that goes away with this.
+/// A temporary directory, removed on drop.
 pub struct TestDir(PathBuf);
 
 impl TestDir {
@@ -39,7 +39,7 @@ impl Drop for TestDir {
     }
 }
 
-/// The binary, without any setting from the environment of the tests.
+/// A command for the binary, without inherited `POLYLOG_` variables.
 pub fn polylog() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_polylog"));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("POLYLOG_")) {
@@ -49,7 +49,7 @@ pub fn polylog() -> Command {
     command
 }
 
-/// Runs the binary to its end.
+/// Runs the binary until it exits.
 pub fn run(arguments: &[&str]) -> Output {
     polylog().args(arguments).output().unwrap()
 }
@@ -59,7 +59,7 @@ pub fn refused(output: &Output) -> (i32, String) {
     (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// A node that serves.
+/// A running node.
 pub struct Node {
     child: Child,
     pub kafka: SocketAddr,
@@ -67,8 +67,8 @@ pub struct Node {
     pub ready: serde_json::Value,
 }
 
-/// The command line of a node on free ports with a small log, to be added to. Its ready line comes on standard output, which it
-/// otherwise leaves alone when it logs JSON.
+/// The base command for a node with free ports and a small WAL. With JSON logs, standard output carries only the ready
+/// line.
 pub fn serve(data: &Path) -> Command {
     let mut command = polylog();
     command
@@ -111,7 +111,7 @@ impl Node {
             panic!("the node did not become ready: {:?}", refused(&output));
         }
         let mut stderr = child.stderr.take().unwrap();
-        // Whoever does not read a pipe stops the writer; what it says is shown when a test fails.
+        // Drain the pipe, so the node never blocks on it. A failing test shows the output.
         std::thread::spawn(move || {
             let mut text = String::new();
             let _ = stderr.read_to_string(&mut text);
@@ -122,7 +122,7 @@ impl Node {
         Node { kafka: address(&ready["kafka"][0]["address"]), http: address(&ready["http"]), ready, child }
     }
 
-    /// Where AMQP clients connect.
+    /// The first AMQP listener's address.
     pub fn amqp(&self) -> SocketAddr {
         self.ready["amqp"][0]["address"].as_str().unwrap().parse().unwrap()
     }
@@ -142,7 +142,7 @@ impl Node {
         self.child.wait().unwrap();
     }
 
-    /// Status and body of one page.
+    /// Sends a GET request and returns status and body.
     pub fn get(&self, path: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(self.http).unwrap();
         stream.set_read_timeout(Some(LONG)).unwrap();
@@ -154,7 +154,7 @@ impl Node {
         (status, body)
     }
 
-    /// One figure of `/metrics`: the first of that name, or the one of that name and those labels.
+    /// Reads one value from `/metrics`. A name without labels selects the first series.
     pub fn figure(&self, name: &str) -> u64 {
         let (_, text) = self.get("/metrics");
         let is_it = |line: &&str| {
@@ -166,7 +166,7 @@ impl Node {
         line.rsplit(' ').next().unwrap().parse().unwrap()
     }
 
-    /// Memory of the process that is in use.
+    /// The node's resident set size.
     pub fn resident_bytes(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Looks whether JSON is what a schema says. Knows the words that our document uses, and fails on any other: a word that nobody
-//! looks at would prove nothing.
+//! Validates JSON against a schema. Supports only the keywords in our OpenAPI document and fails on others, so no rule
+//! goes unchecked.
 
 use serde_json::Value;
 
-/// Panics with the place of whatever does not fit.
+/// Panics with the path of the first mismatch.
 pub fn check(document: &Value, schema: &Value, value: &Value) {
     if let Err(why) = fits(document, schema, value, "answer") {
         panic!("{why}\nin {value:#}");

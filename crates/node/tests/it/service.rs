@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The node as a service: what the manager is told, and what a health check is told.
+//! The node as a service: service manager notifications and health checks.
 
 use crate::process::{LONG, Node, TestDir, polylog, refused, serve};
 use std::os::unix::net::UnixDatagram;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Settings: the list is what it was, and a wrong one stops the start with its place.
+//! The settings list matches its snapshot, and an invalid setting stops the start with its location.
 
 use crate::process::{Node, TestDir, polylog, refused, run, serve};
 use std::fs;
 use std::path::Path;
 
-/// `UPDATE_EXPECT=1 cargo test` writes the list anew, for a reviewer to look at.
+/// `UPDATE_EXPECT=1 cargo test` regenerates the snapshot for review.
 #[test]
 fn the_list_of_settings_is_the_one_in_the_file() {
     let output = run(&["settings"]);

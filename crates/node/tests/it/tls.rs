@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! TLS on listeners of every protocol, and clients that must show a certificate. The keys in `testdata/tls/` are these tests' own and guard nothing.
+//! TLS and client certificates on the listeners of every protocol. The keys in `testdata/tls/` are for tests only.
 
 use crate::client::frame;
 use crate::process::{LONG, Node, TestDir, polylog, serve};
@@ -76,7 +76,7 @@ fn both_protocols_are_spoken_inside_tls_and_only_to_whom_a_certificate_vouches_f
         "--ready-json",
         "1",
     ]);
-    // Open to other machines without another word: nobody is anonymous there.
+    // Client certificates allow a public address without `--insecure-allow-anonymous`.
     command.arg("--config").arg(&settings);
     let node = Node::from(command);
 
@@ -86,7 +86,7 @@ fn both_protocols_are_spoken_inside_tls_and_only_to_whom_a_certificate_vouches_f
     client.read_exact(&mut start).unwrap();
     assert_eq!((start[0], &start[7..]), (1, &[0, 10, 0, 10][..]), "connection.start");
 
-    // Who shows a certificate needs no password.
+    // A client with a certificate needs no password.
     let known = node.ready["amqp"][1]["address"].as_str().unwrap().parse().unwrap();
     let mut client = connect(known, true);
     client.write_all(b"AMQP\x00\x00\x09\x01").unwrap();

@@ -44,7 +44,7 @@ objects! {
         protocol_type: String,
         /// The assignment strategy; empty until the members agree.
         protocol_name: String,
-        /// Grows with each rebalance.
+        /// The generation, which increases with each rebalance.
         generation_id: i32,
         /// The members.
         members: Vec<MemberShape>,
@@ -74,7 +74,7 @@ objects! {
     CommittedShape {
         /// The topic.
         topic: String,
-        /// The partition's number.
+        /// The partition's index.
         partition: u32,
         /// The next offset that the group will read.
         committed_offset: u64,

@@ -72,7 +72,7 @@ objects! {
     Move {
         /// The topic.
         topic: String,
-        /// The partition's number.
+        /// The partition's index.
         partition: u32,
         /// The old offset; null if the group had no commit.
         from_offset: Option<u64>,

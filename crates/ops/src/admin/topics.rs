@@ -46,7 +46,7 @@ objects! {
         partition_count: u32,
         /// The settings.
         settings: TopicSettingsShape,
-        /// The partitions of this page, by number.
+        /// The partitions on this page, sorted by index.
         partitions: Vec<PartitionShape>,
         /// The `after` of the next page of partitions; null on the last page.
         next_after: Option<u32>,

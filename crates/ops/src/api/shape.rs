@@ -118,7 +118,7 @@ impl<T: Shape> Shape for BTreeMap<String, T> {
     }
 }
 
-/// Where the document keeps a definition.
+/// A `$ref` to a named definition.
 pub fn reference(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
@@ -193,7 +193,7 @@ macro_rules! object {
     };
 }
 
-/// Declares sets of words, of which a field holds one.
+/// Declares string enums.
 macro_rules! words {
     ($(
         $(#[doc = $meaning:literal])+

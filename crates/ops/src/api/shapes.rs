@@ -4,117 +4,117 @@
 use super::shape::{objects, words};
 
 words! {
-    /// Where a node is in its life.
+    /// The node's lifecycle phase.
     PhaseWord {
-        /// Reading what is stored; clients are not served yet.
+        /// Recovering stored data; not serving clients yet.
         Starting = "starting",
-        /// Serving.
+        /// Serving clients.
         Ready = "ready",
-        /// Asked to stop: finishing what is under way.
+        /// Shutting down and finishing requests in flight.
         Stopping = "stopping",
-        /// The log failed, or a bug was hit; the process ends.
+        /// Exiting after a write-ahead log failure or a bug.
         Failed = "failed",
     }
 }
 
 objects! {
-    /// One node: who it is, where it listens, what it holds on disk and in memory.
+    /// A node's identity, listeners, disk use and memory use.
     NodeAnswer {
-        /// Of the running program.
+        /// The Polylog version.
         version: String,
-        /// The node's number in what Kafka clients are told.
+        /// The broker id that Kafka clients see.
         node_id: i32,
-        /// 22 characters, the same for the life of the data.
+        /// The cluster id: 22 characters, fixed for the life of the data directory.
         cluster_id: String,
-        /// When the process started (milliseconds since 1970).
+        /// Process start time, in Unix milliseconds.
         started_at_ms: u64,
-        /// How long ago that was.
+        /// Time since the process started.
         uptime_ms: u64,
-        /// Where the node is in its life.
+        /// The node's lifecycle phase.
         phase: PhaseWord,
-        /// The phase in words, with the step of a recovery or the cause of a failure.
+        /// The phase as text, with the recovery step or the cause of a failure.
         phase_text: String,
-        /// Where clients connect.
+        /// The client listeners.
         listeners: Vec<ListenerShape>,
-        /// What is at rest.
+        /// Disk use.
         storage: StorageShape,
-        /// Memory, by what it is held for.
+        /// Memory use by purpose.
         memory: MemoryShape,
-        /// Connections of clients that are open.
+        /// Open client connections.
         connections: u64,
     }
 
-    /// A place where clients connect.
+    /// A client listener.
     ListenerShape {
-        /// From the settings.
+        /// The listener's name in the settings.
         name: String,
-        /// What is spoken there.
+        /// The protocol served.
         protocol: String,
-        /// What it is bound to.
+        /// The bind address.
         address: String,
-        /// What clients are told to connect to.
+        /// The address advertised to clients.
         advertised: String,
     }
 
-    /// What is at rest.
+    /// The node's stored data.
     StorageShape {
-        /// `local`: files, synced before anything is acknowledged. `memory`: nowhere.
+        /// `local` syncs files before acknowledging; `memory` persists nothing.
         mode: String,
-        /// The directory, where there is one.
+        /// The data directory; null in memory mode.
         data_dir: Option<String>,
-        /// What files of the directory take, looked at no more often than every ten seconds.
+        /// Size of the data directory, refreshed at most every ten seconds.
         used_bytes: Option<u64>,
-        /// Size of the file system that the directory is in.
+        /// Size of the data directory's file system.
         disk_bytes: Option<u64>,
-        /// What of it this process may still use.
+        /// Free space available to this process.
         disk_free_bytes: Option<u64>,
-        /// Parts that the data is divided into, each with a log of its own.
+        /// The shards, each with its own write-ahead log.
         shards: Vec<ShardShape>,
     }
 
     /// One shard.
     ShardShape {
-        /// Its number.
+        /// The shard's number.
         shard: u32,
-        /// Partitions that it owns.
+        /// Number of partitions on the shard.
         partitions: u64,
-        /// The last frame of its log that was decided.
+        /// The last log frame applied to the state.
         applied_lsn: u64,
-        /// The last frame that is known to be synced.
+        /// The last log frame synced to disk.
         durable_lsn: u64,
-        /// Log that is not in segments yet: held in memory, and read again after a crash.
+        /// Log data not yet in segments. It stays in memory and is replayed after a crash.
         tail_bytes: u64,
-        /// The most that may become.
+        /// The limit on `tail_bytes`.
         tail_bytes_max: u64,
-        /// Live segments.
+        /// Number of live segments.
         segment_count: u64,
-        /// What they take.
+        /// Total size of the live segments.
         segment_bytes: u64,
-        /// Of that, records that can still be read, and what was trimmed of their runs.
+        /// Segment bytes still in use: readable records, plus the trimmed parts of their runs.
         segment_live_bytes: u64,
-        /// A spill (tail to segment, then a checkpoint) is under way.
+        /// Whether a spill (tail to segment, then a checkpoint) is running.
         spill_running: bool,
         /// Spills since the process started.
         spills: u64,
-        /// Spills that failed and were tried again.
+        /// Spills that failed and were retried.
         spill_failures: u64,
         /// Checkpoints since the process started.
         checkpoints: u64,
     }
 
-    /// Memory, by what it is held for, in bytes. What is not listed (tasks, catalogs, indexes) is in `resident_bytes` only.
+    /// Memory use by purpose, in bytes. Tasks, catalogs and indexes appear only in `resident_bytes`.
     MemoryShape {
-        /// Of the whole process, as the system counts it.
+        /// The resident set size of the process.
         resident_bytes: Option<u64>,
-        /// Log that is not in segments yet, over all shards.
+        /// Log data not yet in segments, over all shards.
         tail_bytes: u64,
-        /// Batches on their way to a shard.
+        /// Batches queued for a shard.
         mailbox_bytes: u64,
-        /// Requests that are arriving.
+        /// Buffers of incoming requests.
         input_bytes: u64,
-        /// Answers that are leaving.
+        /// Unsent responses.
         output_bytes: u64,
-        /// Records on their way to consumers: being read, or in answers.
+        /// Records being read for consumers or waiting in responses.
         fetch_bytes: u64,
     }
 
@@ -124,15 +124,15 @@ objects! {
         skipped: Vec<String>,
     }
 
-    /// What went wrong (RFC 9457, `application/problem+json`).
+    /// An error response (RFC 9457, `application/problem+json`).
     Problem {
-        /// Always `about:blank`: the status says what kind of problem it is.
+        /// Always `about:blank`; the status identifies the kind of error.
         r#type: String,
-        /// The status in words.
+        /// The reason phrase of the status.
         title: String,
         /// The HTTP status.
         status: u16,
-        /// What is wrong with this request.
+        /// An explanation specific to this request.
         detail: String,
     }
 }

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The node's counters, and what else is looked at for `/metrics`.
+//! The node's metrics.
 //!
-//! Owns: what is counted (`text.rs`: under which name, in which unit). Must not know: who counts it.
-//! Hot paths add to an atomic each, relaxed; shards keep their own figures and are asked at a scrape, and so is whatever is a level
-//! ([`Levels`]). The page of each figure's meaning is `docs/user/metrics.md`; a test holds it to the text.
+//! Owns: the counters, gauges and histograms; `text.rs` gives them names and units.
+//! Must not know: the code that updates them.
+//!
+//! Hot paths do one relaxed atomic add per metric. Shard statistics and other sampled values ([`Levels`]) are collected
+//! at scrape time. A test keeps `docs/user/metrics.md` in step with the output.
 
 mod protocol;
 mod rabbitmq;
@@ -31,33 +33,33 @@ impl Counter {
         self.0.fetch_add(n, Ordering::Relaxed);
     }
 
-    /// The value now.
+    /// The current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// A level that goes up and down.
+/// A value that can rise and fall.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicU64);
 
 impl Gauge {
-    /// Replaces the level.
+    /// Sets the value.
     pub fn set(&self, n: u64) {
         self.0.store(n, Ordering::Relaxed);
     }
 
-    /// Raises the level and returns the new one.
+    /// Adds `n` and returns the new value.
     pub fn add(&self, n: u64) -> u64 {
         self.0.fetch_add(n, Ordering::Relaxed) + n
     }
 
-    /// Lowers the level.
+    /// Subtracts `n`.
     pub fn sub(&self, n: u64) {
         self.0.fetch_sub(n, Ordering::Relaxed);
     }
 
-    /// Somebody's part of the level was `from` and is `to`.
+    /// Updates one contributor's share from `from` to `to`.
     pub fn change(&self, from: u64, to: u64) {
         if to > from {
             self.add(to - from);
@@ -66,7 +68,7 @@ impl Gauge {
         }
     }
 
-    /// The level now.
+    /// The current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -75,13 +77,13 @@ impl Gauge {
 /// Why a client's connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The client closed it, or the node stopped.
+    /// The client disconnected, or the node stopped.
     Done = 0,
     /// The socket failed.
     Lost = 1,
-    /// Closed by the node: what came was not the protocol, came too slowly or not at all, or answers were not taken.
+    /// The node closed the connection: the client sent malformed input, was too slow or idle, or stopped reading.
     Fault = 2,
-    /// Closed by the node to make room: it had never made a request.
+    /// The node evicted a connection that had never sent a request, to make room.
     Evicted = 3,
 }
 
@@ -92,14 +94,14 @@ const CLOSE_REASONS: [(CloseReason, &str); 4] = [
     (CloseReason::Evicted, "evicted"),
 ];
 
-/// What the background thread makes.
+/// A kind of background write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Making {
     Segment = 0,
     Checkpoint = 1,
-    /// A step of a merge of segments.
+    /// One step of a segment merge.
     Merge = 2,
-    /// Records of volatile queues that memory has no room for.
+    /// Records of transient queues, paged out of memory.
     Scratch = 3,
 }
 
@@ -110,68 +112,68 @@ const MAKINGS: [(Making, &str); 4] = [
     (Making::Scratch, "scratch"),
 ];
 
-/// Figures of one kind of background work.
+/// Metrics for one kind of background write.
 #[derive(Debug, Default)]
 pub struct Made {
-    /// Sorting, packing, checksums.
+    /// Time spent sorting, compressing and checksumming.
     pub build: Histogram,
-    /// Writing and syncing.
+    /// Time spent writing and syncing.
     pub put: Histogram,
     pub put_bytes: Counter,
     pub put_failures: Counter,
-    /// 1 while such a piece of work is being done.
+    /// 1 while this kind of work is running.
     pub running: Gauge,
 }
 
-/// Everything that is counted.
+/// All of the node's counters, gauges and histograms.
 #[derive(Debug, Default)]
 pub struct Metrics {
     pub connections_accepted: Counter,
-    /// At a bound on connections, or while out of file descriptors.
+    /// Connections rejected at a connection limit or for lack of file descriptors.
     pub connections_refused: Counter,
-    /// Half-open connections asked to close to make room for new ones.
+    /// Connections without a request, evicted to make room for new ones.
     pub connections_evicted: Counter,
     pub connection_panics: Counter,
     pub accept_failures: Counter,
     closed: [Counter; CLOSE_REASONS.len()],
-    /// Bytes of requests that are arriving, held for connections now.
+    /// Bytes buffered for incoming requests.
     pub input: Gauge,
-    /// The same of answers that are leaving.
+    /// Bytes buffered for unsent responses.
     pub output: Gauge,
-    /// Records being read for consumers, or in answers that are not taken yet.
+    /// Bytes of records being read for consumers or waiting in responses.
     pub fetch_memory: Gauge,
-    /// Times a connection had to wait because the request memory was used up.
+    /// Times a connection waited for request memory.
     pub request_memory_waits: Counter,
-    /// The same of the fetch memory.
+    /// Times a connection waited for fetch memory.
     pub fetch_memory_waits: Counter,
-    /// From the start of a write to the log until it is synced.
+    /// Duration of one WAL write and its fsync.
     pub wal_flush: Histogram,
-    /// From a frame's hand-over to the log until it is known to be durable.
+    /// Time from submitting a frame to the WAL until the frame is durable.
     pub wal_append: Histogram,
     pub wal_frames: Counter,
     pub wal_written: Counter,
-    /// From asking shards for records until all asked for are there, from memory or disk.
+    /// Time until the shards have answered a fetch's reads, from memory or disk.
     pub fetch_read: Histogram,
-    /// One read of stored bytes from the medium.
+    /// Duration of one read from storage.
     pub blob_read: Histogram,
     pub blob_read_bytes: Counter,
     pub blob_read_failures: Counter,
     made: [Made; MAKINGS.len()],
-    /// How long a shard was held by one drain.
+    /// Time for which one mailbox drain held a shard.
     pub shard_drain: Histogram,
     pub shard_handovers: Counter,
     scrapes: Counter,
     protocols: Mutex<BTreeMap<&'static str, Arc<ProtocolMetrics>>>,
 }
 
-/// What is looked at when the page is asked for, because it is a level or belongs to others.
+/// Values sampled at scrape time.
 #[derive(Clone, Debug, Default)]
 pub struct Levels {
     pub version: &'static str,
     pub cluster_id: String,
-    /// Seconds since 1970.
+    /// Unix time in seconds.
     pub started_at_s: u64,
-    /// In the order of their numbers.
+    /// Indexed by shard number.
     pub shards: Vec<ShardFigures>,
     pub mailbox_bytes: u64,
     pub resident_bytes: Option<u64>,
@@ -180,7 +182,7 @@ pub struct Levels {
     pub groups: Option<GroupLevels>,
 }
 
-/// What memory may at most be held for something, in bytes.
+/// The configured memory limits, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
     pub tail_bytes_max: u64,
@@ -200,12 +202,12 @@ pub struct DiskLevels {
 /// Consumer groups, as of `age_s` seconds ago.
 #[derive(Clone, Debug, Default)]
 pub struct GroupLevels {
-    /// State in the words of the protocol, and how many groups are in it.
+    /// The number of groups in each state, under Kafka's state names.
     pub by_state: Vec<(String, u64)>,
     pub lags: Vec<GroupLag>,
-    /// Pairs of group and topic that are not in `lags`, because there are too many or their names are too long.
+    /// Group and topic pairs omitted from `lags` because of the series limit or a long name.
     pub left_out: u64,
-    /// The largest lag of any group on any topic, left out or not.
+    /// The largest lag of any group on any topic, including omitted pairs.
     pub lag_max_records: u64,
     pub age_s: u64,
 }
@@ -233,25 +235,25 @@ impl Metrics {
         self.protocols().values().map(|protocol| protocol.connections()).sum()
     }
 
-    /// All bytes that came from clients and went to them.
+    /// Total bytes received and sent.
     pub fn moved_bytes(&self) -> u64 {
         self.protocols().values().map(|protocol| protocol.received.get() + protocol.sent.get()).sum()
     }
 
-    /// A client's connection has ended.
+    /// Counts the reason why a connection closed.
     pub fn closed(&self, reason: CloseReason) {
         self.closed[reason as usize].add(1);
     }
 
-    /// Background work of one kind.
+    /// The metrics for one kind of background write.
     pub fn made(&self, what: Making) -> &Made {
         &self.made[what as usize]
     }
 
-    /// The text for a scrape.
+    /// Renders the `/metrics` page.
     ///
     /// # Errors
-    /// The library's, which a `String` never gives.
+    /// None in practice: writing to a `String` cannot fail.
     pub fn text(self: &Arc<Metrics>, levels: Levels) -> Result<String, fmt::Error> {
         self.scrapes.add(1);
         text::write(self.clone(), levels)
@@ -276,7 +278,7 @@ mod tests {
                 for _ in 0..threads {
                     scope.spawn(|| {
                         for number in 0..EACH {
-                            // All that is counted for one request with one batch, though the log's part is shared by many.
+                            // Every update for a one-batch request. Real requests share the WAL updates.
                             kafka.received.add(1_000);
                             metrics.shard_drain.add_us(number % 64);
                             metrics.wal_frames.add(1);

@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The same figures again, by the names that RabbitMQ's Prometheus plugin gives them: dashboards and alerts made for it go on working.
+//! Exports metrics under the names of RabbitMQ's Prometheus plugin, so existing dashboards and alerts keep working.
 //!
-//! Owns: which of ours is which of theirs. Must not know: how figures come about.
-//! Only what has the same meaning is here; `text.rs` has everything.
+//! Owns: the mapping to RabbitMQ's names. Only metrics with the same meaning are mapped; `text.rs` has the full set.
+//! Must not know: how values are collected.
 //!
-//! Source: the names on the page of RabbitMQ 4's plugin, and those that its Grafana dashboards ask for.
+//! Source: the output of RabbitMQ 4's plugin, and the queries of its Grafana dashboards.
 
 use super::{Levels, Metrics};
 use kernel::shard::ShardFigures;
 use std::fmt::{self, Write};
 
-/// Shown as RabbitMQ's version: the one that the AMQP head speaks as.
+/// The RabbitMQ version that the AMQP head reports.
 const VERSION: &str = "4.0.5";
 
 type Figure = fn(&ShardFigures) -> u64;
 
-/// Writes them behind what is there.
+/// Appends the RabbitMQ metrics to `out`.
 pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Result {
     let sum = |figure: Figure| levels.shards.iter().map(figure).sum::<u64>();
     let amqp = metrics.protocol("amqp");

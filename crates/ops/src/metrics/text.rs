@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The text of `/metrics`: every figure's name, unit and meaning.
+//! Renders `/metrics`: every metric's name, unit and help text.
 //!
-//! Names are Prometheus's convention: `polylog_<thing>_<unit>`, counters end in `_total`, times are seconds, sizes are bytes. What one
-//! protocol alone has is named after it. Labels hold words of ours and numbers, with one exception: the lag of a group is labelled
-//! with the names of group and topic, which is why those series are bounded.
-//! Every family is written at every scrape, with or without samples, so that the names do not depend on what has happened.
+//! Names follow Prometheus conventions: `polylog_<thing>_<unit>`, `_total` for counters, seconds and bytes.
+//! Protocol-specific metrics carry the protocol's name. Only group lag has client-chosen label values (group and
+//! topic), so its series count is capped.
+//!
+//! Every scrape lists every family, even without samples, so the set of names never depends on traffic.
 
 use super::rabbitmq;
 use super::{CLOSE_REASONS, Counter, GroupLevels, Histogram, Levels, MAKINGS, Made, Metrics};
@@ -17,7 +18,7 @@ use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
 use std::sync::Arc;
 
-/// The text of everything.
+/// Renders the whole page.
 pub fn write(metrics: Arc<Metrics>, levels: Levels) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("polylog");
     registry.register_collector(Box::new(Scrape { metrics: metrics.clone(), levels: levels.clone() }));
@@ -27,7 +28,7 @@ pub fn write(metrics: Arc<Metrics>, levels: Levels) -> Result<String, fmt::Error
     Ok(text)
 }
 
-/// One scrape.
+/// The data for one scrape.
 #[derive(Debug)]
 struct Scrape {
     metrics: Arc<Metrics>,
@@ -37,12 +38,12 @@ struct Scrape {
 type Label = (&'static str, String);
 type Samples<T> = Vec<(Vec<Label>, T)>;
 
-/// Writes families one after the other.
+/// Encodes metric families in sequence.
 struct Page<'a, 'b> {
     encoder: &'a mut DescriptorEncoder<'b>,
 }
 
-/// What a figure counts.
+/// A metric's unit.
 #[derive(Clone, Copy)]
 enum Of {
     Things,
@@ -397,7 +398,7 @@ mod tests {
         metrics.text(levels).unwrap()
     }
 
-    /// What is told of a family.
+    /// A parsed metric family.
     #[derive(Debug, Default)]
     struct Told {
         kind: String,
@@ -406,7 +407,7 @@ mod tests {
         has_samples: bool,
     }
 
-    /// The families of a page, by name, with the endings that their samples have.
+    /// Parses a page into its families, by name.
     fn families(text: &str) -> BTreeMap<String, Told> {
         let mut families: BTreeMap<String, Told> = BTreeMap::new();
         let mut kinds = BTreeMap::new();
@@ -437,7 +438,7 @@ mod tests {
         families
     }
 
-    /// A family's name as its samples have it.
+    /// A family's name with the suffix that its samples carry.
     fn sample_name(name: &str, kind: &str) -> String {
         if kind == "counter" && !name.ends_with("_total") { format!("{name}_total") } else { name.to_owned() }
     }
@@ -469,7 +470,7 @@ mod tests {
         }
     }
 
-    /// `UPDATE_EXPECT=1 cargo test -p ops` writes the table anew, for a reviewer to look at.
+    /// `UPDATE_EXPECT=1 cargo test -p ops` regenerates the table.
     #[test]
     fn every_figure_is_documented() {
         let mut table = String::from("| name | kind | labels | meaning |\n|---|---|---|---|\n");
@@ -494,12 +495,12 @@ mod tests {
         }
     }
 
-    /// What an expression of the dashboard may hold beside figures, labels and numbers.
+    /// The PromQL functions and keywords that the dashboard may use.
     const WORDS: [&str; 9] = ["by", "histogram_quantile", "label_values", "max", "min", "rate", "sum", "time", "topk"];
-    /// Labels that whoever scrapes adds.
+    /// Labels added by the scraper or by histograms.
     const SCRAPED: [&str; 3] = ["instance", "job", "le"];
 
-    /// The names in an expression: everything outside of quotes and brackets that begins with a letter.
+    /// The identifiers in an expression, outside quotes and brackets.
     fn names_in(expression: &str) -> Vec<String> {
         let mut names = Vec::new();
         let mut name = String::new();
@@ -523,7 +524,7 @@ mod tests {
         names
     }
 
-    /// Every text behind one of these keys, anywhere in it.
+    /// Recursively collects the string values of `keys`.
     fn texts<'a>(value: &'a serde_json::Value, keys: &[&str], found: &mut Vec<&'a str>) {
         match value {
             serde_json::Value::Object(fields) => {
@@ -568,7 +569,7 @@ mod tests {
                 used.insert(name);
             }
         }
-        // What is on the page and nobody sees would be for nothing.
+        // Every exported metric must appear on a panel.
         for name in families(&page).into_keys().filter(|name| !name.starts_with("rabbitmq_")) {
             let is_used = used.iter().any(|used| used.starts_with(name.as_str()));
             assert!(

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AMQP's wire from the client's side: what a client sends as bytes, and what it hears as words.
+//! The client side of the AMQP wire: encodes requests and decodes the broker's frames.
 //!
-//! Owns: the handshake (sent in one go, without waiting for any answer), publishes, contents put together. Must not know: what a client wants.
-//! The codec is the head's own, which its tests hold against bytes of other clients.
+//! Owns: the handshake (pipelined, without waiting for replies), publishes, content reassembly.
+//! Must not know: a client's goals.
+//!
+//! The codec is the head's own; the head's tests check it against bytes from other clients.
 
 use bytes::{Bytes, BytesMut};
 use head_amqp::wire::methods::{BasicPublish, ChannelOpen, ConnectionOpen, ConnectionStartOk, ConnectionTuneOk};
@@ -11,19 +13,19 @@ use head_amqp::wire::{ContentHeader, Method, Properties, Table, frame};
 /// The only channel that these clients open.
 const CHANNEL: u16 = 1;
 
-/// What a client hears, but for what the handshake says.
+/// A decoded method or message from the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
     Method(Method),
-    /// A method with its body: a delivery, say.
+    /// A method with its body, such as a delivery.
     Content(Method, Bytes),
 }
 
-/// What arrived and is not whole yet.
+/// Buffers incoming bytes until a method or message is complete.
 #[derive(Debug, Default)]
 pub struct Ear {
     input: BytesMut,
-    /// A method, the length of its body, and what of that is there.
+    /// A partial message: its method, announced body length and body so far.
     content: Option<(Method, Option<u64>, BytesMut)>,
 }
 
@@ -32,10 +34,10 @@ impl Ear {
         self.input.extend_from_slice(bytes);
     }
 
-    /// The next thing said.
+    /// Decodes the next method or message.
     ///
     /// # Errors
-    /// In words: what came is not the protocol.
+    /// The broker violated the protocol.
     pub fn hear(&mut self) -> Result<Option<Heard>, String> {
         while let Some(came) = frame::next(&mut self.input, 0).map_err(|error| format!("no frame: {error:?}"))? {
             if came.kind == frame::METHOD {
@@ -70,7 +72,7 @@ impl Ear {
     }
 }
 
-/// From the first byte to the open channel.
+/// Encodes the whole handshake, up to `channel.open`.
 pub fn hello(out: &mut BytesMut) {
     out.extend_from_slice(&frame::PROTOCOL_HEADER);
     let response = Bytes::from_static(b"\0guest\0guest");
@@ -86,12 +88,12 @@ pub fn hello(out: &mut BytesMut) {
     say(out, ChannelOpen {});
 }
 
-/// A method on the channel.
+/// Encodes a method on the channel.
 pub fn say(out: &mut BytesMut, method: impl Into<Method>) {
     frame::put_method(out, CHANNEL, &method.into());
 }
 
-/// A persistent message.
+/// Encodes a persistent message.
 pub fn publish(out: &mut BytesMut, method: BasicPublish, headers: Option<Table>, body: &[u8]) {
     say(out, method);
     let properties = Properties { delivery_mode: Some(2), headers, ..Properties::default() };

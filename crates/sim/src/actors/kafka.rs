@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A Kafka client's end of a connection: requests to bytes, bytes to answers.
+//! The client side of a Kafka connection: encodes requests and decodes responses.
 //!
-//! Owns: framing, correlation ids, the order of answers, versions (any that both sides know, so that every version gets traffic).
-//! Must not know: what a client wants. Encoding is done by an independent implementation of the protocol, not by the head's own.
+//! Owns: framing, correlation ids, response order, versions (random, so every version gets traffic).
+//! Must not know: a client's goals.
+//!
+//! The codec is an independent implementation, not the head's own.
 
 use crate::rng::Rng;
 use bytes::{Buf, Bytes, BytesMut};
@@ -10,10 +12,10 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
 use std::collections::VecDeque;
 
-/// Declares the answers that are understood.
+/// Declares the supported response types.
 macro_rules! answers {
     ($( $variant:ident($request:ident, $response:ident), )*) => {
-        /// An answer, decoded.
+        /// A decoded response.
         #[derive(Clone, Debug)]
         pub enum Answer {
             $( $variant($response), )*
@@ -55,7 +57,7 @@ answers! {
     Removed(DeleteGroupsRequest, DeleteGroupsResponse),
 }
 
-/// What was asked and is not answered; `T` is the asker's note.
+/// A request in flight. `T` is the caller's context.
 #[derive(Clone, Debug)]
 struct Open<T> {
     correlation: i32,
@@ -65,7 +67,7 @@ struct Open<T> {
     note: T,
 }
 
-/// See the module.
+/// The requests in flight and the input buffer of one connection.
 #[derive(Clone, Debug)]
 pub struct Line<T> {
     open: VecDeque<Open<T>>,
@@ -79,17 +81,17 @@ impl<T> Default for Line<T> {
     }
 }
 
-/// Any version of a request from `lowest` on.
+/// Picks a random request version, at least `lowest`.
 pub fn version_of<R: Message>(rng: &mut Rng, lowest: i16) -> i16 {
     let (min, max) = (R::VERSIONS.min.max(lowest), R::VERSIONS.max);
     min + rng.below((max - min + 1) as u64) as i16
 }
 
 impl<T> Line<T> {
-    /// The bytes of a request, whose answer will come with `note`.
+    /// Encodes a request. Its response comes back with `note`.
     ///
     /// # Panics
-    /// When the request cannot be expressed in that version.
+    /// The version cannot express the request.
     pub fn ask<R: Request>(&mut self, now_us: u64, version: i16, request: &R, note: T) -> Bytes {
         let correlation = self.next_correlation;
         self.next_correlation = self.next_correlation.wrapping_add(1);
@@ -108,12 +110,12 @@ impl<T> Line<T> {
         out.freeze()
     }
 
-    /// A request that gets no answer (Produce with acks 0).
+    /// Stops tracking the last request, which gets no response (Produce with `acks=0`).
     pub fn forget_last(&mut self) -> Option<T> {
         self.open.pop_back().map(|open| open.note)
     }
 
-    /// How many answers are due.
+    /// Number of requests in flight.
     pub fn open(&self) -> usize {
         self.open.len()
     }
@@ -128,15 +130,15 @@ impl<T> Line<T> {
         self.open.front().map(|open| open.asked_us)
     }
 
-    /// Takes in what arrived.
+    /// Buffers received bytes.
     pub fn take(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Gives the next whole answer out.
+    /// Decodes the next complete response.
     ///
     /// # Errors
-    /// In words: what came is not the answer that was due.
+    /// The response is malformed or out of order.
     pub fn next_answer(&mut self) -> Result<Option<(T, Answer)>, String> {
         let Some(length) = self.input.first_chunk::<4>().map(|bytes| u32::from_be_bytes(*bytes) as usize) else {
             return Ok(None);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Who uses the product in a simulation.
+//! Building blocks for simulated clients.
 
 pub mod amqp;
 pub mod kafka;

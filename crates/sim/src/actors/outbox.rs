@@ -1,64 +1,66 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What one producer has to say to one partition: batches in order, some of them under way.
+//! One producer's ordered queue of batches for one partition.
 //!
-//! Owns: which batch may be sent next, and what a refusal or a lost connection means for those behind it. A numbered producer
-//! repeats until it is answered, in order, at most five batches ahead; a plain one sends once and never knows.
-//! Must not know: how batches travel.
+//! Owns: the choice of the next batch, and the handling of rejections and disconnects.
+//! Must not know: the transport.
+//!
+//! An idempotent producer retries in order until it gets a response, with at most five batches in flight. A plain
+//! producer sends once and may never learn the outcome.
 
 use crate::history::Op;
 use model::batch::Batch;
 use std::collections::VecDeque;
 
-/// A numbered producer has at most this many unanswered batches in a partition: as many as a broker remembers.
+/// In-flight limit of an idempotent producer per partition, equal to the broker's deduplication window.
 pub const UNDER_WAY_MAX: usize = 5;
 
-/// One batch.
+/// A batch that is queued or in flight.
 #[derive(Clone, Debug)]
 pub struct PendingDelivery {
     pub op: Op,
     pub first: u64,
     pub count: u32,
     pub batch: Batch,
-    /// How often it was sent.
+    /// Number of send attempts.
     pub tries: u32,
     pub under_way: bool,
-    /// Where it stands, once acknowledged.
+    /// The base offset, once acknowledged.
     pub base: Option<u64>,
 }
 
-/// See the module.
+/// The unacknowledged batches of one producer and partition.
 #[derive(Clone, Debug, Default)]
 pub struct Outbox {
     pub numbered: bool,
     pub next_sequence: i32,
     parcels: VecDeque<PendingDelivery>,
-    /// Set by a refusal: nothing is sent before this, and not before everything under way is answered.
+    /// Backoff after a rejection. Sending resumes at this time, once no batch is in flight.
     blocked_until_us: Option<u64>,
     last_acked: Option<PendingDelivery>,
 }
 
 impl Outbox {
-    /// One more to be sent.
+    /// Queues a batch.
     pub fn push(&mut self, parcel: PendingDelivery) {
         self.parcels.push_back(parcel);
     }
 
-    /// Nothing is left to be sent or answered.
+    /// Whether no batch is queued or in flight.
     pub fn is_empty(&self) -> bool {
         self.parcels.is_empty()
     }
 
-    /// How many are left.
+    /// Number of batches queued or in flight.
     pub fn len(&self) -> usize {
         self.parcels.len()
     }
 
-    /// When it makes sense to ask `next_parcel` again, if that is known.
+    /// The end of the backoff, if only the backoff blocks sending.
     pub fn due_us(&self) -> Option<u64> {
         self.blocked_until_us.filter(|_| !self.parcels.iter().any(|parcel| parcel.under_way))
     }
 
-    /// The batch to send now; it is under way from here on.
+    /// Returns the next batch to send and marks it as in flight.
     pub fn next_parcel(&mut self, now_us: u64) -> Option<&PendingDelivery> {
         if let Some(until_us) = self.blocked_until_us {
             if now_us < until_us || self.parcels.iter().any(|parcel| parcel.under_way) {
@@ -66,7 +68,7 @@ impl Outbox {
             }
             self.blocked_until_us = None;
         }
-        // Refused ones that wait count too: a client sends nothing that would push an unanswered batch out of the broker's memory.
+        // Batches awaiting a retry count too, so no unanswered batch leaves the broker's deduplication window.
         let unanswered_max = if self.numbered { UNDER_WAY_MAX } else { usize::MAX };
         let parcel = self.parcels.iter_mut().take(unanswered_max).find(|parcel| !parcel.under_way)?;
         parcel.under_way = true;
@@ -74,7 +76,7 @@ impl Outbox {
         Some(parcel)
     }
 
-    /// The batch of that operation was acknowledged.
+    /// Removes an acknowledged batch and records its offset.
     pub fn acked(&mut self, op: Op, base: u64) -> Option<PendingDelivery> {
         let mut parcel = self.remove(op)?;
         parcel.base = Some(base);
@@ -82,7 +84,7 @@ impl Outbox {
         Some(parcel)
     }
 
-    /// Takes a batch out for good.
+    /// Removes a batch without a retry.
     pub fn remove(&mut self, op: Op) -> Option<PendingDelivery> {
         let at = self.parcels.iter().position(|parcel| parcel.op == op)?;
         self.parcels.remove(at)
@@ -93,12 +95,12 @@ impl Outbox {
         self.parcels.front().is_some_and(|parcel| parcel.op == op)
     }
 
-    /// The batch of that operation.
+    /// Finds the batch of an operation.
     pub fn parcel(&self, op: Op) -> Option<&PendingDelivery> {
         self.parcels.iter().find(|parcel| parcel.op == op)
     }
 
-    /// The batch must be sent again, not before that time.
+    /// Schedules a retry at `at_us` or later.
     pub fn again(&mut self, op: Op, at_us: u64) {
         if let Some(parcel) = self.parcels.iter_mut().find(|parcel| parcel.op == op) {
             parcel.under_way = false;
@@ -106,8 +108,8 @@ impl Outbox {
         self.blocked_until_us = Some(self.blocked_until_us.unwrap_or(0).max(at_us));
     }
 
-    /// The connection is gone. A numbered producer will repeat everything; a plain one learns nothing more of what was under way:
-    /// those operations are returned.
+    /// Handles a disconnect. An idempotent producer will resend everything. For a plain producer, returns the
+    /// operations whose outcome is now unknown.
     pub fn disconnected(&mut self) -> Vec<Op> {
         self.blocked_until_us = None;
         if self.numbered {
@@ -121,12 +123,12 @@ impl Outbox {
         lost
     }
 
-    /// The last batch that was acknowledged, while nothing newer has been sent: a broker must know it again.
+    /// The last acknowledged batch, if nothing newer was sent. The broker must recognize it as a duplicate.
     pub fn repeatable(&self) -> Option<&PendingDelivery> {
         self.last_acked.as_ref().filter(|_| self.numbered && self.parcels.iter().all(|parcel| parcel.tries == 0))
     }
 
-    /// All that are left, in order.
+    /// Removes all batches, in order.
     pub fn drain(&mut self) -> Vec<PendingDelivery> {
         self.blocked_until_us = None;
         self.parcels.drain(..).collect()

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog-sim`: runs seeds of a scenario over a few threads, and says how to run a failing one again.
+//! `polylog-sim` runs a scenario's seeds on several threads and prints how to reproduce a failure.
 //!
 //! ```text
 //! polylog-sim [SCENARIO] [--seed N | --seeds N] [--shards 1|2] [--from N] [--jobs N] [--keep LIST] [--trace] [--all]
 //!             [--clients-alone] [--require-sometimes] [--planted [NAME]] [--once]
 //! ```
-//! Exit codes: 0 clean, 1 a seed failed (or a planted bug was not caught), 2 wrong usage.
+//! Exit codes: 0 clean, 1 a seed failed or a planted bug was missed, 2 invalid arguments.
 //!
-//! Owns: the command line, threads, progress, reports. Must not know: what a scenario does.
+//! Owns: the command line, threads, progress, reports.
+//! Must not know: the content of scenarios.
 
 use sim::scenarios::{self, Outcome, Run, Setup};
 use sim::shrink;
@@ -21,7 +22,7 @@ use std::time::{Duration, Instant};
 
 #[derive(Clone, Debug)]
 struct Arguments {
-    /// `None`: `kernel`, or with a planted bug the one that suits it.
+    /// Defaults to `kernel`, or to the scenario that suits a planted bug.
     scenario: Option<String>,
     seed: Option<u64>,
     seeds: u64,
@@ -31,13 +32,13 @@ struct Arguments {
     keep: Option<Vec<usize>>,
     trace: bool,
     planted: Option<Option<String>>,
-    /// Goes on after failures and lists their kinds.
+    /// Continue after failures and group them by kind.
     all: bool,
-    /// Judges by nothing that only the simulator can see.
+    /// Use only the checks that real clients could make.
     clients_alone: bool,
-    /// Planted bugs are judged by everything only, not by clients alone as well: that takes three times as long.
+    /// Skip the clients-only pass for planted bugs, which triples the run time.
     once: bool,
-    /// A rare path that no seed reached is a failure.
+    /// Fail if no seed reaches one of the expected rare paths.
     require_sometimes: bool,
 }
 
@@ -176,7 +177,7 @@ fn list(numbers: &[usize]) -> String {
     out
 }
 
-/// All of a seed.
+/// The setup for a seed's full plan.
 fn setup(arguments: &Arguments, seed: u64) -> Setup {
     Setup { clients_alone: arguments.clients_alone, ..Setup::of(seed, arguments.shards) }
 }
@@ -355,7 +356,7 @@ fn planted(arguments: &Arguments, name: Option<&str>) -> ExitCode {
         }
     };
     let mut missed = 0;
-    // As it stands in docs/reliability.md.
+    // The table format of docs/reliability.md.
     println!(
         "| anomaly | planted | scenario | seed | caught by | seed, by clients alone | caught by |\n|---|---|---|---|---|---|---|"
     );
@@ -397,7 +398,7 @@ fn planted(arguments: &Arguments, name: Option<&str>) -> ExitCode {
 fn cells(caught: Option<(u64, String)>) -> String {
     let Some((seed, text)) = caught else { return format!("- | not in {PLANTED_SEEDS_MAX} seeds") };
     let text = text.lines().collect::<Vec<_>>().join(" ");
-    // Where cargo keeps the crates of others differs from machine to machine.
+    // Strip the path of cargo's registry, which differs between machines.
     let from = text.find("panicked at ").map_or(0, |at| at + "panicked at ".len());
     let to = text.find("/src/index.crates.io-").map_or(from, |at| at + "/src/".len());
     let text: String = text[..from].chars().chain(text[to..].chars()).take(100).collect();
@@ -410,6 +411,6 @@ fn row(bug: model::planted::Bug) -> String {
     format!("| {} | {} | ", bug.anomaly().unwrap_or("ours"), bug.name())
 }
 
-/// A bug that needs more seeds than this is not caught.
+/// A bug that survives this many seeds counts as missed.
 #[cfg(feature = "planted")]
 const PLANTED_SEEDS_MAX: u64 = 1000;

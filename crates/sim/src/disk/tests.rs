@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The faulty disk keeps the promises it must keep, and breaks the others.
+//! The simulated disk keeps the required guarantees and breaks all others.
 
 use super::*;
 use model::ShardId;

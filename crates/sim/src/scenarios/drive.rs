@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What drives a run: time, lives and trouble, in one loop for all scenarios.
+//! The event loop shared by all scenarios: time, crashes and faults.
 //!
-//! Owns: the order in which process, clients and clock get their turn; starting, dying, starting again; waiting for what must come.
-//! Must not know: who the clients are, what they want, what is right.
+//! Owns: the scheduling of process, clients and clock; restarts; liveness waits.
+//! Must not know: the clients, their goals, the guarantees.
 //!
-//! A turn does everything that is due at this moment, until nothing is: the process, then what left it, then the clients. Then the
-//! clock moves to the next moment at which something is due. A process that dies, or whose log fails, is started again in the same
-//! turn. Clients that live within the process (`APART` is false) stand still while it is paused; others go on.
+//! A turn runs the process, its outputs and the clients until nothing is due. The clock then jumps to the next event. A
+//! crashed or failed process restarts within the same turn. In-process clients (`APART` is false) pause with the
+//! process; remote clients keep running.
 //!
-//! Whoever's clients reach the process over connections is [`Wired`]; how those are served and heard is the same for all of them.
+//! Scenarios with Kafka connections implement [`Wired`], which shares the connection handling.
 
 use super::trouble::Trouble;
 use super::{Failure, Outcome, Setup};
@@ -24,20 +24,20 @@ use crate::world::{Death, Refused, World};
 use head_kafka::Kafka;
 use std::fmt::Debug;
 
-/// What is wrong, in words, ends the run.
+/// An error describes a violation and ends the run.
 pub type Checked = Result<(), String>;
 
-/// One operation of a plan, and how long after the one before it.
+/// One operation and its delay after the previous operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Planned<S> {
     pub gap_us: u64,
     pub step: S,
 }
 
-/// What must come does so within five minutes after the last fault.
+/// Liveness deadline: five minutes after the last fault.
 pub const SETTLE_US_MAX: u64 = 300_000_000;
 
-/// Judges what clients saw. With `as_log` there must also be one order of everything done to a partition, as on a plain log.
+/// Checks a history. With `as_log`, each partition must also be linearizable.
 pub fn judge(history: &History, as_log: bool, sightings: &mut Sightings) -> Checked {
     let report = checker::check(history);
     if let Some(violation) = report.violations.first() {
@@ -54,7 +54,7 @@ pub fn judge(history: &History, as_log: bool, sightings: &mut Sightings) -> Chec
     Ok(())
 }
 
-/// Carries out what is kept of a plan in the way of a scenario, and writes down what came of it.
+/// Runs the kept operations of a plan through `how` and collects the outcome.
 pub fn play<R: Drive>(
     setup: &Setup,
     options: &dyn Debug,
@@ -73,43 +73,43 @@ pub fn play<R: Drive>(
     Outcome::of(failure, run.world(), &history, options, operations)
 }
 
-/// A scenario at work.
+/// A running scenario.
 pub trait Drive {
-    /// Its operations.
+    /// The scenario's operation type.
     type Step: Copy + Debug;
 
-    /// Its clients reach the process over connections.
+    /// Whether clients reach the process over connections.
     const APART: bool;
 
     fn world(&mut self) -> &mut World;
 
-    /// What its clients saw, when all is over.
+    /// Takes the clients' history at the end of the run.
     fn take_history(&mut self) -> History;
 
-    /// Carries out one operation.
+    /// Executes one operation.
     fn step(&mut self, step: Self::Step) -> Checked;
 
-    /// Takes what left the process.
+    /// Handles the outputs of the process.
     fn take(&mut self, outputs: Vec<Output>) -> Checked;
 
-    /// Lets clients do what they can; true if anything was done.
+    /// Runs the clients. Returns whether any client made progress.
     fn act(&mut self) -> Result<bool, String>;
 
-    /// When clients do something next, later than now.
+    /// Time of the next client event after `now_us`.
     fn due_after(&self, now_us: u64) -> Option<u64>;
 
-    /// The log has failed, the process ends: what was answered before may still leave.
+    /// Flushes finished responses before the process exits on a WAL failure.
     fn last_words(&mut self) {}
 
-    /// The process has died: what that means to the clients.
+    /// Tells the clients that the process died.
     fn died(&mut self, death: Death);
 
-    /// The process has been started again.
+    /// Called after each restart.
     fn begun_again(&mut self) {}
 
-    // What follows is the same for all.
+    // Provided methods.
 
-    /// Carries out what is kept of a plan.
+    /// Executes the kept operations of a plan.
     fn carry_out(&mut self, plan: &[(usize, Planned<Self::Step>)]) -> Checked {
         for (index, planned) in plan {
             self.run_for(planned.gap_us)?;
@@ -119,7 +119,7 @@ pub trait Drive {
         Ok(())
     }
 
-    /// Does to the process what it is to suffer.
+    /// Injects a fault.
     fn suffer(&mut self, trouble: Trouble) -> Checked {
         let now_us = self.world().clock.us();
         match trouble {
@@ -165,14 +165,14 @@ pub trait Drive {
         }
     }
 
-    /// The process dies, and is started again.
+    /// Crashes and restarts the process.
     fn die(&mut self, death: Death) -> Checked {
         self.world().die(death);
         self.begin_again(death)?;
         self.turn()
     }
 
-    /// Starts the process after it has died.
+    /// Restarts the process after a crash.
     fn begin_again(&mut self, death: Death) -> Checked {
         self.died(death);
         self.start()?;
@@ -180,7 +180,7 @@ pub trait Drive {
         Ok(())
     }
 
-    /// Everything that is due now, until nothing is.
+    /// Runs everything that is due at the current time.
     fn turn(&mut self) -> Checked {
         loop {
             let mut busy = false;
@@ -207,7 +207,7 @@ pub trait Drive {
         }
     }
 
-    /// Lets everything happen up to that moment.
+    /// Simulates until `until_us`.
     fn run_until(&mut self, until_us: u64) -> Checked {
         loop {
             self.turn()?;
@@ -222,13 +222,13 @@ pub trait Drive {
         }
     }
 
-    /// Lets everything happen for so long.
+    /// Simulates for `us` microseconds.
     fn run_for(&mut self, us: u64) -> Checked {
         let until_us = self.world().clock.us() + us;
         self.run_until(until_us)
     }
 
-    /// Goes on, looking every `pace_us`, until nothing is missing any more; what still is after `within_us` is stuck.
+    /// Polls `missing` every `pace_us` until it returns `None`. Fails as stuck after `within_us`.
     fn wait(&mut self, pace_us: u64, within_us: u64, mut missing: impl FnMut(&mut Self) -> Option<String>) -> Checked {
         let end_us = self.world().clock.us() + within_us;
         loop {
@@ -240,7 +240,7 @@ pub trait Drive {
         }
     }
 
-    /// Goes on, moment by moment, until there is something to be taken.
+    /// Advances event by event until `taken` returns a value.
     fn await_answer<T>(&mut self, what: &str, mut taken: impl FnMut(&mut Self) -> Option<T>) -> Result<T, String> {
         let end_us = self.world().clock.us() + SETTLE_US_MAX;
         loop {
@@ -258,10 +258,10 @@ pub trait Drive {
     }
 }
 
-/// A scenario whose clients speak over connections.
+/// A scenario whose clients use connections.
 pub trait Wired {
     type Step: Copy + Debug;
-    /// What a client notes with a request.
+    /// The context that a client attaches to a request.
     type Note;
 
     fn world(&mut self) -> &mut World;
@@ -276,25 +276,25 @@ pub trait Wired {
     /// A client's end of its connection, if it has one.
     fn end_of(&mut self, client: usize) -> (Option<u64>, &mut Line<Self::Note>);
 
-    /// Lets a client do what it can; true if it did anything.
+    /// Runs one client. Returns whether the client made progress.
     fn act_as(&mut self, client: usize) -> Result<bool, String>;
 
-    /// A client was answered.
+    /// Handles a response to a client.
     fn answered(&mut self, client: usize, note: Self::Note, answer: Answer) -> Checked;
 
-    /// A client's connection is gone.
+    /// Handles the loss of a client's connection.
     fn lost(&mut self, client: usize);
 
-    /// When connections or clients do something next, later than now.
+    /// Time of the next connection or client event after `now_us`.
     fn due_after(&self, now_us: u64) -> Option<u64>;
 
-    /// See [`Drive::died`]; connections have been told.
+    /// Like [`Drive::died`], called after the connections have been closed.
     fn died(&mut self, death: Death);
 
     /// See [`Drive::begun_again`].
     fn begun_again(&mut self) {}
 
-    /// A client's connection breaks: at both ends, or only at the client's (the server does not learn of it).
+    /// Breaks a client's connection. With `half_open`, the server does not notice.
     fn cut(&mut self, client: usize, half_open: bool) {
         let late = self.bears_lateness(client);
         if let Some(id) = self.end_of(client).0 {
@@ -304,12 +304,12 @@ pub trait Wired {
         self.lost(client);
     }
 
-    /// What this client sends on one connection may arrive behind what it sends on the next.
+    /// Whether this client tolerates bytes from an old connection arriving after bytes from its next connection.
     fn bears_lateness(&self, _client: usize) -> bool {
         true
     }
 
-    /// Takes what arrived at a client.
+    /// Processes the bytes that arrived at a client.
     fn hear(&mut self, client: usize) -> Result<bool, String> {
         let Some(id) = self.end_of(client).0 else { return Ok(false) };
         let mut busy = false;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The simulator itself: a seed run twice must do the same things at the same times. One that does not cannot be replayed.
+//! Tests the simulator's determinism. Two runs of a seed must produce identical traces, or failures could not be
+//! replayed.
 
 use super::{Failure, Outcome, Run, Setup};
 
-/// Runs a seed of every scenario twice and compares the traces. The outcome of the first that differs, or of the last.
+/// Runs a seed of every scenario twice. Returns the first mismatch, or else the last outcome.
 pub fn run(setup: &Setup) -> Outcome {
     let others: [Run; 6] = [
         super::amqp::run,

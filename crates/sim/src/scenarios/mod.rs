@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is tried. A scenario makes a plan of operations from a seed and carries it out; any part of the plan may be left out.
+//! The workloads. A scenario generates a plan of operations from a seed and must tolerate the removal of any operation.
 
 pub mod amqp;
 pub mod compaction;
@@ -19,26 +19,26 @@ use crate::world::World;
 use model::planted::Bug;
 use std::fmt;
 
-/// What to run.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub seed: u64,
     pub shard_count: u32,
-    /// Only the operations with these numbers; `None` = all.
+    /// Run only these operations. `None` runs all.
     pub keep: Option<Vec<usize>>,
-    /// Keep a line of text for everything that happens.
+    /// Record a text trace.
     pub trace: bool,
-    /// Judge by what clients see, and by nothing that only the simulator can see.
+    /// Use only the checks that real clients could make.
     pub clients_alone: bool,
 }
 
 impl Setup {
-    /// All of a seed, judged by everything.
+    /// A seed's full plan with all checks.
     pub fn of(seed: u64, shard_count: u32) -> Setup {
         Setup { seed, shard_count, keep: None, trace: false, clients_alone: false }
     }
 
-    /// Is this operation of the plan to be carried out?
+    /// Whether this operation of the plan runs.
     pub fn keeps(&self, index: usize) -> bool {
         self.keep.as_ref().is_none_or(|keep| keep.contains(&index))
     }
@@ -47,13 +47,13 @@ impl Setup {
 /// Why a run failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Which promise, for comparing failures with each other.
+    /// A fingerprint for grouping similar failures.
     pub kind: String,
     pub text: String,
 }
 
 impl Failure {
-    /// A failure of the kind that its text begins with, numbers left out.
+    /// Derives the kind from the start of `text`, without digits.
     pub fn new(text: impl Into<String>) -> Failure {
         let text = text.into();
         let kind = text.chars().filter(|letter| !letter.is_ascii_digit()).take(60).collect();
@@ -67,27 +67,27 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What a run gave.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     pub failure: Option<Failure>,
-    /// Of everything that happened, in order.
+    /// Hash of all events, in order.
     pub trace_hash: u64,
     pub sightings: Sightings,
     /// The options that the seed chose.
     pub options: String,
-    /// The operations of the plan that were carried out, with their numbers.
+    /// The executed operations with their plan indexes.
     pub operations: Vec<(usize, String)>,
-    /// With [`Setup::trace`].
+    /// Filled only with [`Setup::trace`].
     pub trace: Vec<String>,
-    /// The history as text, when it failed.
+    /// The history as text, for failed runs only.
     pub history: String,
     /// Virtual time of the run.
     pub virtual_us: u64,
 }
 
 impl Outcome {
-    /// Of a run that has ended. What is written out for a person is so only where the run failed.
+    /// Collects the result of a finished run. Formats the readable details only after a failure.
     fn of(
         failure: Option<Failure>,
         world: &mut World,
@@ -109,7 +109,7 @@ impl Outcome {
     }
 }
 
-/// A scenario by name.
+/// A scenario's entry point.
 pub type Run = fn(&Setup) -> Outcome;
 
 /// All scenarios.
@@ -125,12 +125,12 @@ pub const ALL: &[(&str, Run)] = &[
     ("meta", meta::run),
 ];
 
-/// The scenario of that name.
+/// Looks up a scenario by name.
 pub fn named(name: &str) -> Option<Run> {
     ALL.iter().find(|(other, _)| *other == name).map(|(_, run)| *run)
 }
 
-/// The scenario that has the best chance against a planted bug.
+/// The scenario most likely to catch a planted bug.
 pub fn suited(bug: Bug) -> &'static str {
     match bug {
         Bug::RottenBlockServed => "rot",
@@ -158,7 +158,7 @@ pub fn suited(bug: Bug) -> &'static str {
     }
 }
 
-/// Does it cost time or memory, and nothing that clients can tell until it is too late? Then a bound of the simulator's must catch it.
+/// Whether a bug only wastes time or memory. Clients cannot see such a bug, so a simulator bound must catch it.
 pub fn costs_only(bug: Bug) -> bool {
     matches!(bug, Bug::RecoveryReadsAll | Bug::AnnouncedLengthReserved)
 }

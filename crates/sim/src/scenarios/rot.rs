@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Damage at rest: one place of one file is not what was written. The outcome must be that somebody is told: the start is refused
-//! with file and place, or a read answers "corrupt"; never other data, never records missing in silence.
+//! Damage at rest in one place of one file. The broker must refuse to start and name the location, or report corruption
+//! on a read. Wrong data and silent loss are failures.
 //!
-//! Owns: the damage. The life before it is that of the kernel scenario without a failing disk, ended when everything is durable and
-//! proven: of a log whose very last frame rots within a moment of a crash nobody can tell that it was more than torn.
+//! Owns: the damage.
 //!
-//! Kinds of damage, those that disks are known for: a bit turned over, a page of zeros, a page as it was earlier (a write that was
-//! lost though reported done), a page that went to another place, a file's end gone.
+//! The run first executes the kernel scenario without disk faults, until every frame is proved durable. Without that
+//! proof, damage to the last frame is indistinguishable from a torn write.
+//!
+//! The damage mimics real disks: a flipped bit, a zeroed page, a lost write, a misdirected write or a truncated file.
 
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
 use super::kernel::Run;
@@ -20,7 +21,7 @@ use crate::world::{Death, Refused};
 use media::disk::FileName;
 use std::collections::BTreeMap;
 
-/// A log without a new frame for so long has written its proof.
+/// A WAL that is idle for this long has written its proof frame.
 const PROVEN_US: u64 = 50_000;
 
 /// Runs a seed.
@@ -49,7 +50,7 @@ fn tell(run: &mut Run<'_>, plan: &[(usize, Planned)], rng: &mut Rng) -> Checked 
     run.carry_out(&plan[..middle])?;
     let earlier = run.world.disk.image();
     run.carry_out(&plan[middle..])?;
-    // A death that is still due would come in the middle of the judgement.
+    // A pending crash would interrupt the checks.
     run.world.heal();
     run.settle()?;
     if rng.percent(60) {
@@ -57,7 +58,7 @@ fn tell(run: &mut Run<'_>, plan: &[(usize, Planned)], rng: &mut Rng) -> Checked 
         run.settle()?;
     }
     run.run_for(200_000)?;
-    // Until there is a proof that the last frame was durable. Time alone can bring another frame, as when something expires.
+    // Wait for the last frame's proof. Timers such as retention can still add frames.
     let mut durable = run.world.process().durable();
     run.wait(PROVEN_US, SETTLE_US_MAX, |run| {
         let before = std::mem::replace(&mut durable, run.world.process().durable());
@@ -95,7 +96,7 @@ fn tell(run: &mut Run<'_>, plan: &[(usize, Planned)], rng: &mut Rng) -> Checked 
     Ok(())
 }
 
-/// Damages one place; which, and how.
+/// Damages one place. Returns the file and a description.
 fn damage(
     run: &Run<'_>,
     rng: &mut Rng,
@@ -114,7 +115,7 @@ fn damage(
     if files.is_empty() {
         return None;
     }
-    // Places that were written matter: the bytes of a slot are mostly zeros.
+    // Prefer written pages, because slots are mostly zeros.
     for _ in 0..50 {
         let (file, bytes) = rng.pick(&files);
         let at = rng.below(bytes as u64) as usize;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A few seeds of every scenario, and the simulator against itself. Many more are run by `polylog-sim`, which is optimised.
+//! Runs a few seeds of every scenario and checks determinism. The optimized `polylog-sim` runs many more.
 
 use super::*;
 

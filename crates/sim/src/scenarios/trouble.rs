@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What a process suffers, whoever uses it, and which of all faults a seed knows.
+//! The faults that all scenarios share, and each seed's selection of them.
 //!
-//! Owns: the faults, the choice among them, the drawing of trouble into a plan. Must not know: how trouble is made (`drive.rs`,
-//! `disk.rs`, `network.rs`).
+//! Owns: the list of faults, their selection, their placement in a plan.
+//! Must not know: fault injection (`drive.rs`, `disk.rs`, `network.rs`).
 //!
-//! Each seed switches off a random half of the faults ("swarm"): a mistake may show only where another fault does not end the run
-//! first. What a seed left on is printed with its options.
+//! Each seed disables a random half of the faults (swarm testing), because one fault can mask the bug that another
+//! fault exposes. Failure reports list the enabled faults.
 
 use crate::network::Manner;
 use crate::rng::Rng;
@@ -18,28 +18,28 @@ use std::fmt;
 pub enum Fault {
     Kill,
     Power,
-    /// Deaths while starting.
+    /// Crashes during recovery.
     Storm,
-    /// Operations of the disk that take a second.
+    /// Disk operations that take a second.
     Stall,
     SyncError,
     WriteError,
     ReadError,
     NoSpace,
-    /// One sync that is certain to fail.
+    /// A planned fsync failure.
     FailedSync,
     ClockJump,
     Pause,
-    /// A second process is started on the directory, while the first lives, is paused, or dies.
+    /// A second process starts on the directory while the first process runs, is paused or is dying.
     Rival,
-    /// Connections that take their time, each its own and unevenly so: what was sent later on another arrives earlier.
+    /// Latency and jitter per connection, which reorder traffic across connections.
     Delay,
-    /// Connections on which little fits, and which stand still now and then.
+    /// Low bandwidth and occasional stalls.
     Slow,
-    /// Bytes that arrive in small pieces, down to one by one.
+    /// Fragmented delivery, down to single bytes.
     Pieces,
     Cut,
-    /// What was sent before a cut arrives all the same, behind what comes on the next connection.
+    /// Bytes sent before a cut arrive after bytes on the next connection.
     Late,
     HalfOpen,
 }
@@ -67,7 +67,7 @@ impl Fault {
     ];
 }
 
-/// The faults that are on in a run.
+/// The faults enabled in a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Swarm {
     on: u32,
@@ -81,12 +81,12 @@ impl Swarm {
         Swarm { on: faults[..faults.len() / 2].iter().fold(0, |on, fault| on | 1 << *fault as u32) }
     }
 
-    /// Switches one off.
+    /// Disables a fault.
     pub fn leave_out(&mut self, fault: Fault) {
         self.on &= !(1 << fault as u32);
     }
 
-    /// Is it on?
+    /// Whether a fault is enabled.
     pub fn has(self, fault: Fault) -> bool {
         self.on >> fault as u32 & 1 == 1
     }
@@ -99,7 +99,7 @@ impl fmt::Debug for Swarm {
 }
 
 impl Swarm {
-    /// Of the connections that break.
+    /// Percentage of cuts that leave the connection half open.
     pub fn half_open_percent(self) -> u64 {
         match (self.has(Fault::Cut), self.has(Fault::HalfOpen)) {
             (true, true) => 30,
@@ -108,7 +108,7 @@ impl Swarm {
     }
 }
 
-/// The manners of which each connection of a run has one.
+/// Draws the network profiles from which each connection picks.
 pub fn manners(swarm: Swarm, rng: &mut Rng) -> Vec<Manner> {
     let mut some = |fault, usual, from: &[u64]| if swarm.has(fault) { rng.pick(from) } else { usual };
     (0..4)
@@ -122,53 +122,53 @@ pub fn manners(swarm: Swarm, rng: &mut Rng) -> Vec<Manner> {
         .collect()
 }
 
-/// What happens to the process at a place of a plan.
+/// A fault step in a plan.
 #[derive(Clone, Copy, Debug)]
 pub enum Trouble {
-    /// At once, or so many operations of the disk later.
+    /// A crash after this many disk operations, or immediately for 0.
     Die {
         death: Death,
         after_operations: u64,
     },
-    /// There is no space for so long.
+    /// The disk is full for this long.
     Full {
         ms: u64,
     },
     FailSync,
-    /// Somebody sets the wall clock.
+    /// The wall clock jumps.
     WallJump {
         ms: i64,
     },
-    /// It gets no time for so long; everything else goes on.
+    /// The process freezes for this long while everything else runs.
     Pause {
         ms: u64,
     },
-    /// Somebody starts a second process on the same directory, just after this one was paused for so long.
+    /// A second process starts on the same directory while the first process pauses for `pause_ms`.
     Rival {
         pause_ms: u64,
     },
-    /// None: what is under way may come to its end.
+    /// Time passes without a fault, so pending work can finish.
     Quiet {
         ms: u64,
     },
 }
 
-/// How much of it there is.
+/// Fault frequencies and durations.
 #[derive(Clone, Debug)]
 pub struct Odds {
     pub swarm: Swarm,
     pub death_percent: u64,
-    /// Of the deaths.
+    /// Percentage of crashes that are power losses.
     pub power_percent: u64,
-    /// How far the wall clock jumps, from and to.
+    /// Range of wall-clock jumps.
     pub jump_ms: (i64, i64),
-    /// A pause, and a time without space, is shorter than two to the power of this.
+    /// A pause lasts less than 2^`pause_ms_bits` ms. `full_ms_bits` bounds a full disk likewise.
     pub pause_ms_bits: u64,
     pub full_ms_bits: u64,
 }
 
 impl Odds {
-    /// Of a seed.
+    /// Draws the odds for one seed.
     pub fn draw(rng: &mut Rng) -> Odds {
         let swarm = Swarm::draw(rng);
         let (death_percent, power_percent) = (rng.pick(&[1, 3, 6]), rng.pick(&[20, 50, 80]));
@@ -179,18 +179,18 @@ impl Odds {
             power_percent: if kill && power { power_percent } else { 100 * u64::from(power) },
             jump_ms: rng.pick(&[NEAR_MS, NEAR_MS, FAR_MS]),
             pause_ms_bits: rng.pick(&[6, 10, 12]),
-            // Whoever found no space tries again after two seconds: some disks stay full for longer.
+            // The broker retries two seconds after a full disk, so some outages must last longer.
             full_ms_bits: rng.pick(&[8, 8, 13]),
         }
     }
 
-    /// What the next place of a plan is, if it is trouble.
+    /// Decides whether the plan's next step is a fault, and which fault.
     pub fn trouble(&self, rng: &mut Rng) -> Option<Trouble> {
         if rng.percent(self.death_percent) {
             let death = if rng.percent(self.power_percent) { Death::Power } else { Death::Kill };
             return Some(Trouble::Die { death, after_operations: rng.magnitude(7) });
         }
-        // Drawn whether it is wanted or not, so that a fault switched off leaves the others as they are.
+        // Always draw all values, so disabling one fault leaves the other faults unchanged.
         let (which, part) = (rng.below(100), rng.below(1000) as i64);
         let (pause_ms, full_ms) = (rng.magnitude(self.pause_ms_bits), rng.magnitude(self.full_ms_bits));
         let (start, end) = self.jump_ms;
@@ -212,7 +212,7 @@ impl Odds {
     }
 }
 
-/// As a clock is set right, and by as much as somebody who sets it by hand is wrong at most: an hour.
+/// A routine clock correction. `FAR_MS` models a manual error of up to an hour.
 const NEAR_MS: (i64, i64) = (-500, 1_500);
 const FAR_MS: (i64, i64) = (-3_600_000, 3_600_000);
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Every bound is reached: what is refused leaves nothing behind, and what is accepted can be written, forgotten, expired, in
-//! decisions that fit (`Desk` looks at each).
+//! Reaches every limit. Rejected requests leave no state. Accepted state can be written, deleted and expired in
+//! decisions that fit a frame.
 
 use super::desk::{Answered, Desk, replayed, snapshot, topic_id};
 use super::script::subscription;
@@ -92,7 +92,7 @@ fn ten_thousand_protocols_are_bounded_and_ten_megabytes_are_refused() {
     let protocols: Vec<Protocol> = protocols.collect();
     assert_eq!(code(&desk.ask(1, &Ask::Join(join("g", "a", protocols.clone())))), 0);
     assert!(desk.groups.stored.bytes < MIB);
-    // A second one, so that there is something to vote on.
+    // A second member forces a protocol vote.
     assert!(desk.ask(2, &Ask::Join(join("g", "b", protocols))).is_empty());
     let before = desk.groups.stored.bytes;
     for group in ["g", "h"] {
@@ -132,7 +132,7 @@ fn a_group_fills_up_and_its_generation_still_fits() {
         }
     };
     assert_eq!((refused, ids.len()), (81, 8));
-    // All others wait for the first.
+    // The other members wait for the first to rejoin.
     let again = Join { member_id: Text::from("m0"), ..join("g", "", range(metadata.clone())) };
     let joined = desk.ask(0, &Ask::Join(again));
     assert_eq!(joined.len(), 8);
@@ -162,7 +162,7 @@ fn assignments_take_the_place_of_those_before() {
     }
     let assignment = Bytes::from(vec![2; MIB - 1024]);
     let assignments = ids.map(|id| Assignment { member_id: Text::from(id), assignment: assignment.clone() });
-    // The first waits for nobody; each generation from then on begins with the leader.
+    // The first member formed generation 1 alone. Each later generation starts with the leader's rejoin.
     for generation in 2..5 {
         for id in if generation == 2 { &ids[..1] } else { &ids[..] } {
             desk.ask(0, &Ask::Join(Join { member_id: Text::from(*id), ..join("g", "", metadata.clone()) }));
@@ -184,11 +184,11 @@ fn all_groups_together_have_a_bound() {
     assert_eq!(code(&desk.ask(1, &commit("s", "t", 0..5_000, ""))), 28);
     assert_eq!(code(&desk.ask(1, &commit("s", "t", 0..1_500, ""))), 0);
     assert!(desk.groups.stored.bytes <= 2 * MIB);
-    // Who is in goes on.
+    // Existing offsets and members keep working.
     assert_eq!(code(&desk.ask(1, &commit("s", "t", 0..1_500, ""))), 0);
     let again = Join { member_id: Text::from("a"), ..join("g0", "", range(vec![3; 600_000].into())) };
     assert_eq!(code(&desk.ask(1, &Ask::Join(again))), 0);
-    // Who leaves makes room.
+    // Leaving frees memory.
     let leaving = LeavingMember { member_id: Text::from("a"), group_instance_id: None };
     desk.ask(1, &Ask::Leave(Leave { group: Text::from("g0"), members: vec![leaving] }));
     assert_eq!(code(&desk.ask(1, &Ask::Join(join("g3", "a", range(vec![3; 600_000].into()))))), 0);
@@ -202,13 +202,13 @@ fn a_commit_is_one_decision_and_so_is_a_groups_removal() {
     assert_eq!(code(&desk.ask(1, &commit("g", "t", 0..5_000, &metadata))), 28);
     assert_eq!(code(&desk.ask(1, &commit("g", "t", 0..3_000, &metadata))), 0);
     assert_eq!(code(&desk.ask(1, &commit("g", "t", 0..3_000, &metadata))), 0);
-    // 48 MiB of metadata are too much for one group.
+    // 48 MiB of metadata exceeds one group's limit.
     let codes: Vec<i16> = (1..5)
         .map(|number| code(&desk.ask(1, &commit("g", "t", number * 3_000..(number + 1) * 3_000, &metadata))))
         .collect();
     assert_eq!(codes, [0, 0, 28, 28]);
     assert_eq!(desk.notes.len(), 9_001);
-    // What is there is committed anew, as often as somebody likes.
+    // Existing offsets can always be overwritten.
     assert_eq!(code(&desk.ask(1, &commit("g", "t", 6_000..9_000, &metadata))), 0);
     let long = "l".repeat(4096);
     assert_eq!(code(&desk.ask(1, &commit(&long, "t", 0..3_000, ""))), 0);
@@ -223,7 +223,7 @@ fn a_commit_is_one_decision_and_so_is_a_groups_removal() {
 
 #[test]
 fn many_offsets_expire_in_slices() {
-    // Looked for twice: before it is time, and when it is.
+    // Two scans run: one before the retention ends and one after.
     let offsets_check_ms = 5 * 24 * 60 * 60 * 1000;
     let mut desk = desk(GroupSettings { offsets_check_ms, ..GroupSettings::default() });
     for number in 0..4_000 {
@@ -233,7 +233,7 @@ fn many_offsets_expire_in_slices() {
     assert_eq!(desk.notes.len(), 4_000 + 20_000 + 2);
     desk.advance(2 * offsets_check_ms + 1_000);
     assert_eq!(desk.groups.stored.len(), 0);
-    // The names of topics stay until the topics go.
+    // Topic names stay until the topics are deleted.
     assert_eq!(desk.notes.len(), 2);
     assert_eq!(desk.groups.stored.bytes, 0);
     desk.check();
@@ -293,7 +293,7 @@ fn a_thousand_groups_and_a_group_of_five_hundred_come_and_go() {
     });
     let lists: Vec<usize> = lists.collect();
     assert_eq!((lists.len(), lists.iter().sum::<usize>(), lists.iter().max()), (500, 500, Some(&500)));
-    // One deadline a member, and one for each group whose members have not fetched their assignment; however often they are heard of.
+    // Heartbeats add no timers: each member has one, and so has each group with pending syncs.
     let beat = |group: &str, id: &str| {
         let (group, member_id) = (Text::from(group), Text::from(id));
         Ask::Heartbeat(Heartbeat { group, generation_id: 2, member_id, group_instance_id: None })
@@ -307,7 +307,7 @@ fn a_thousand_groups_and_a_group_of_five_hundred_come_and_go() {
     }
     assert_eq!(desk.groups.timers.len(), deadlines);
     desk.check();
-    // All at once are heard of no more.
+    // All sessions expire at once.
     desk.advance(90_000);
     let Answer::Listed(listed) = desk
         .ask(0, &Ask::List(List { states: vec![Text::from("empty")], types: Vec::new() }))
@@ -341,7 +341,7 @@ fn a_list_has_a_bound_and_many_filters_cost_no_more_than_few() {
         assert_eq!(code(&desk.ask(1, &Ask::Join(asked))), 79);
     };
     (0..16_000).for_each(|number| expect(&mut desk, number));
-    // For each group anew this would take many minutes.
+    // Evaluating these filters per group would take minutes.
     let mut states = vec![Text::from("none"); 200_000];
     assert_eq!(list(&mut desk, states.clone()), (0, 0));
     states.push(Text::from("empty"));
@@ -360,7 +360,7 @@ fn who_was_told_an_id_and_never_comes_is_forgotten() {
     let codes: Vec<i16> = (0..200).map(|number| code(&desk.ask(1, &Ask::Join(expected(number))))).collect();
     assert_eq!(codes.iter().filter(|code| **code == 79).count(), 100);
     assert_eq!(codes.iter().filter(|code| **code == 81).count(), 100);
-    // What they brought with their first request is not kept.
+    // The metadata of a pending member's first request is not retained.
     assert!(desk.groups.stored.bytes < 50_000);
     desk.advance(30_000);
     assert_eq!((desk.groups.stored.len(), desk.groups.stored.bytes, desk.groups.timers.len()), (0, 0, 1));
@@ -386,7 +386,7 @@ fn a_note_that_names_a_member_twice_is_taken_for_one() {
 }
 
 proptest! {
-    /// Notes of any bytes, in any order, under keys that may be ours.
+    /// Applies arbitrary notes in any order, under valid and invalid keys.
     #[test]
     fn whatever_was_noted_is_remembered_byte_for_byte(
         notes in prop::collection::vec(

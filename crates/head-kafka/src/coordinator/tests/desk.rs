@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The machine, its notes in a map, and a clock that moves by hand.
+//! The test harness: the coordinator, its notes in a map, and a manual clock.
 
 use crate::coordinator::messages::{Answer, Ask};
 use crate::coordinator::{GroupSettings, Groups};
@@ -10,21 +10,21 @@ use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
 use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
 use std::collections::BTreeMap;
 
-/// What came out: who asked, under which number, and the answer.
+/// An answer with its recipient and ticket.
 pub type Answered = (HolderId, Ticket, Answer);
 
 pub struct Desk {
     pub groups: Groups,
     pub settings: GroupSettings,
     pub now: Now,
-    /// What the log remembers.
+    /// The notes that the WAL would hold.
     pub notes: BTreeMap<Bytes, Bytes>,
     pub last_ticket: u64,
-    /// Looks at everything at every decision; off for what is about size.
+    /// Checks all invariants after every decision. Off in large tests, for speed.
     pub is_strict: bool,
 }
 
-/// The topic of that name, in these tests.
+/// Derives a topic id from a name.
 pub fn topic_id(name: &str) -> TopicId {
     let mut id = [0; 16];
     for (at, byte) in name.bytes().enumerate().take(16) {
@@ -70,7 +70,7 @@ impl Desk {
         decision.replies.into_iter().map(|(holder, ticket, bytes)| (holder, ticket, decode(bytes))).collect()
     }
 
-    /// What is remembered is what was noted, and groups hold their invariants.
+    /// Asserts that the snapshot equals the notes written, and that every group's invariants hold.
     pub fn check(&self) {
         assert_eq!(snapshot(&self.groups), self.notes);
         for (key, value) in &self.notes {
@@ -86,7 +86,7 @@ impl Desk {
         assert_eq!(self.groups.stored.bytes, bytes);
     }
 
-    /// Lets time pass, and whatever comes due happen.
+    /// Advances the clock and fires the timers that come due.
     pub fn advance(&mut self, ms: u64) -> Vec<Answered> {
         let until_us = self.now.mono_us + ms * 1000;
         let mut answers = Vec::new();
@@ -105,10 +105,10 @@ impl Desk {
         self.now.wall_ms += us / 1000;
     }
 
-    /// The process ends and another one begins, on what was noted.
+    /// Rebuilds the coordinator from its notes.
     pub fn restart(&mut self) {
         self.groups = replayed(&self.settings, &self.notes);
-        // A clock of its own.
+        // The monotonic clock restarts too.
         self.now.mono_us = 17;
         self.check();
     }

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Random lives of a group: clients that join, assign, commit, come back, go silent; a process that is killed in between. Whatever
-//! they do:
+//! A property test of one group. Clients randomly join, assign, commit, reconnect and fall silent, while the broker
+//! restarts. The properties:
 //!
-//!   1. One member leads a generation, and generations only go up, also over a restart from what was told to be assigned.
-//!   2. A generation assigns to each member once, and nothing to two of them.
-//!   3. A commit counts if member and generation are the group's, and then exactly; nothing else changes an offset.
-//!   4. Every request is answered once, and none waits for ever.
-//!   5. What is remembered is what was noted (`Desk::check`), so another process has it as well; members of the last stable
-//!      generation go on there as if nothing had been.
+//! 1. Each generation has one leader. Generations never fall below the last assigned generation, even across restarts.
+//! 2. A generation gives each member one assignment, and no assignment to two members.
+//! 3. A commit succeeds exactly when its member and generation are current. Nothing else overwrites an offset.
+//! 4. Every request gets exactly one answer.
+//! 5. The state equals the notes written, so members of the last stable generation continue after a restart.
 //!
-//! `PLANT=fenced-commit-accepted cargo test -p head-kafka --features planted lives` shows that a mistake would be seen.
+//! `PLANT=fenced-commit-accepted cargo test -p head-kafka --features planted lives` shows that the test catches a bug.
 
 use super::desk::{Answered, Desk, topic_id};
 use super::script::subscription;
@@ -58,7 +57,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a client believes.
+/// A client's view of the group.
 #[derive(Clone, Debug, Default)]
 struct Client {
     member_id: Text,
@@ -67,14 +66,14 @@ struct Client {
     protocol: Option<Text>,
 }
 
-/// What must be so.
+/// The coordinator and the model to check it against.
 struct Lives {
     desk: Desk,
     clients: Vec<Client>,
-    /// Who asked with which ticket, in the name of which generation, and is not answered.
+    /// The client and generation of each unanswered request.
     waiting: BTreeMap<Ticket, (usize, i32)>,
     leaders: BTreeMap<i32, Text>,
-    /// By generation, and by member, or instance: what it was given.
+    /// Assignments by generation and by member or instance id.
     assigned: BTreeMap<(i32, Text), Bytes>,
     given: u64,
     offsets: BTreeMap<(TopicId, i32), i64>,
@@ -88,7 +87,7 @@ fn group() -> Text {
 }
 
 fn instance_of(client: usize) -> Option<Text> {
-    // Two of them have names.
+    // Two clients are static members.
     (client < 2).then(|| Text::from(format!("i{client}")))
 }
 
@@ -265,7 +264,7 @@ impl Lives {
         }
     }
 
-    /// The group is gone: another of that name counts its generations from one.
+    /// Resets the model after a deletion: a new group restarts at generation 1.
     fn begin_anew(&mut self) {
         self.leaders.clear();
         self.assigned.clear();
@@ -370,7 +369,7 @@ impl Lives {
         self.desk.restart();
         self.waiting.clear();
         let after = self.describe();
-        // Of a group that nobody but somebody expected was ever in, nothing is remembered.
+        // A group that only ever had pending members is not persisted.
         let is_known = before.generation_id > 0 || before.offset_count > 0;
         if is_known && matches!(before.state.as_str(), "Stable" | "Empty") {
             assert_eq!(after, before);
@@ -384,7 +383,7 @@ impl Lives {
             };
             assert_eq!(done.error_code, 0, "a member of the stable generation is one");
         }
-        // Generations that were never assigned may be begun again. Who led them then finds no member of that name.
+        // An unassigned generation may be reused after a restart. Its former leader is then an unknown member.
         self.generation_seen = after.generation_id.max(0);
         self.leaders.retain(|generation, _| *generation <= after.generation_id);
         self.assigned.retain(|(generation, _), _| {

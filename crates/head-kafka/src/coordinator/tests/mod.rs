@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The group coordinator's tests: the machine at a desk (`desk.rs`) that does for it what the kernel does, and holds it to its
-//! invariants at every decision; scripts that read as behaviour (`script.rs`, `../testdata/`);
-//! random lives (`lives.rs`); every bound reached (`bounds.rs`).
+//! Tests of the group coordinator. `harness.rs` stands in for the kernel and checks invariants after every decision.
+//! `script.rs` runs the scripts in `../testdata/`, `lives.rs` is a property test, and `bounds.rs` reaches every limit.
 
 mod bounds;
 mod desk;

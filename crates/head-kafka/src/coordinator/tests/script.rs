@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Behaviour as text: each script of `../testdata/` is what clients ask and, indented, what came out, for whom. `UPDATE_EXPECT=1`
-//! rewrites the files with what comes out now.
+//! Runs the scripts in `../testdata/`. Indented lines are the expected answers; `UPDATE_EXPECT=1` rewrites them.
 //!
 //! ```text
-//! a join g range:t,u          client `a` asks to join: protocol `range`, subscribed to t and u
-//!                             [id=] [instance=] [known: versions 4 and later] [skip: 9 and later] [type=] [session=] [rebalance=]
+//! a join g range:t,u          client `a` joins with protocol `range`, subscribed to t and u
+//!                             [id=] [instance=] [known: version 4+] [skip: 9+] [type=] [session=] [rebalance=]
 //! a sync g gen=1 id= m:x n:y  assigns x to m and y to n
 //! a beat g gen=1 id= [instance=]
 //! a leave g id= | instance= | m n
 //! a commit g t/0=5 [gen=] [id=] [instance=] [meta=]
-//! a fetch g t/0 t/1 | all        a forget g t/0         a describe g        a list [states] [type=]        a delete g
-//! advance 1000        restart        topic t is gone        set members_max=2 ...
+//! a fetch g t/0 t/1 | all     a forget g t/0     a describe g     a list [states] [type=]     a delete g
+//! advance 1000                restart            topic t is gone  set members_max=2 ...
 //! ```
 
 use super::desk::{Desk, topic_id};
@@ -32,7 +31,7 @@ struct Script {
     ids_given: BTreeMap<String, u32>,
 }
 
-/// One line, split: words, and `name=value`.
+/// A line split into words and `name=value` options.
 struct Line<'a> {
     words: Vec<&'a str>,
     options: BTreeMap<&'a str, &'a str>,
@@ -73,7 +72,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// As consumers give it.
+/// Encodes a subscription as consumers do.
 pub fn subscription(topics: &str) -> Bytes {
     let topics: Vec<&str> = topics.split(',').filter(|topic| !topic.is_empty()).collect();
     let mut bytes = vec![0, 1];

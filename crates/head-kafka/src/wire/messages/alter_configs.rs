@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AlterConfigs: what is not named goes back to its default.
+//! AlterConfigs: omitted configs revert to their defaults.
 
 use crate::wire::Text;
 

@@ -18,7 +18,7 @@ crate::wire::field::messages! {
 
     ReassignablePartition {
         partition_index: i32,
-        /// Null: take back what is under way.
+        /// Null cancels a pending reassignment.
         replicas: Option<Vec<i32>>,
     }
 

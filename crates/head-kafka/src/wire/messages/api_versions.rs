@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! ApiVersions: what is spoken here. Its tagged fields (features) are not written: none is announced yet.
+//! ApiVersions. The tagged fields are omitted, because no feature is announced.
 
 use crate::wire::Text;
 

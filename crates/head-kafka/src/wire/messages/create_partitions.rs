@@ -13,9 +13,9 @@ crate::wire::field::messages! {
 
     CreatePartitionsTopic {
         name: Text,
-        /// How many there are to be, with those that are.
+        /// The new total, including existing partitions.
         count: i32,
-        /// One for each new partition; null: as the broker likes.
+        /// One entry per new partition. Null lets the broker choose.
         assignments: Option<Vec<CreatePartitionsAssignment>>,
     }
 

@@ -13,7 +13,7 @@ crate::wire::field::messages! {
 
     CreatableTopic {
         name: Text,
-        /// -1: the default, or what `assignments` say.
+        /// -1 selects the default, or the count implied by `assignments`.
         num_partitions: i32,
         replication_factor: i16,
         assignments: Vec<CreatableReplicaAssignment>,

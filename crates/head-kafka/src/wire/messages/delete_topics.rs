@@ -11,7 +11,7 @@ crate::wire::field::messages! {
         timeout_ms: i32,
     }
 
-    /// One of the two says which.
+    /// Identifies a topic by either name or id.
     DeleteTopicState {
         name: Option<Text>,
         topic_id: Uuid,

@@ -14,7 +14,7 @@ crate::wire::field::messages! {
     DescribeConfigsResource {
         resource_type: i8,
         resource_name: Text,
-        /// Null: all of them.
+        /// Null selects all keys.
         configuration_keys: Option<Vec<Text>>,
     }
 

@@ -6,7 +6,7 @@ use crate::wire::Text;
 crate::wire::field::messages! {
     /// Versions 1 to 5.
     DescribeLogDirsRequest {
-        /// Null: all.
+        /// Null selects all topics.
         topics: Option<Vec<DescribableLogDirTopic>>,
     }
 
@@ -25,7 +25,7 @@ crate::wire::field::messages! {
         error_code: i16,
         log_dir: Text,
         topics: Vec<DescribeLogDirsTopic>,
-        /// Of the volume; -1: not known.
+        /// The volume's size, or -1 if unknown.
         total_bytes: i64 [4.. => -1],
         usable_bytes: i64 [4.. => -1],
         is_cordoned: bool [5.. => false],

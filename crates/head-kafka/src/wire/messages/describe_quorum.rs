@@ -45,7 +45,7 @@ crate::wire::field::messages! {
         replica_id: i32,
         replica_directory_id: Uuid [2.. => [0; 16]],
         log_end_offset: i64,
-        /// -1: not known.
+        /// -1 if unknown.
         last_fetch_timestamp: i64 [1.. => -1],
         last_caught_up_timestamp: i64 [1.. => -1],
     }

@@ -6,10 +6,10 @@ use crate::wire::{Nullable, Text, Uuid};
 crate::wire::field::messages! {
     /// Version 0.
     DescribeTopicPartitionsRequest {
-        /// None: all.
+        /// An empty list selects all topics.
         topics: Vec<TopicRequest>,
         response_partition_limit: i32,
-        /// Where to go on.
+        /// The start of the requested page.
         cursor: Nullable<Cursor>,
     }
 

@@ -6,9 +6,9 @@ use crate::wire::Text;
 crate::wire::field::messages! {
     /// Versions 0 to 2.
     ElectLeadersRequest {
-        /// 0 the preferred leader, 1 whoever is left.
+        /// 0 is a preferred election, 1 an unclean election.
         election_type: i8 [1.. => 0],
-        /// Null: all.
+        /// Null selects all partitions.
         topic_partitions: Option<Vec<TopicPartitions>>,
         timeout_ms: i32,
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Fetch. The records of a response are slices of what was read. Tagged fields are passed over and not written: those of the
-//! request are for followers, those of the response for leader changes.
+//! Fetch. A response's records are slices of the stored batches. Tagged fields are skipped and never written: they
+//! concern only followers and leader changes.
 
 use crate::wire::{ErrorCode, Records, Text, Uuid};
 
@@ -59,7 +59,7 @@ crate::wire::field::messages! {
         high_watermark: i64,
         last_stable_offset: i64,
         log_start_offset: i64 [5.. => -1],
-        /// Null unless transactions were looked at.
+        /// Null unless the isolation level is read_committed.
         aborted_transactions: Option<Vec<AbortedTransaction>>,
         preferred_read_replica: i32 [11.. => -1],
         records: Records,
@@ -72,7 +72,7 @@ crate::wire::field::messages! {
 }
 
 impl PartitionData {
-    /// Of a partition from which nothing can be read.
+    /// The error response for one partition.
     pub fn refused(partition_index: i32, error: ErrorCode) -> PartitionData {
         PartitionData {
             partition_index,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! IncrementalAlterConfigs: what is not named stays as it is.
+//! IncrementalAlterConfigs: omitted configs keep their values.
 
 use crate::wire::Text;
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! InitProducerId. Version 6 exists in newer schemas, marked unstable, and is not spoken.
+//! InitProducerId. Version 6 is marked unstable in Kafka's schema and is not supported.
 
 use crate::wire::Text;
 

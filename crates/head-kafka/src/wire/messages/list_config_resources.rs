@@ -6,7 +6,7 @@ use crate::wire::Text;
 crate::wire::field::messages! {
     /// Versions 0 and 1.
     ListConfigResourcesRequest {
-        /// None: all that the broker knows.
+        /// An empty list selects all types.
         resource_types: Vec<i8> [1.. => Vec::new()],
     }
 

@@ -7,7 +7,7 @@ crate::wire::field::messages! {
     /// Version 0.
     ListPartitionReassignmentsRequest {
         timeout_ms: i32,
-        /// Null: all.
+        /// Null selects all topics.
         topics: Option<Vec<ListPartitionReassignmentsTopics>>,
     }
 

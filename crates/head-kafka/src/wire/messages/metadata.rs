@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Metadata: which topics there are and where their partitions live.
+//! Metadata: brokers, topics and partition leaders.
 
 use crate::wire::{Text, Uuid};
 
 crate::wire::field::messages! {
     /// Versions 0 to 13.
     MetadataRequest {
-        /// All topics: null, or in version 0 an empty list.
+        /// Null selects all topics, as does an empty list in version 0.
         topics: Option<Vec<MetadataRequestTopic>>,
         allow_auto_topic_creation: bool [4.. => true],
         include_cluster_authorized_operations: bool [8..=10 => false],

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One file a kind of request: its request and its response, as tables of fields.
+//! The request and response layouts, one API per file.
 
 pub mod alter_configs;
 pub mod alter_partition_reassignments;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! OffsetCommit: topics by name up to version 9, by id from then on. The retention of versions 2 to 4 is not looked at, as in
-//! Apache Kafka: what a group has committed expires by the broker's own rule.
+//! OffsetCommit: topics by name up to version 9, then by id. As in Apache Kafka, the broker's retention overrides
+//! `retention_time_ms` (versions 2 to 4).
 
 use crate::wire::{Text, Uuid};
 
@@ -8,7 +8,7 @@ crate::wire::field::messages! {
     /// Versions 2 to 10.
     OffsetCommitRequest {
         group_id: Text,
-        /// The generation; -1 for a client that manages its partitions itself.
+        /// The generation, or -1 for a client that assigns partitions manually.
         generation_id_or_member_epoch: i32,
         member_id: Text,
         group_instance_id: Option<Text> [7.. => None],

@@ -7,7 +7,7 @@ crate::wire::field::messages! {
     /// Versions 1 to 10.
     OffsetFetchRequest {
         group_id: Text [..=7 => Text::EMPTY],
-        /// Null, from version 2 on: everything that is committed.
+        /// From version 2, null selects all committed offsets.
         topics: Option<Vec<OffsetFetchRequestTopic>> [..=7 => None],
         groups: Vec<OffsetFetchRequestGroup> [8.. => Vec::new()],
         require_stable: bool [7.. => false],
@@ -22,7 +22,7 @@ crate::wire::field::messages! {
         group_id: Text,
         member_id: Option<Text> [9.. => None],
         member_epoch: i32 [9.. => -1],
-        /// Null: everything that is committed.
+        /// Null selects all committed offsets.
         topics: Option<Vec<OffsetFetchRequestTopics>>,
     }
 
@@ -44,7 +44,7 @@ crate::wire::field::messages! {
         partitions: Vec<OffsetFetchResponsePartition>,
     }
 
-    /// One layout for one group and for several, in whose versions the epoch always is.
+    /// Shared by the single-group and multi-group layouts. Every multi-group version has the epoch.
     OffsetFetchResponsePartition {
         partition_index: i32,
         committed_offset: i64,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Produce. The records of a request are slices of it. The response's tagged fields (a new leader's address) are never written:
-//! no partition has another leader.
+//! Produce. Records are slices of the request buffer. The response's tagged fields (a new leader's address) are never
+//! written, because leaders never move.
 
 use crate::wire::{Text, Uuid};
 use bytes::Bytes;

@@ -1,26 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A checkpoint: all objects of a shard's state (base), or those changed since the checkpoint before (delta), at one frame.
+//! The checkpoint file: a shard's state at one frame. A base holds all objects; a delta holds those changed since the
+//! previous checkpoint.
 //!
-//! Owns: the layout of the file. Must not know: what an object is.
+//! Owns: the file layout.
+//! Must not know: what an object means.
 //!
 //! Invariants:
-//!   1. Objects stand sorted by key, each once.
-//!   2. Every byte of the file is covered by a checksum, and a block's knows its file and place, so that no block can stand in
-//!      for another.
-//!   3. A block inflates to at most 256 KiB; a reader's memory grows with bytes that are there, never with announced ones.
+//!   1. Objects are sorted by key, and keys are unique.
+//!   2. A checksum covers every byte. A block's checksum includes its file and index, so misplaced blocks are detected.
+//!   3. A block decompresses to at most 256 KiB. A reader allocates for actual bytes, never for announced lengths.
 //!
 //! Layout (little-endian):
 //! ```text
 //! head 64 B (head.rs)
 //! state:  bytes u32 (of the body) | crc32c u32 (of bytes and body) | body:
 //!         kind u8 (1 base, 2 delta) | has previous u8 | zero u16 | segments u32 | lsn u64 | base u64 | previous u64
-//!         segments, ascending: the distance from the one before varint
+//!         segments, ascending: delta from the previous varint
 //! blocks: 0 index u32 | 4 raw bytes u32 | 8 stored bytes u32 | 12 first object at u32 (raw bytes if none begins here)
 //!         16 crc32c u32 of { shard u32, number u64, bytes 0..16, stored } | 20 stored: one lz4 block
 //! trailer 64 B: 0 magic 8 B | 8 version u16 | 10 zero u16 | 12 shard u32 | 16 incompatible u32 | 20 compatible u32
 //!         24 number u64 | 32 objects u64 | 40 blocks u32 | 44 zero u32 | 48 blocks at u64 | 56 zero u32 | 60 crc32c u32
 //!
-//! The inflated blocks one after another: { kind u8 | key bytes varint | key | 0 varint if gone, else value bytes + 1 varint | value }
+//! The decompressed blocks, concatenated:
+//!         { kind u8 | key bytes varint | key | 0 varint if deleted, else value bytes + 1 varint | value }
 //! ```
 
 use crate::format::FormatError;
@@ -29,32 +31,32 @@ use bytes::Bytes;
 use model::media::{BlobKind, BlobName};
 use model::{Lsn, ShardEpoch, ShardId, crc, varint};
 
-/// Raw bytes of every block but the last.
+/// Uncompressed size of every block but the last.
 pub const BLOCK_RAW_BYTES: usize = 256 * 1024;
-/// Largest object, key and value together. A topic of the most partitions takes about 2 MB; a partition that remembers two million
-/// producers with five batches each (the most that may be set), about 220 MB.
+/// Maximum size of an object's key and value. The largest topic takes about 2 MB. A partition with the maximum of two
+/// million producers, at five batches each, takes about 220 MB.
 pub const OBJECT_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Most that lz4 makes of a block: bytes that do not shrink, and their lengths.
+/// Worst-case lz4 output for one block: incompressible bytes plus their length prefixes.
 const STORED_BYTES_MAX: usize = BLOCK_RAW_BYTES + BLOCK_RAW_BYTES / 255 + 64;
 const BLOCK_HEAD_BYTES: usize = 20;
 const STATE_FIXED_BYTES: usize = 32;
 const KIND_BASE: u8 = 1;
 const KIND_DELTA: u8 = 2;
 
-/// An object's name within a shard: sorted by kind, then by key. What kinds there are is the shard's business.
+/// Identifies an object within a shard. Sorted by kind, then by key; the shard defines the kinds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
     pub kind: u8,
     pub key: Vec<u8>,
 }
 
-/// What a checkpoint says of itself.
+/// A checkpoint's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckpointState {
     pub name: BlobName,
     pub epoch: ShardEpoch,
     pub is_base: bool,
-    /// Its own number if it is a base.
+    /// The base that this checkpoint builds on. A base names itself.
     pub base_number: u64,
     pub previous: Option<u64>,
     pub lsn: Lsn,
@@ -62,10 +64,10 @@ pub struct CheckpointState {
     pub segments: Vec<u64>,
 }
 
-/// Writes a checkpoint. `objects` are sorted by key; the parts one after another are the file.
+/// Encodes a checkpoint. The returned parts, concatenated, form the file.
 ///
 /// # Panics
-/// When objects or segments are not sorted, one stands twice, or an object is beyond [`OBJECT_BYTES_MAX`].
+/// If objects or segments are unsorted or duplicated, or an object exceeds [`OBJECT_BYTES_MAX`].
 pub fn encode<'a>(
     state: &CheckpointState,
     objects: impl Iterator<Item = (&'a ObjectKey, Option<&'a [u8]>)>,
@@ -104,12 +106,12 @@ struct Writer {
     parts: Vec<Bytes>,
     blocks_at: u64,
     raw: Vec<u8>,
-    /// Of the block that `raw` begins: where the first object begins in it.
+    /// Position of the first object that starts in the current block.
     first_object_at: Option<u32>,
     blocks: u32,
 }
 
-/// Finished blocks are handed on in parts of about this size.
+/// Approximate size of the output parts.
 const PART_BYTES: usize = 1024 * 1024;
 
 impl Writer {
@@ -208,10 +210,10 @@ fn block_crc(name: BlobName, block_head: &[u8; BLOCK_HEAD_BYTES], stored: &[u8])
     crc::crc32c_of([shard.as_slice(), &number, &block_head[..16], stored])
 }
 
-/// Reads the checkpoint called `name`: its state, and each object in order through `object`.
+/// Decodes the checkpoint `name`, passes each object to `object` in order, and returns the metadata.
 ///
 /// # Errors
-/// At the first thing that is not as written; objects seen until then were good.
+/// Stops at the first damage. The objects passed until then are valid.
 pub fn decode(
     bytes: &[u8],
     name: BlobName,
@@ -225,7 +227,7 @@ pub fn decode(
         return Err(FormatError::damaged(end as u64, "the blocks do not begin where the trailer says"));
     }
     let mut raw = vec![0; BLOCK_RAW_BYTES];
-    // The start of an object whose end stands in a later block.
+    // The start of an object that continues in a later block.
     let mut carried: Vec<u8> = Vec::new();
     let mut objects = Objects::default();
     let mut block_count = 0;
@@ -261,22 +263,22 @@ pub fn decode(
     Ok(state)
 }
 
-/// Reads head and state only, of the file's first bytes.
+/// Decodes only the header and metadata, from the first bytes of the file.
 pub fn decode_state(bytes: &[u8], name: BlobName) -> Result<CheckpointState, FormatError> {
     read_state(bytes, name).map(|(state, _)| state)
 }
 
-/// What can still be read of a damaged checkpoint.
+/// The readable parts of a damaged checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remains {
-    /// `None`: head or state is damaged.
+    /// `None` if the header or the metadata is damaged.
     pub state: Option<CheckpointState>,
     pub objects: Vec<(ObjectKey, Option<Vec<u8>>)>,
-    /// Empty: nothing was damaged.
+    /// Empty if the file is intact.
     pub damage: Vec<FormatError>,
 }
 
-/// Reads what is good of the checkpoint called `name`: whole objects of the blocks whose checksum is right.
+/// Recovers all complete objects from the intact blocks of the checkpoint `name`.
 pub fn salvage(bytes: &[u8], name: BlobName) -> Remains {
     let mut remains = Remains::default();
     let whole = decode(bytes, name, |key, value| remains.objects.push((key, value)));
@@ -314,7 +316,7 @@ pub fn salvage(bytes: &[u8], name: BlobName) -> Remains {
                 (index, in_damage) = (block.index + 1, false);
                 at += block.file_bytes;
             }
-            // What is neither a block nor the trailer at the end: look for the next block.
+            // Only the trailer may follow the blocks. Anything else is damage: scan for the next block.
             _ if Trailer::read(&bytes[at..], at as u64, name).is_ok() => {
                 at = bytes.len();
                 in_damage = false;
@@ -342,7 +344,7 @@ struct Trailer {
 }
 
 impl Trailer {
-    /// Reads the trailer of the checkpoint called `name` off the file's last bytes, which stand at `at`.
+    /// Decodes the trailer of the checkpoint `name` from the file's last bytes, which start at `at`.
     fn read(bytes: &[u8], at: u64, name: BlobName) -> Result<Trailer, FormatError> {
         let trailer: &[u8; HEAD_BYTES] = bytes
             .try_into()
@@ -368,11 +370,11 @@ struct BlockRead {
     index: u32,
     raw_bytes: usize,
     first_object_at: usize,
-    /// Head and stored bytes.
+    /// Size of the block header plus the compressed bytes.
     file_bytes: usize,
 }
 
-/// Inflates the block at the start of `bytes` into `raw` ([`BLOCK_RAW_BYTES`] long).
+/// Decompresses the block at the start of `bytes` into `raw`, which is [`BLOCK_RAW_BYTES`] long.
 fn read_block(name: BlobName, bytes: &[u8], raw: &mut [u8]) -> Result<BlockRead, &'static str> {
     let (block_head, after) = bytes.split_first_chunk::<BLOCK_HEAD_BYTES>().ok_or("a block's head is cut short")?;
     let word = |from: usize| {
@@ -439,7 +441,7 @@ fn read_state(bytes: &[u8], name: BlobName) -> Result<(CheckpointState, usize), 
     Ok((state, AT + 8 + body.len()))
 }
 
-/// Reads objects off the inflated bytes, checking their order.
+/// Parses objects from decompressed bytes and checks their order.
 #[derive(Default)]
 struct Objects {
     count: u64,
@@ -447,7 +449,8 @@ struct Objects {
 }
 
 impl Objects {
-    /// Reads all whole objects; the count of bytes left over, which begin one. `None`: malformed or out of order.
+    /// Reads all complete objects and returns the number of leftover bytes. `None` if an object is malformed or out of
+    /// order.
     fn read(&mut self, mut bytes: &[u8], object: &mut impl FnMut(ObjectKey, Option<Vec<u8>>)) -> Option<usize> {
         loop {
             match read_object(bytes) {
@@ -475,7 +478,7 @@ struct Malformed;
 
 type ObjectRead<'a> = (u8, &'a [u8], Option<&'a [u8]>, &'a [u8]);
 
-/// `None`: the bytes end within the object.
+/// Returns `None` if the object is incomplete.
 fn read_object(bytes: &[u8]) -> Result<Option<ObjectRead<'_>>, Malformed> {
     let Some((&kind, mut rest)) = bytes.split_first() else { return Ok(None) };
     let Some(key_bytes) = read_length(&mut rest)? else { return Ok(None) };
@@ -488,7 +491,7 @@ fn read_object(bytes: &[u8]) -> Result<Option<ObjectRead<'_>>, Malformed> {
     Ok(Some((kind, key, Some(value), rest)))
 }
 
-/// `None`: the bytes end within the number.
+/// Returns `None` if the varint is incomplete.
 fn read_length(bytes: &mut &[u8]) -> Result<Option<usize>, Malformed> {
     match varint::read_u64(bytes) {
         Some(length) if length > OBJECT_BYTES_MAX as u64 + 1 => Err(Malformed),

@@ -59,9 +59,9 @@ use std::sync::Arc;
 
 /// Bytes before an entry's payload.
 pub const ENTRY_HEADER_BYTES: usize = 24;
-/// Where in them the origin stands.
+/// Position of the origin in the entry header.
 pub(crate) const ORIGIN_AT: usize = 5;
-/// And its kind.
+/// Position of the kind in the entry header.
 pub(crate) const KIND_AT: usize = 4;
 
 const APPEND: u8 = 1;
@@ -87,7 +87,7 @@ const ROUTED_TOPIC_DELETE: u8 = 45;
 
 const NOTE_HAS_VALUE: u16 = 1;
 
-/// One outcome. What `State::apply` folds, live and at replay.
+/// One outcome, which `State::apply` folds both live and during replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     Append(Append),
@@ -105,7 +105,7 @@ pub enum Record {
     PartitionDrop {
         partitions: Vec<PartitionId>,
     },
-    /// No partition refers to these any more, and their files are removed before a checkpoint says so.
+    /// No partition refers to these segments, and their files may be deleted before the next checkpoint.
     SegmentsGone {
         numbers: Vec<u64>,
     },
@@ -125,7 +125,7 @@ pub enum Record {
         queue: Arc<Queue>,
     },
     QueueDelete(PartitionId),
-    /// What the queue's ledger has decided.
+    /// A decision of the queue's ledger.
     Outcome {
         queue: PartitionId,
         outcome: Outcome,
@@ -138,32 +138,32 @@ pub enum Record {
 pub struct Append {
     pub partition: PartitionId,
     pub origin: Origin,
-    /// Of a queue: the lane that its records are in.
+    /// The priority lane, for a queue.
     pub lane: u8,
-    /// The wall clock when it was ordered.
+    /// Wall-clock time of the append.
     pub appended_ms: u64,
-    /// As patched.
+    /// The header with its final base offset and leader epoch.
     pub header: Header,
-    /// Where the batch stands in its frame's body.
+    /// Position of the batch in the frame body.
     pub pos: u32,
-    /// Of its records' values, where a head made the batch: nobody opens a client's own.
+    /// Total size of the record values if a head built the batch. Client-built batches are not parsed.
     pub value_bytes: u32,
-    /// Some of them expires by itself.
+    /// At least one record has its own TTL.
     pub expires: bool,
 }
 
-/// A batch in a frame that several queues have.
+/// A batch that is stored once in a frame and belongs to several queues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Share {
     first: Append,
-    /// Ascending: each with the lane and the offset that the records have there.
+    /// The destination queues, sorted by id.
     places: Vec<SharePlace>,
 }
 
-/// A queue, the lane in it, and the first offset there.
+/// A destination queue, the lane, and the batch's base offset in that queue.
 pub type SharePlace = (PartitionId, u8, Offset);
 
-/// What one queue more takes of an entry, at most.
+/// Maximum encoded size of one destination.
 pub(crate) const SHARE_PLACE_BYTES: usize = 21;
 
 impl Share {
@@ -171,8 +171,7 @@ impl Share {
         self.places.len()
     }
 
-    /// The same as appends to each of them. Their batches have the bytes of the first, which are not theirs in the first eight: see
-    /// [`batch_of`].
+    /// The equivalent append for each queue. The stored bytes carry the first queue's base offset; see [`batch_of`].
     pub fn appends(&self) -> impl Iterator<Item = Append> + '_ {
         self.places.iter().map(|(partition, lane, base_offset)| Append {
             partition: *partition,
@@ -183,7 +182,7 @@ impl Share {
     }
 }
 
-/// A batch in a frame's body, as it is at this offset: a copy, where it is shared and its bytes are those of another queue.
+/// Extracts a batch from a frame body. Copies and patches a shared batch that carries another queue's base offset.
 pub fn batch_of(body: &Bytes, pos: usize, bytes: usize, base_offset: Offset) -> Option<Bytes> {
     let end = pos.checked_add(bytes).filter(|end| *end <= body.len())?;
     let batch = body.slice(pos..end);
@@ -207,7 +206,7 @@ pub(crate) fn weigh(origin: Origin, batch: &[u8], header: &Header) -> (u32, bool
     })
 }
 
-/// Bytes that an entry with this payload takes in a body.
+/// Encoded size of an entry with this payload size.
 pub const fn entry_bytes(payload_bytes: usize) -> usize {
     ENTRY_HEADER_BYTES + payload_bytes.next_multiple_of(8)
 }
@@ -243,10 +242,10 @@ pub(crate) fn put_append(
     Record::Append(Append { partition, origin, lane, appended_ms, header, pos: pos as u32, value_bytes, expires })
 }
 
-/// Appends a batch that several queues have. Returns what was logged.
+/// Appends a batch that several queues share. Returns the logged record.
 ///
 /// # Panics
-/// When there is no queue.
+/// If there is no destination.
 pub(crate) fn put_share(
     body: &mut Vec<u8>,
     places: Vec<SharePlace>,
@@ -278,10 +277,10 @@ fn pad(body: &mut Vec<u8>) {
     body.resize(body.len().next_multiple_of(8), 0);
 }
 
-/// Appends any other outcome.
+/// Appends an outcome that carries no batch.
 ///
 /// # Panics
-/// For `Append` and `Share`, which have functions of their own because their bytes are elsewhere.
+/// For `Append` and `Share`, which do not own their bytes; use `put_append` and `put_share`.
 pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
     let start = body.len();
     let (mut kind, mut flags, mut object, mut aux) = (0, 0, 0, 0);
@@ -360,7 +359,7 @@ pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
     pad(body);
 }
 
-/// About how many bytes [`put`] will take: at least as many, for keeping a group in one frame.
+/// An upper bound on the bytes that [`put`] writes, used to keep a group of records in one frame.
 pub(crate) fn put_bytes(record: &Record) -> usize {
     let payload = match record {
         Record::Append(append) => append.header.bytes,
@@ -394,7 +393,7 @@ pub(crate) fn put_bytes(record: &Record) -> usize {
     entry_bytes(payload)
 }
 
-/// Walks the entries of a body. Total: ends after the first that is not well formed.
+/// Iterates over the entries of a frame body. Ends after the first malformed entry.
 pub struct Entries<'a> {
     body: &'a Bytes,
     pos: usize,
@@ -460,7 +459,7 @@ impl<'a> Entries<'a> {
                 if !has_value && key_bytes != len {
                     return Err(damaged(start, "a note without value has bytes behind its key"));
                 }
-                // Copies: a note outlives its frame.
+                // Copy the bytes, because a note outlives its frame.
                 let key = Bytes::copy_from_slice(&payload[..key_bytes]);
                 let value = has_value.then(|| Bytes::copy_from_slice(&payload[key_bytes..]));
                 Record::Note { which, note: Note { key, value } }

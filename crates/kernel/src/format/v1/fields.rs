@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The small words that entries and checkpoint objects are made of: little-endian numbers, varints, counted bytes.
+//! The primitives of entries and checkpoint objects: little-endian integers, varints and length-prefixed bytes.
 //!
-//! Owns: how a field is written and read back. Must not know: what the fields mean.
-//! Reading is total: [`Fields`] remembers the first failure, gives zeros from then on, and `end` reports it, so a decoder reads
-//! like its layout. Nothing is allocated on an announced count.
+//! Owns: encoding and decoding of single fields.
+//! Must not know: what the fields mean.
+//!
+//! [`Fields`] remembers the first failure, returns zeros from then on, and reports the failure in `end`. A decoder
+//! therefore reads like its layout. Nothing is allocated based on an announced count.
 
 use model::varint;
 use std::sync::Arc;
@@ -39,7 +41,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// All that is left.
+    /// Takes all remaining bytes.
     pub(crate) fn rest(&mut self) -> &'a [u8] {
         self.bytes(self.rest.len())
     }
@@ -86,7 +88,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// How many items follow, each of which takes at least `item_bytes`: more cannot be there.
+    /// Reads an item count. Fails if the remaining bytes cannot hold that many items of at least `item_bytes`.
     pub(crate) fn count(&mut self, item_bytes: usize) -> usize {
         let count = usize::try_from(self.varint()).unwrap_or(usize::MAX);
         if count > self.rest.len() / item_bytes.max(1) {
@@ -118,7 +120,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A rule of the layout that was just read does not hold.
+    /// Fails the decode at the current position unless `holds`.
     pub(crate) fn require(&mut self, holds: bool) {
         if !holds {
             self.fail();
@@ -133,7 +135,7 @@ impl<'a> Fields<'a> {
         self.failed_at.is_some()
     }
 
-    /// Fails where a field did not fit, or where bytes are left over.
+    /// Finishes decoding. The error is the position of the first bad field or of trailing bytes.
     pub(crate) fn end(mut self) -> Result<(), usize> {
         if !self.rest.is_empty() {
             self.fail();

@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The first 64 bytes of every segment and checkpoint: what the file is, so that an empty, swapped or newer one is told at once.
+//! The 64-byte header of every segment and checkpoint. It identifies the file, so empty, swapped and newer files are
+//! detected immediately.
 //!
-//! Layout (little-endian; the places of magic, version, features and crc hold for every later version too):
+//! Layout (little-endian; magic, version, features and crc keep their positions in all later versions):
 //! ```text
 //!  0 magic 8 B | 8 version u16 | 10 zero u16 | 12 shard u32
 //! 16 incompatible features u32 | 20 compatible features u32 | 24 epoch u32 | 28 zero u32
 //! 32 number u64 | 40 zero 20 B | 60 crc32c u32 of bytes 0..60
 //! ```
-//! An unknown incompatible feature refuses the file by name; an unknown compatible one may be ignored.
+//! A reader rejects a file with an unknown incompatible feature and may ignore unknown compatible features.
 
 use crate::format::FormatError;
 use model::media::{BlobKind, BlobName};
 use model::{ShardEpoch, ShardId, crc};
 
-/// Length of a head, and of a trailer.
+/// Length of a header, and of a trailer.
 pub const HEAD_BYTES: usize = 64;
 /// The version written, and the newest one understood.
 pub const VERSION: u16 = 1;
@@ -21,15 +22,15 @@ pub const VERSION: u16 = 1;
 pub const SEGMENT_MAGIC: [u8; 8] = *b"POLYSEG\x1a";
 /// First bytes of a checkpoint.
 pub const CHECKPOINT_MAGIC: [u8; 8] = *b"POLYCKP\x1a";
-/// See the module.
+/// The decoded file header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileHead {
-    /// Shard, kind and number: must be those of the file's name.
+    /// Must match the file's actual name.
     pub name: BlobName,
     pub version: u16,
     pub incompatible: u32,
     pub compatible: u32,
-    /// The life that wrote it.
+    /// The shard epoch that wrote the file.
     pub epoch: ShardEpoch,
 }
 
@@ -46,18 +47,17 @@ pub(crate) fn magic(kind: BlobKind) -> [u8; 8] {
     match kind {
         BlobKind::Segment => SEGMENT_MAGIC,
         BlobKind::Checkpoint => CHECKPOINT_MAGIC,
-        // The log's files have heads of their own, which no reader of blobs looks at, and scratch has none.
+        // WAL slots have their own header, which blob readers ignore. Scratch files have no header.
         BlobKind::Slot | BlobKind::Scratch => [0; 8],
     }
 }
 
 impl FileHead {
-    /// The head of a file written now.
+    /// A header in the current format version.
     pub fn new(name: BlobName, epoch: ShardEpoch) -> FileHead {
         FileHead { name, version: VERSION, incompatible: 0, compatible: 0, epoch }
     }
 
-    /// Its bytes.
     pub fn encode(&self) -> [u8; HEAD_BYTES] {
         let mut out = [0; HEAD_BYTES];
         out[0..8].copy_from_slice(&magic(self.name.kind));
@@ -71,7 +71,7 @@ impl FileHead {
         out
     }
 
-    /// Reads a head of whatever kind it says it is.
+    /// Decodes a header of any kind.
     pub fn decode(bytes: &[u8]) -> Result<FileHead, FormatError> {
         let bytes: &[u8; HEAD_BYTES] =
             bytes.first_chunk().ok_or_else(|| FormatError::damaged(0, "the file ends before its head does"))?;
@@ -84,12 +84,12 @@ impl FileHead {
             compatible: u32_at(bytes, 20),
             epoch: ShardEpoch(u32_at(bytes, 24)),
         };
-        // No feature of a head is known yet.
+        // No header features are defined yet.
         check_version(head.version, head.incompatible, 0)?;
         Ok(head)
     }
 
-    /// Reads the head of the file called `name`: one of another name or kind does not belong there.
+    /// Decodes a header and verifies that it belongs to the file `name`.
     pub fn decode_named(bytes: &[u8], name: BlobName) -> Result<FileHead, FormatError> {
         let head = FileHead::decode(bytes)?;
         if head.name != name {
@@ -99,7 +99,7 @@ impl FileHead {
     }
 }
 
-/// `known` are the incompatible features that this place may have.
+/// Rejects a newer version and any incompatible feature outside `known`.
 pub(crate) fn check_version(version: u16, incompatible: u32, known: u32) -> Result<(), FormatError> {
     let unknown = incompatible & !known;
     if version > VERSION {
@@ -111,7 +111,7 @@ pub(crate) fn check_version(version: u16, incompatible: u32, known: u32) -> Resu
     }
 }
 
-/// Writes the checksum that ends a head or trailer.
+/// Writes the checksum that ends a header or trailer.
 pub(crate) fn seal(bytes: &mut [u8; HEAD_BYTES]) {
     let crc = crc::crc32c(&bytes[..HEAD_BYTES - 4]);
     bytes[HEAD_BYTES - 4..].copy_from_slice(&crc.to_le_bytes());
@@ -126,7 +126,7 @@ pub(crate) fn check_seal(bytes: &[u8; HEAD_BYTES], at: u64) -> Result<(), Format
     }
 }
 
-/// `at` is a constant of a layout, below the array's end.
+/// `at` is a layout constant and always in bounds.
 pub(crate) fn u16_at(bytes: &[u8; HEAD_BYTES], at: usize) -> u16 {
     u16::from_le_bytes([bytes[at], bytes[at + 1]])
 }

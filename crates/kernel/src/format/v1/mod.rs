@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Version 1 of all bytes that the kernel puts on media. Frozen with the first tagged release; later additions carry a feature
-//! bit.
+//! Version 1 of the kernel's on-disk formats. The first tagged release freezes it; later additions carry a feature bit.
 
 pub mod checkpoint;
 pub mod entry;
@@ -12,5 +11,5 @@ pub(crate) mod routes;
 pub mod segment;
 mod topic;
 
-/// No offset beyond this is ever given out, so that sums of offsets and batch lengths cannot overflow.
+/// The largest offset ever assigned, so that adding a batch length to an offset cannot overflow.
 pub const OFFSET_MAX: u64 = i64::MAX as u64;

@@ -1,37 +1,39 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The objects of a checkpoint: what is remembered of each thing that a shard owns.
+//! Checkpoint objects: the persistent form of everything that a shard owns.
 //!
-//! Owns: their kinds, keys and values. Must not know: how a checkpoint file is laid out, when one is written.
+//! Owns: object kinds, keys and values.
+//! Must not know: the layout of a checkpoint file, or when checkpoints are written.
 //!
 //! Layout (little-endian; `text` = varint length, UTF-8; `opt` = u8 0 or 1, then u64):
 //! ```text
 //! kind 1, meta       key: none       value: next partition id u64 | next producer id to lease u64
-//!                                    | [the latest that a queue's record came, wall clock ms u64]
+//!                                    | [time of the latest queue append, wall clock ms u64]
 //! kind 2, topic      key: id 16 B    value: a topic (below)
 //! kind 3, hosted     key: topic id   value: a hosted topic (below)
 //! kind 4, partition  key: id u64 big-endian
 //!                                    value: topic id 16 B | index u32 | epoch base i32 | start u64 | next u64
 //!                                    | epochs varint, each { epoch i32, first offset u64 }
 //!                                    | producers varint, each { id u64, epoch i16, last append ms u64,
-//!                                                               records taken varint, batches u8,
+//!                                                               records accepted varint, batches u8,
 //!                                                               each { first sequence i32, last i32, base offset u64 } }
-//!                                    | of a queue, whose topic is the zero id: the queue (queue.rs), u8 1 if some
-//!                                      record may expire by itself, its ledger (subscription/stored.rs)
+//!                                    | for a queue, whose topic is the zero id: the queue (queue.rs), u8 1 if some
+//!                                      record may have its own TTL, its ledger (subscription/stored.rs)
 //! kind 5, note       key: coordinator u8, then the note's key
 //!                                    value: the note's value
-//! kind 6, spill      key: none       value: number of the next segment u64 (no earlier one is used again)
+//! kind 6, spill      key: none       value: number of the next segment u64 (numbers are never reused)
 //! kind 7, compacted  key: partition id u64 big-endian
 //!                                    value: segment u64 | replaced u64 | clean u64 | tombstones due ms opt
-//! kind 9, exchange   key: id 16 B    value: a topic that routes (routes.rs)
+//! kind 9, exchange   key: id 16 B    value: a routed topic (routes.rs)
 //! kind 10, binding   key: number u64 big-endian
 //!                                    value: a binding (routes.rs)
 //! topic:  id 16 B | namespace u64 | name text | limits | stored settings varint, each { name text, value text }
 //!         | partitions varint, each { id u64, shard u32, epoch base i32 }
 //! hosted: id 16 B | namespace u64 | name text | limits
-//! limits: given u8 (1 = retention ms, 2 = compaction, 4 = declared as a queue; that of topics alone) | [retention ms u64] | retention bytes opt | batch bytes max u32
+//! limits: given u8 (1 = retention ms, 2 = compaction, 4 = declared as a queue, topics only)
+//!         | [retention ms u64] | retention bytes opt | batch bytes max u32
 //!         | [compaction: lag ms min u64, lag ms max u64, tail ms max u64, tombstone ms u64, dirty permille min u32]
 //! ```
-//! A topic stands in its namespace's cell; a hosted topic is what a shard with partitions of it must know to act upon them.
+//! A topic is stored in its namespace's cell. A hosted topic is the subset that a shard needs to serve its partitions.
 
 use crate::catalog::Topic;
 use crate::format::FormatError;
@@ -69,7 +71,7 @@ pub enum Object {
     Meta {
         partition_next: u64,
         producer_next: u64,
-        /// When the last record came into a queue (wall clock, milliseconds); 0: none has.
+        /// Wall-clock time of the latest append to any queue, or 0.
         queue_ms: u64,
     },
     Topic(Topic),
@@ -80,30 +82,30 @@ pub enum Object {
         key: Vec<u8>,
         value: Vec<u8>,
     },
-    /// Not part of the state that records are folded into.
+    /// The spill's counter, which is not part of the folded state.
     Spill {
         segment_next: u64,
     },
-    /// Nor is this: where a partition's batches are.
+    /// Describes where a partition's batches are stored; not part of the folded state.
     Compacted(PartitionId, Compacted),
     RoutedTopic(NamespaceId, RoutedTopic),
     Binding(Binding),
 }
 
-/// What compaction has made of a partition.
+/// The compaction state of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compacted {
-    /// What stands of the partition in segments with lower numbers, below the offset `replaced`, is there no more: this segment took its
-    /// place (or a later one has since taken that one's).
+    /// The compaction's output segment. It supersedes the partition's records below `replaced` in all lower-numbered
+    /// segments, even after a later segment replaces it.
     pub segment: u64,
     pub replaced: Offset,
-    /// Below this each key stands once.
+    /// Each key occurs at most once below this offset.
     pub clean: Offset,
-    /// When the first of the tombstones there may go.
+    /// The earliest time at which a tombstone in the clean range may be removed.
     pub tombstones_due_ms: Option<u64>,
 }
 
-/// What is remembered of a partition.
+/// The checkpointed state of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionObject {
     pub row: HostedRow,
@@ -112,29 +114,29 @@ pub struct PartitionObject {
     pub next: Offset,
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     pub producers: PartitionProducers,
-    /// It is a queue's.
+    /// Set if the partition backs a queue.
     pub queue: Option<QueueObject>,
 }
 
-/// What is remembered of a queue beside its partition.
+/// The checkpointed state of a queue, in addition to its partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueObject {
     pub namespace: NamespaceId,
     pub queue: Queue,
-    /// Some record may expire by itself.
+    /// Some record may have its own TTL.
     pub expires: bool,
-    /// As [`crate::subscription::Ledger::encode`] wrote it.
+    /// The output of [`crate::subscription::Ledger::encode`].
     pub ledger: Vec<u8>,
 }
 
 impl Compacted {
-    /// A run of the partition, in this segment and beginning at this offset, counts no more.
+    /// True if compaction has superseded the partition's run that starts at `first` in `segment`.
     pub fn replaces(&self, segment: u64, first: Offset) -> bool {
         segment < self.segment && first < self.replaced
     }
 }
 
-/// What compaction has made of the partitions of a checkpoint. What cannot be decoded is left out.
+/// Extracts each partition's compaction state from a checkpoint, skipping undecodable objects.
 pub fn compacted_of(objects: &BTreeMap<ObjectKey, Vec<u8>>) -> BTreeMap<PartitionId, Compacted> {
     let rows = objects.iter().filter(|(key, _)| key.kind == COMPACTED);
     let decoded = rows.filter_map(|(key, value)| match Object::decode(key, value) {
@@ -299,10 +301,10 @@ fn read_partition(id: PartitionId, fields: &mut Fields<'_>) -> PartitionObject {
 }
 
 impl Object {
-    /// Decodes one object of a checkpoint.
+    /// Decodes one checkpoint object.
     ///
     /// # Errors
-    /// `Newer`: a kind that this version does not know. `Damaged`: the byte in the value where it stops making sense.
+    /// `Newer` for an unknown kind. `Damaged`, with the position in the value, for malformed bytes.
     pub fn decode(key: &ObjectKey, value: &[u8]) -> Result<Object, FormatError> {
         let mut fields = Fields::of(value);
         let id = |fields: &mut Fields<'_>| {
@@ -374,7 +376,7 @@ fn require_at_end(fields: &mut Fields<'_>, holds: bool) {
     }
 }
 
-/// What a shard with partitions of a topic keeps of it; name and settings are shared by all of them.
+/// The part of a topic that a hosting shard keeps. All local partitions share the name and settings.
 pub fn hosted_of(topic: &Topic) -> Arc<Hosted> {
     Arc::new(Hosted {
         topic: topic.id,

@@ -1,19 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A durable queue, and what its ledger decides, as bytes of a frame's entry or a checkpoint's object.
+//! The encoding of durable queues and ledger outcomes, in frame entries and checkpoint objects.
 //!
-//! Owns: their layout. Must not know: what follows from a setting or an outcome.
+//! Owns: the layout.
+//! Must not know: the effect of a setting or an outcome.
 //!
-//! Layout (little-endian; `text`, `bytes` = varint length, then as long; `opt` = u8 0 or 1, then u64):
+//! Layout (little-endian; `text`, `bytes` = varint length, then the bytes; `opt` = u8 0 or 1, then u64):
 //! ```text
-//! queue:    namespace u64 | name text | flags u8 (1 auto-delete, 2 for consumers only) | priority max u8 | unused ms max opt
+//! queue:    namespace u64 | name text | flags u8 (1 auto-delete, 2 for consumers only) | priority max u8
+//!           | unused ms max opt
 //!           | ledger | dead letter: u8 0, or 1 | topic text | key: u8 0, or 1 | bytes } | stored bytes
-//! ledger:   flags u8 (1 overflow rejects, 2 counts failures, 4 who goes has failed, 8 dead letters, 16 single active, 32 takes over,
-//!           64 what is refused is a dead letter)
+//! ledger:   flags u8 (1 overflow rejects, 2 counts failures, 4 a disconnect is a failure, 8 dead letters,
+//!           16 single active, 32 takes over, 64 overflow dead-letters the rejected record)
 //!           | ttl ms opt | records max opt | bytes max opt | failures max opt | lease ms max opt
 //!
 //! outcomes, as entries (object = queue, flags = lane):
 //! kind         aux                    payload
-//! 48 Settled   why, and bytes << 8    count varint, then ranges: the distance from the end of the one before varint, length varint
+//! 48 Settled   why, and bytes << 8    count varint, then ranges: gap from the previous range varint, length varint
 //! 49 Failed    key                    none
 //! 50 Later     key                    due ms varint | bytes varint
 //! 51 Granted   the first key above    none
@@ -29,7 +31,7 @@ use model::varint::write_u64;
 use model::{NamespaceId, PartitionId};
 use std::sync::Arc;
 
-/// The kinds of entries that are outcomes of a ledger.
+/// The entry kinds that encode ledger outcomes.
 pub(crate) const OUTCOMES: std::ops::RangeInclusive<u8> = SETTLED..=HALF;
 
 const SETTLED: u8 = 48;
@@ -48,7 +50,7 @@ fn read_bytes<'a>(fields: &mut Fields<'a>) -> &'a [u8] {
     fields.bytes(length)
 }
 
-/// These flags, by their bits from the lowest on.
+/// Packs flags into one byte, lowest bit first.
 fn put_flags(out: &mut Vec<u8>, flags: &[bool]) {
     out.push(flags.iter().enumerate().map(|(bit, is_set)| u8::from(*is_set) << bit).sum());
 }
@@ -60,7 +62,7 @@ fn read_flags<const N: usize>(fields: &mut Fields<'_>) -> [bool; N] {
 }
 
 pub(crate) fn put_queue(out: &mut Vec<u8>, namespace: NamespaceId, queue: &Queue) {
-    // Whoever adds a setting is told here that it must survive.
+    // The exhaustive pattern makes the compiler flag any new setting that is not persisted.
     let QueueSettings {
         life: _,
         auto_delete,
@@ -159,7 +161,7 @@ fn read_ledger(fields: &mut Fields<'_>) -> Settings {
     }
 }
 
-/// Appends an outcome's payload. Its entry's kind, lane and aux.
+/// Appends an outcome's payload and returns the entry's kind, lane and aux fields.
 pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) -> (u8, u8, u64) {
     match outcome {
         Outcome::Appended { .. } => unreachable!("an append is a record of its own"),
@@ -188,7 +190,7 @@ pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) -> (u8, u8, u64)
     }
 }
 
-/// At least as many bytes as [`put_outcome`] appends.
+/// An upper bound on the bytes that [`put_outcome`] appends.
 pub(crate) fn outcome_bytes(outcome: &Outcome) -> usize {
     match outcome {
         Outcome::Settled { ranges, .. } => 10 + ranges.len() * 20,
@@ -196,7 +198,7 @@ pub(crate) fn outcome_bytes(outcome: &Outcome) -> usize {
     }
 }
 
-/// `None`: not well formed.
+/// Returns `None` if the outcome is malformed.
 pub(crate) fn read_outcome(kind: u8, lane: u8, aux: u64, payload: &[u8]) -> Option<Outcome> {
     let mut fields = Fields::of(payload);
     let bytes = |fields: &mut Fields<'_>| {

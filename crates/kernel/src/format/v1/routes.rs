@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Topics that route and their bindings, as entries of a frame and objects of a checkpoint hold them.
+//! The encoding of routed topics and bindings, in frame entries and checkpoint objects.
 //!
-//! Owns: the layout. Must not know: which of them survive (all that are written do).
+//! Owns: the layout.
+//! Must not know: lifetimes; everything encoded here is durable.
 //!
-//! Layout (little-endian; `text`, `bytes` = varint length, then as long):
+//! Layout (little-endian; `text`, `bytes` = varint length, then the bytes):
 //! ```text
-//! exchange:  id 16 B | namespace u64 | name text | flags u8 (1 goes with its last binding, 2 internal, 4 delays, 8 has an alternate)
-//!            | [alternate text] | kind u8 (0 direct, 1 fanout, 2 pattern, 3 headers, 4 hash) | [hash of u8 (0 key, 1 header, 2 message id,
-//!              3 correlation id, 4 timestamp) | [header bytes]] | stored bytes
-//! binding:   number u64 | source 16 B | destination u8 (0 queue, 1 topic), then id u64 or 16 B | key bytes | stored bytes
-//!            | asked u8 (0 for all, 1 for any), pairs varint, each { bytes } | user's name text, or empty
+//! topic:    id 16 B | namespace u64 | name text
+//!           | flags u8 (1 deleted with its last binding, 2 internal, 4 delays, 8 has an alternate) | [alternate text]
+//!           | kind u8 (0 direct, 1 fanout, 2 pattern, 3 headers, 4 hash)
+//!           | [hash of u8 (0 key, 1 header, 2 message id, 3 correlation id, 4 timestamp) | [header bytes]]
+//!           | stored bytes
+//! binding:  number u64 | source 16 B | destination u8 (0 queue, 1 topic), then id u64 or 16 B | key bytes
+//!           | stored bytes | match u8 (0 all, 1 any), pairs varint, each { bytes } | user name text, or empty
 //! ```
 
 use crate::format::v1::fields::{Fields, put_text};
@@ -30,7 +33,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Copies: what is remembered outlives its frame.
+/// Copies the bytes, because the decoded object outlives its frame.
 fn read_bytes(fields: &mut Fields<'_>) -> Bytes {
     let length = fields.count(1);
     Bytes::copy_from_slice(fields.bytes(length))
@@ -149,14 +152,14 @@ pub(crate) fn read_binding(fields: &mut Fields<'_>) -> Binding {
     Binding { source, destination, key: Arc::from(&*key), arguments, user, number }
 }
 
-/// At least as many bytes as a binding takes.
+/// An upper bound on a binding's encoded size.
 pub(crate) fn binding_bytes(binding: &Binding) -> usize {
     let asked: usize = binding.arguments.asked.parts().1.iter().map(|pair| pair.len() + 10).sum();
     let user = binding.user.as_ref().map_or(0, |name| name.len());
     100 + binding.key.len() + binding.arguments.stored.len() + asked + user
 }
 
-/// At least as many bytes as an exchange takes.
+/// An upper bound on a routed topic's encoded size.
 pub(crate) fn routed_topic_bytes(routed_topic: &RoutedTopic) -> usize {
     let settings = &routed_topic.settings;
     let header = if let Kind::Hash(HashOf::Header(name)) = &settings.kind { name.len() } else { 0 };

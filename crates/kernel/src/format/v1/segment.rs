@@ -1,39 +1,42 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A segment: many partitions' record batches, sorted, with an index and a checksum a block in the footer.
+//! The segment file: sorted record batches of many partitions, with an index and per-block checksums in the footer.
 //!
-//! Owns: the layout of the file around the batches. Must not know: what is in a batch, who reads.
+//! Owns: the layout of the file around the batches.
+//! Must not know: the contents of a batch, or who reads it.
 //!
 //! Invariants:
-//!   1. Batches stand back to back and whole, sorted by (partition, offset); offsets may have gaps, never overlap.
-//!   2. Runs and blocks cover the data area without holes: a run is the next one's start, so positions are not stored.
-//!   3. Every byte of the file is covered by exactly one checksum: head, blocks, sections, table, trailer.
+//!   1. Batches are whole, contiguous and sorted by (partition, offset). Offsets may have gaps but never overlap.
+//!   2. Runs and blocks cover the data area without holes, so their positions need not be stored.
+//!   3. Exactly one checksum covers each byte of the file: header, blocks, sections, table, trailer.
 //!
-//! A block may stand in a slot of the log instead, which was lent for it (`docs/internals/wal.md`): one large batch that is on the medium already,
-//! and need not be written again. Section 3 says which, and where. The data area is what the other blocks are, as ever. Slot-standing blocks are never
-//! over one another, but two may be the same: queues that have a batch at the same offset. What stands between them is not the segment's, and under none of
-//! its checksums.
+//! A block may instead live in a WAL slot that was lent to the segment (`docs/internals/wal.md`). Such a block is one
+//! large batch that is already on disk and need not be rewritten. Section 3 locates these blocks; all other blocks form
+//! the data area. Blocks in a slot never overlap, but two may be identical when queues hold a batch at the same offset.
+//! The bytes between those blocks do not belong to the segment, and its checksums do not cover them.
 //!
-//! Queues that share messages have the same records at other offsets. These stand in shared runs, which are no partition's and come last. A partition's run may
-//! repeat whole batches of one: then it has no bytes of its own.
+//! Queues that share messages hold the same records at different offsets. These records are stored in shared runs,
+//! which belong to no partition and come last. A partition's run may *repeat* whole batches of a shared run, and then
+//! has no bytes of its own.
 //!
 //! Layout (little-endian):
 //! ```text
-//! head 64 B (head.rs)
-//! data: [run: [block: batches back to back]...]...       a block is whole batches of one run, about 64 KiB; a larger batch is one
-//! sections, back to back, in the order of the table
-//! table: a section each { tag u32 | flags u32 (1 = must be understood) | at u64 | bytes u64 | crc32c u32 | zero u32 }
+//! header 64 B (head.rs)
+//! data: [run: [block: contiguous batches]...]...
+//!       a block is whole batches of one run, about 64 KiB; a larger batch is a block by itself
+//! sections, contiguous, in table order
+//! table, per section: { tag u32 | flags u32 (1 = must be understood) | at u64 | bytes u64 | crc32c u32 | zero u32 }
 //! trailer 64 B: 0 magic 8 B | 8 version u16 | 10 sections u16 | 12 shard u32 | 16 incompatible u32 | 20 compatible u32
-//!              24 number u64 | 32 sections at u64 | 40 table at u64 | 48 runs u32 | 52 blocks u32 | 56 crc of table u32
-//!              60 crc32c u32 of bytes 0..60
+//!              24 number u64 | 32 sections at u64 | 40 table at u64 | 48 runs u32 | 52 blocks u32
+//!              56 crc of table u32 | 60 crc32c u32 of bytes 0..60
 //!
-//! section 1, runs, a run each:    partition - that of the run before varint | first offset, or (same partition) its distance
-//!                                 from the last offset before, less one varint | last - first offset varint | blocks varint
-//!                                 | if that is 0 (with incompatible feature 2), it repeats: the number of the shared run varint
-//!                                   | records of that before its first varint
-//!                                 Shared runs have the largest partition there is, and each states its first offset.
-//! section 2, blocks, a block each: first offset - that of the block before in its run (the first: nothing) varint
-//!                                 bytes varint | max timestamp - that of the block before, zigzag varint | crc32c u32
-//! section 3, places (with incompatible feature 1, and only then), a block each: 0, or 1 + the slot varint, then its position there varint
+//! section 1, per run:    partition delta varint
+//!                        | first offset varint; within a partition, the gap after the previous run's last offset
+//!                        | last - first offset varint | blocks varint
+//!                        | if blocks is 0 (incompatible feature 2): shared run number varint | records skipped varint
+//!                        Shared runs use the largest partition id and always store an absolute first offset.
+//! section 2, per block:  first offset delta varint (omitted for a run's first block) | bytes varint
+//!                        | max timestamp delta, zigzag varint | crc32c u32
+//! section 3, per block (only with incompatible feature 1): 0, or 1 + slot varint and the position in the slot varint
 //! ```
 
 use crate::format::FormatError;
@@ -48,9 +51,9 @@ use std::borrow::Cow;
 
 /// Where the data area starts.
 pub const DATA_START: u64 = HEAD_BYTES as u64;
-/// Small batches are gathered into parts of this size, so that writing them takes few and long system calls.
+/// Small batches are buffered into parts of this size, so that writing them takes few system calls.
 pub const PART_BYTES: usize = 1024 * 1024;
-/// A batch this large is a block of its own and is passed on without a copy.
+/// A batch of at least this size gets its own block and is not copied.
 pub const ALONE_BYTES: usize = BLOCK_BYTES / 2;
 
 const TABLE_ENTRY_BYTES: usize = 32;
@@ -58,15 +61,15 @@ const SECTION_RUNS: u32 = 1;
 const SECTION_BLOCKS: u32 = 2;
 const SECTION_PLACES: u32 = 3;
 const SECTION_MUST_BE_UNDERSTOOD: u32 = 1;
-/// Incompatible feature of a trailer: some blocks stand in slots of the log, and section 3 says which.
+/// Incompatible trailer feature: some blocks live in WAL slots, as listed in section 3.
 const FEATURE_SLOTS: u32 = 1;
-/// Another: some runs repeat shared ones.
+/// Incompatible trailer feature: some runs repeat shared runs.
 const FEATURE_REPEATS: u32 = 2;
 
-/// Whose the shared runs are: nobody's.
+/// Placeholder partition that owns shared runs.
 pub const SHARED: PartitionId = PartitionId(u64::MAX);
 
-/// What is kept in memory of a segment.
+/// The in-memory index of a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentIndex {
     pub number: u64,
@@ -78,15 +81,15 @@ pub struct SegmentIndex {
     pub runs: Vec<Run>,
     /// All runs' blocks, in the order of the runs.
     pub blocks: Vec<Block>,
-    /// Slots of the log in which some of them stand, ascending.
+    /// The WAL slots that hold some of the blocks, in ascending order.
     pub slots: Vec<LentBytes>,
 }
 
-/// A slot of the log in which a segment's blocks stand.
+/// A WAL slot that holds blocks of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LentBytes {
     pub slot: u32,
-    /// Of the file, up to the end of the last block there: what the segment keeps from being used again.
+    /// The bytes of the slot that the segment pins: up to the end of its last block there.
     pub bytes: u64,
 }
 
@@ -95,27 +98,27 @@ pub struct LentBytes {
 pub struct Run {
     pub partition: PartitionId,
     pub first_offset: Offset,
-    /// Of the last record.
+    /// Inclusive.
     pub last_offset: Offset,
-    /// What its first record has for an offset where it stands: another one in a run that repeats.
+    /// The first record's offset in the stored bytes. Differs from `first_offset` only in a repeating run.
     pub stored_offset: Offset,
-    /// Of its blocks, whole.
+    /// Total size of the run's blocks.
     pub bytes: u64,
     pub max_timestamp_ms: i64,
-    /// Its blocks in [`SegmentIndex::blocks`].
+    /// Index of the run's first block in [`SegmentIndex::blocks`].
     pub block_first: u32,
     pub block_count: u32,
-    /// 1 + the number of the shared run that it repeats; 0: it has bytes of its own.
+    /// 1 + the index of the repeated shared run, or 0 if this run has its own bytes.
     repeated: u32,
 }
 
 impl Run {
-    /// The number of the run whose records these are too.
+    /// The index of the shared run that this run repeats.
     pub fn repeats(&self) -> Option<u32> {
         self.repeated.checked_sub(1)
     }
 
-    /// How records are told from where they stand. `None`: as they stand.
+    /// The mapping from stored offsets to the partition's offsets. `None` if the run has its own bytes.
     pub fn shift(&self) -> Option<Shift> {
         self.repeats()?;
         let by = self.first_offset.0.wrapping_sub(self.stored_offset.0);
@@ -124,34 +127,34 @@ impl Run {
     }
 }
 
-/// Records that a partition has at other offsets than those at which they stand.
+/// Translates the offsets of a shared run into one partition's offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shift {
-    /// Where they stand: batches before or behind are others'.
+    /// The partition's range in stored offsets. Batches outside the range belong to other partitions.
     from: Offset,
     end: Offset,
-    /// What is to be added, over the end of numbers if need be.
+    /// The difference to add, with wrapping.
     by: u64,
 }
 
 impl Shift {
-    /// The offsets by which the partition knows a batch: its first, and the one after its last. `None`: the batch is others'.
+    /// Translates a batch's offset range (end exclusive). `None` if the batch does not belong to the partition.
     pub fn offsets(&self, base: Offset, end: Offset) -> Option<(Offset, Offset)> {
         let plus = |stored: Offset| Offset(stored.0.wrapping_add(self.by));
         (base >= self.from && end <= self.end).then(|| (plus(base), plus(end)))
     }
 
-    /// What of a block is the partition's, by its offsets.
+    /// Clamps a block's offset range to the partition's part and translates it.
     pub fn part(&self, first: Offset, end: Offset) -> (Offset, Offset) {
         (self.seen(first), Offset(end.min(self.end).0.wrapping_add(self.by)))
     }
 
-    /// The offset that the partition knows a record by. One before its first is that.
+    /// Translates a stored offset, clamped to the start of the range.
     fn seen(&self, stored: Offset) -> Offset {
         Offset(stored.max(self.from).0.wrapping_add(self.by))
     }
 
-    /// Batches that stand back to back, as the partition has them.
+    /// Copies the partition's batches out of `batches` and rewrites their base offsets.
     pub fn apply(&self, batches: &Bytes) -> Bytes {
         let mut out = Vec::with_capacity(batches.len());
         let mut at = 0;
@@ -177,39 +180,39 @@ pub struct Block {
     pub max_timestamp_ms: i64,
 }
 
-/// Where a block stands: in its segment's data area, or in a slot of the log; and at which byte of that file. One word, because there
-/// may be millions.
+/// A block's location: a byte position in the segment file or in a WAL slot. Packed into one word, because there may be
+/// millions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place(u64);
 
-/// The low bits of a place: 16 TiB are more than a file has. Above them stands 1 + the slot.
+/// The low bits hold the position, enough for a 16 TiB file. The high bits hold 1 + the slot number.
 const PLACE_POS_BITS: u32 = 44;
 /// Slots are numbered below this.
 const PLACE_SLOTS_MAX: u32 = (1 << (u64::BITS - PLACE_POS_BITS)) - 1;
 
 impl Place {
-    /// In the segment's own file. `None`: no file is so large.
+    /// A position in the segment file. `None` if `pos` is too large.
     pub fn own(pos: u64) -> Option<Place> {
         (pos >> PLACE_POS_BITS == 0).then_some(Place(pos))
     }
 
-    /// In a slot of the log. `None`: none has such a number, or is so large.
+    /// A position in a WAL slot. `None` if `slot` or `pos` is too large.
     pub fn in_slot(slot: u32, pos: u64) -> Option<Place> {
         let Place(pos) = Place::own(pos)?;
         (slot < PLACE_SLOTS_MAX).then_some(Place((u64::from(slot) + 1) << PLACE_POS_BITS | pos))
     }
 
-    /// Position in its file.
+    /// The byte position in the file.
     pub fn pos(self) -> u64 {
         self.0 & ((1 << PLACE_POS_BITS) - 1)
     }
 
-    /// The slot, if it is in one.
+    /// The WAL slot, or `None` for the segment file.
     pub fn slot(self) -> Option<u32> {
         ((self.0 >> PLACE_POS_BITS) as u32).checked_sub(1)
     }
 
-    /// The place so many bytes further on in the same file.
+    /// The location `bytes` further on in the same file.
     fn plus(self, bytes: u32) -> Option<Place> {
         let end = self.pos().checked_add(u64::from(bytes))?;
         Place::own(end).map(|Place(pos)| Place(self.0 - self.pos() + pos))
@@ -217,12 +220,12 @@ impl Place {
 }
 
 impl SegmentIndex {
-    /// Bytes of the slots that it keeps from being used again.
+    /// Total WAL slot bytes that the segment pins.
     pub fn slot_bytes(&self) -> u64 {
         self.slots.iter().map(|lent| lent.bytes).sum()
     }
 
-    /// The runs of a partition, by offset.
+    /// The runs of a partition, sorted by offset.
     pub fn runs_of(&self, partition: PartitionId) -> &[Run] {
         let from = self.runs.partition_point(|run| run.partition < partition);
         let count = self.runs[from..].partition_point(|run| run.partition == partition);
@@ -234,7 +237,7 @@ impl SegmentIndex {
         self.blocks.get(from..from.saturating_add(run.block_count as usize)).unwrap_or(&[])
     }
 
-    /// These blocks, with the offsets that the run's partition knows.
+    /// Translates the blocks' offsets into those of the run's partition.
     fn seen_by<'a>(&self, run: &Run, blocks: &'a [Block]) -> Cow<'a, [Block]> {
         match run.shift() {
             None => Cow::Borrowed(blocks),
@@ -245,12 +248,13 @@ impl SegmentIndex {
         }
     }
 
-    /// The blocks of one of this segment's runs, by offset.
+    /// The blocks of a run, sorted by offset.
     pub fn blocks_of(&self, run: &Run) -> Cow<'_, [Block]> {
         self.seen_by(run, self.stored_blocks(run))
     }
 
-    /// The blocks of a run from the one that `offset` may stand in. (With gaps, the record may begin in the next.)
+    /// The run's blocks, starting with the block that may contain `offset`. After a gap, the record may be in the next
+    /// block.
     pub fn blocks_from(&self, run: &Run, offset: Offset) -> Cow<'_, [Block]> {
         let blocks = self.stored_blocks(run);
         let seen = |block: &Block| run.shift().map_or(block.first_offset, |shift| shift.seen(block.first_offset));
@@ -258,15 +262,15 @@ impl SegmentIndex {
         self.seen_by(run, &blocks[from..])
     }
 
-    /// The blocks of a run from the first that holds a record of that time or later.
+    /// The run's blocks, starting with the first that holds a record at or after `timestamp_ms`.
     pub fn blocks_from_timestamp(&self, run: &Run, timestamp_ms: i64) -> Cow<'_, [Block]> {
         let blocks = self.stored_blocks(run);
         let from = blocks.iter().position(|block| block.max_timestamp_ms >= timestamp_ms).unwrap_or(blocks.len());
         self.seen_by(run, &blocks[from..])
     }
 
-    /// Completes the runs that repeat others. As they were pushed or read, they know the number of a shared run, and for an offset there how many records
-    /// come before theirs. Those that make no sense are left without blocks, and it is false.
+    /// Resolves repeating runs, which so far hold only a shared run's number and a count of skipped records. Returns
+    /// false if a reference is invalid, and leaves that run without blocks.
     fn join(&mut self) -> bool {
         let shared_from = self.runs.partition_point(|run| run.partition < SHARED);
         let mut all = true;
@@ -301,12 +305,12 @@ impl SegmentIndex {
     }
 }
 
-/// The slots that blocks stand in, and how far. `None` when two blocks there stand over one another, and are not the same.
+/// The slots that hold blocks, with the extent used. `None` if two different blocks overlap.
 fn slots_of(blocks: &[Block]) -> Option<Vec<LentBytes>> {
     let mut places: Vec<(Place, u32)> = blocks.iter().map(|block| (block.place, block.bytes)).collect();
     places.retain(|(place, _)| place.slot().is_some());
     places.sort_unstable();
-    // What several queues have at the same offset stands there once for all of them.
+    // Queues that hold a batch at the same offset share one copy.
     places.dedup();
     let mut slots: Vec<LentBytes> = Vec::new();
     for (place, bytes) in places {
@@ -321,22 +325,22 @@ fn slots_of(blocks: &[Block]) -> Option<Vec<LentBytes>> {
 }
 
 impl Block {
-    /// Position in the file where it stands.
+    /// The byte position in the block's file.
     pub fn pos(&self) -> u64 {
         self.place.pos()
     }
 
-    /// Position of the byte behind it. Blocks that were read or written fit their file, so this does not overflow.
+    /// The position after the block's last byte. Cannot overflow, because every block fits its file.
     pub fn end(&self) -> u64 {
         self.pos() + u64::from(self.bytes)
     }
 
-    /// Does it stand right behind `before`?
+    /// True if this block directly follows `before` in the same file.
     pub fn follows(&self, before: &Block) -> bool {
         before.place.plus(before.bytes) == Some(self.place)
     }
 
-    /// The file in which it stands, being a block of the segment `name`.
+    /// The file that holds this block of the segment `name`.
     pub fn file(&self, name: BlobName) -> BlobName {
         match self.place.slot() {
             Some(slot) => BlobName { shard: name.shard, kind: BlobKind::Slot, number: u64::from(slot) },
@@ -362,14 +366,14 @@ impl Block {
     }
 }
 
-/// Lays a segment out, batch by batch.
+/// Builds a segment batch by batch.
 #[derive(Debug)]
 pub struct SegmentWriter {
     head: FileHead,
     parts: Vec<Bytes>,
-    /// Small batches gathered for the next part; a block is never split over two.
+    /// Small batches buffered for the next part. A block never spans two parts.
     staged: Vec<u8>,
-    /// Where in `staged` the open block begins, if one is open (it is then the last of `index.blocks`).
+    /// Start of the open block in `staged`. The open block is the last of `index.blocks`.
     block_from: Option<usize>,
     run_ended: bool,
     /// The next byte's position in the file.
@@ -387,10 +391,10 @@ impl SegmentWriter {
         SegmentWriter { head, parts: Vec::new(), staged, block_from: None, run_ended: false, pos: DATA_START, index }
     }
 
-    /// Adds one whole batch. Batches come sorted by partition and offset.
+    /// Adds one whole batch. Batches must arrive sorted by partition and offset.
     ///
     /// # Panics
-    /// When they do not, or when a batch is empty: a segment that says so would be served wrongly for ever.
+    /// If a batch is empty or out of order, because the segment would serve wrong data forever.
     pub fn push(
         &mut self,
         partition: PartitionId,
@@ -402,10 +406,10 @@ impl SegmentWriter {
         self.add(partition, batch, (base_offset, last_offset), timestamp_ms, None);
     }
 
-    /// The same for one that stands in a slot of the log, and stays there.
+    /// Like `push`, for a batch that stays in its WAL slot.
     ///
     /// # Panics
-    /// As `push`, and when `place` is not in a slot.
+    /// Like `push`, and if `place` is not in a slot.
     pub fn push_lent(
         &mut self,
         partition: PartitionId,
@@ -430,7 +434,7 @@ impl SegmentWriter {
         let new_run = match self.index.runs.last() {
             Some(run) if run.partition == partition => {
                 let is_new = self.run_ended || run.repeats().is_some();
-                // Shared runs count each for itself.
+                // Each shared run has its own offset space.
                 let is_next = base_offset > run.last_offset || (is_new && partition == SHARED);
                 assert!(is_next, "batches of a partition come by offset");
                 is_new
@@ -500,10 +504,11 @@ impl SegmentWriter {
         self.staged.extend_from_slice(batch);
     }
 
-    /// Adds records that stand in a shared run: its number among these, which are pushed later as those of [`SHARED`], and how many of its records come before.
+    /// Adds a run that repeats shared run number `shared`, after skipping `skipped` records. The caller pushes the
+    /// shared runs later, under [`SHARED`].
     ///
     /// # Panics
-    /// As `push`; and `finish` does if they are not there.
+    /// Like `push`. `finish` panics if the shared records are missing.
     pub fn push_again(
         &mut self,
         partition: PartitionId,
@@ -527,7 +532,7 @@ impl SegmentWriter {
         self.run_ended = false;
     }
 
-    /// Takes what is laid out and does not change any more.
+    /// Takes the finished parts.
     pub fn take_parts(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.parts)
     }
@@ -537,17 +542,17 @@ impl SegmentWriter {
         self.index.runs.is_empty()
     }
 
-    /// The next batch begins a run of its own, though it is of the same partition: what lies between stands in another segment, or
-    /// is lost.
+    /// Starts a new run with the next batch, even within a partition. The offsets in between are in another segment or
+    /// lost.
     pub fn end_run(&mut self) {
         self.close_block();
         self.run_ended = true;
     }
 
-    /// Writes the footer. The parts one after another are the file.
+    /// Writes the footer. The returned parts, concatenated, form the file.
     ///
     /// # Panics
-    /// When batches in a slot stand over one another, or a shared run is missing.
+    /// If batches in a slot overlap, or a shared run is missing.
     pub fn finish(mut self) -> (Vec<Bytes>, SegmentIndex) {
         self.close_block();
         assert!(self.index.join(), "what is repeated is there");
@@ -680,7 +685,7 @@ fn encode_footer(head: &FileHead, index: &SegmentIndex) -> Vec<u8> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trailer {
     pub name: BlobName,
-    /// Some blocks stand in slots of the log.
+    /// Some blocks live in WAL slots.
     pub has_slots: bool,
     /// Some runs repeat shared ones.
     pub has_repeats: bool,
@@ -759,7 +764,7 @@ impl Trailer {
         Ok(trailer)
     }
 
-    /// Position and length of what [`decode_footer`] wants.
+    /// Position and length of the input for [`decode_footer`].
     pub fn footer(&self) -> (u64, u64) {
         (self.sections_at, self.table_at - self.sections_at + u64::from(self.sections) * TABLE_ENTRY_BYTES as u64)
     }
@@ -828,18 +833,18 @@ pub fn decode_footer(trailer: &Trailer, footer: &[u8], file_bytes: u64) -> Resul
     assemble(trailer, known, file_bytes)
 }
 
-/// A section's bytes and where they stand in the file.
+/// A section's file position and bytes.
 type Standing<'a> = (u64, &'a [u8]);
 
 /// The sections that an index is made of.
 struct Known<'a> {
     runs: Standing<'a>,
     blocks: Standing<'a>,
-    /// Where blocks stand in slots.
+    /// Locations of the blocks in WAL slots.
     places: Option<Standing<'a>>,
 }
 
-/// Finds them. Another one that must be understood was written by a newer version.
+/// Finds the index sections. An unknown mandatory section means that a newer version wrote the file.
 fn known_sections<'a>(trailer: &Trailer, sections: &[(Section, &'a [u8])]) -> Result<Known<'a>, FormatError> {
     let (mut runs, mut blocks, mut places) = (None, None, None);
     for (section, body) in sections {
@@ -871,7 +876,7 @@ fn assemble(trailer: &Trailer, known: Known<'_>, file_bytes: u64) -> Result<Segm
         file_bytes,
         ..SegmentIndex::default()
     };
-    // Where the next block of the data area stands.
+    // Position of the next block in the data area.
     let mut pos = DATA_START;
     let mut timestamp_before = 0;
     for _ in 0..trailer.runs {
@@ -919,7 +924,7 @@ fn assemble(trailer: &Trailer, known: Known<'_>, file_bytes: u64) -> Result<Segm
     Ok(index)
 }
 
-/// Reads a run as far as it is stored; bytes and time follow from its blocks, and what it repeats from [`SegmentIndex::join`].
+/// Reads a run's stored fields. Size and timestamp come from its blocks, and [`SegmentIndex::join`] resolves repeats.
 fn read_run(bytes: &mut &[u8], before: Option<&Run>, has_repeats: bool) -> Option<Run> {
     let distance = varint::read_u64(bytes)?;
     let partition = before.map_or(0, |before| before.partition.0).checked_add(distance)?;
@@ -948,7 +953,7 @@ fn read_run(bytes: &mut &[u8], before: Option<&Run>, has_repeats: bool) -> Optio
     Some(Run { repeated: shared.checked_add(1)?, stored_offset, ..run })
 }
 
-/// Where a block stands in a slot. `Some(None)`: it is in the data area.
+/// Reads a block's slot location. `Some(None)` means that the block is in the data area.
 fn read_place(bytes: &mut &[u8]) -> Option<Option<Place>> {
     match varint::read_u64(bytes)?.checked_sub(1) {
         None => Some(None),

@@ -69,7 +69,7 @@ const GIVEN_RETENTION_MS: u8 = 1;
 
 const IS_QUEUE: u8 = 4;
 
-/// What a topic and a hosted topic have in common.
+/// The fields that a topic and a hosted topic share.
 struct Limits {
     retention_ms: Option<u64>,
     retention_bytes: Option<u64>,

@@ -1,33 +1,38 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Compaction: of the records of a partition that have the same key only the last is kept.
+//! Compaction keeps only the last record of each key in a partition.
 //!
-//! Owns: which partition is compacted when, how far, and which records stay. Must not know: how a merge writes its segment
-//! (`merge.rs`, whose job this is a kind of), layouts.
-//! Source: Kafka's documentation of log compaction and of its settings; KIP-534 for tombstones.
+//! Owns: when and how far a partition is compacted, and which records stay.
+//! Must not know: layouts, or how the output segment is written. A compaction is one kind of merge job (`merge.rs`).
+//! Source: Kafka's documentation of log compaction and its settings; KIP-534 for tombstones.
 //!
 //! ```text
-//!        start              clean                    end of what is compacted (X)      R          tail
-//! runs ---|  each key once    |  may be superseded          |  too young, or too many |  not spilled yet
-//! pass 1: read [clean, X), note the last offset of each key     (at most KEYS_MAX; what is beyond comes another time)
-//! pass 2: copy [start, R) into one segment, without what pass 1 knows a later record of
-//! then, as after any merge: the next checkpoint names the segment; with it goes a row that says what the segment replaces
+//!       start               clean                   X                             R
+//! runs ---|  unique keys      |  may be superseded  |  too young or too many keys |  later runs, tail
+//! pass 1: read [clean, X) and index each key's last offset (at most KEYS_MAX keys; the rest waits for another job)
+//! pass 2: copy [start, R) into one segment, without the records that pass 1 found superseded
+//! commit: the next checkpoint names the segment, with a row that says which runs it replaces
 //! ```
-//! Only what is stored is compacted: the memory tail is what Kafka calls the active segment. R is the end of a run, so the partition's
-//! runs below it go whole, though their segments stay as long as other partitions have something in them. After a start
-//! the row ([`Compacted`]) tells which runs of such segments count no more: all of that partition in segments with lower numbers, below R.
-//! Numbers are taken when a job begins and jobs follow one another, so what a later merge makes of the runs has a higher number. What it
-//! takes over stands as it is until then: a spill beside it only adds runs behind R, and while a merge of its runs rides on that spill's
-//! checkpoint it waits.
+//! Only segments are compacted; the memory tail corresponds to Kafka's active segment. R is a run boundary, so whole
+//! runs are replaced. Their segments stay while other partitions use them. During recovery, the [`Compacted`] row hides
+//! the partition's runs below R in all lower-numbered segments.
 //!
-//! Space: until the checkpoint that names it is durable the new segment stands beside the runs it replaces, so a compaction takes as much
-//! space again as stays of its partition, at most what the partition has stored; one at a time. Where there is none it is given
-//! up, as a merge is, and its runs stay. Afterwards the old runs' bytes are dead; a merge removes them once they are half of a segment.
+//! Jobs run one at a time and take their segment number at the start, so a later merge always has a higher number. The
+//! input runs do not change during the job: a concurrent spill only adds runs after R. A compaction waits while a merge
+//! of its runs is being committed.
 //!
-//! What stays: the last record of every key; what is younger than the least lag; a tombstone until `tombstone_ms` after it was
-//! first found to be the last of its key (the batch is stamped then, in bytes that every client reads). The last record before R stays
-//! whatever it is, so a reader that follows offsets always arrives there. A record without a key has nothing to be found by: it goes, as in Kafka.
-//! Batches of transactions, and transaction markers, stay as they are.
-//! Whatever goes wrong, nothing has changed. A partition in which damage is found is left alone in this life; a read that fails is tried again.
+//! Space: old and new runs coexist until the checkpoint is durable, so a compaction needs at most the partition's
+//! stored size again. Without that space the job is abandoned. A merge reclaims the old runs once half of their segment
+//! is dead.
+//!
+//! These records stay:
+//! - the last record of each key, and all records younger than the minimum lag;
+//! - a tombstone, for `tombstone_ms` after it was first found to be its key's last record (the batch header stores that
+//!   horizon);
+//! - the last record before R, so that a reader following offsets always reaches R;
+//! - transactional batches and transaction markers.
+//!
+//! Records without a key are dropped, as in Kafka. A failed job changes nothing. A failed read is retried, but a
+//! damaged partition is skipped until the next restart.
 
 use crate::command::Compaction as Settings;
 use crate::format::v1::object::Compacted;
@@ -40,32 +45,32 @@ use model::planted::{Bug, planted};
 use model::{Now, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Partitions that wait for their turn. The next look finds those for which there was no room.
+/// Maximum queued partitions. The next check finds those that did not fit.
 const DUE_MAX: usize = 1_024;
 
-/// See the module.
+/// The compaction state of all partitions in a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
-    /// Of every partition that was ever compacted. Part of every checkpoint, but of no frame: it tells where batches are.
+    /// One row per partition ever compacted. Rows describe storage, so checkpoints hold them but frames do not.
     rows: BTreeMap<PartitionId, Compacted>,
     due: VecDeque<PartitionId>,
-    /// In these damage was found, or records that cannot be read.
+    /// Partitions skipped because of damage or malformed records.
     left_alone: BTreeSet<PartitionId>,
 }
 
-/// A compaction under way.
+/// A running compaction.
 #[derive(Debug)]
 pub(crate) struct Compacting {
     pub partition: PartitionId,
-    /// Where pass 1 begins and the clean part will end, and the end of the runs that are replaced.
+    /// Pass 1 covers `from..until`. The replaced runs end at `replaced`.
     from: Offset,
     until: Offset,
     pub replaced: Offset,
     settings: Settings,
-    /// When it began.
+    /// Start time of the job.
     wall_ms: u64,
     pass: Pass,
-    /// Not here while a computation has it.
+    /// `None` while a background computation owns the key index.
     pub keys: Option<Box<Keys>>,
     pub tombstones_due_ms: Option<u64>,
 }
@@ -78,23 +83,23 @@ enum Pass {
 
 /// Whether a compaction may begin.
 pub(crate) enum Turn {
-    /// This one, of what is in these segments.
+    /// This compaction starts, with these source segments.
     Begins(Compacting, BTreeSet<u64>),
-    /// The next one's runs are about to be replaced by what rides on the checkpoint under way.
+    /// The running checkpoint commits a merge that replaces the next partition's runs.
     Waits,
     Nothing,
 }
 
-/// What to read next.
+/// The next input of a compaction.
 pub(crate) enum Next {
     Blocks(BlockRange),
-    /// All is copied.
+    /// Copying is complete.
     End,
-    /// What was to be read is not there any more.
+    /// The input no longer exists.
     Gone,
 }
 
-/// What is to be done in a partition.
+/// The offset range to compact in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Dirty {
     from: Offset,
@@ -111,12 +116,12 @@ impl Compaction {
         self.rows.iter().map(|(id, row)| (*id, row))
     }
 
-    /// The checkpoint that says so is durable.
+    /// Stores a row once its checkpoint is durable.
     pub(crate) fn put(&mut self, id: PartitionId, row: Compacted) {
         self.rows.insert(id, row);
     }
 
-    /// A base checkpoint is durable: rows of partitions that are gone were in it for the last time.
+    /// Drops the rows of deleted partitions once a base checkpoint is durable.
     pub(crate) fn forget(&mut self, is_there: impl Fn(PartitionId) -> bool) {
         self.rows.retain(|id, _| is_there(*id));
         self.left_alone.retain(|id| is_there(*id));
@@ -127,7 +132,7 @@ impl Compaction {
     }
 }
 
-/// What compaction finds to do, if it is worth while.
+/// The range to compact, if a compaction is due.
 fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wall_ms: u64) -> Option<Dirty> {
     let settings = partition.hosted.compaction.as_deref()?;
     let from = row.map_or(Offset(0), |row| row.clean).max(partition.visible_start);
@@ -169,7 +174,7 @@ fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wa
 }
 
 impl Journal {
-    /// Looks whether a partition should be compacted; one that is waits for its turn.
+    /// Queues the partition if a compaction is due.
     pub(in crate::journal) fn look_for_compaction(&mut self, now: Now, id: PartitionId) {
         let Some(partition) = self.state.partitions.get(id) else { return };
         let Some(settings) = partition.hosted.compaction.as_deref().copied() else { return };
@@ -190,7 +195,7 @@ impl Journal {
         }
     }
 
-    /// The next partition's turn.
+    /// Starts the compaction of the next queued partition.
     pub(in crate::journal) fn next_compaction(&mut self, now: Now) -> Turn {
         while let Some(id) = self.compaction.due.pop_front() {
             let Some(partition) = self.state.partitions.get(id) else { continue };
@@ -221,12 +226,12 @@ impl Journal {
         Turn::Nothing
     }
 
-    /// The compaction is durable: its run takes the place of all that it replaces.
+    /// Swaps in a durable compaction's run for the runs that it replaces.
     pub(in crate::journal) fn compaction_swap(&mut self, id: PartitionId, run: RunRef, row: &Compacted) {
         let Some(partition) = self.state.partitions.get_mut(id) else { return };
         let count = partition.runs.partition_point(|run| run.end <= row.replaced);
         debug_assert!(partition.runs[..count].iter().all(|run| run.segment < row.segment));
-        // None are left when a trim has passed over all of them.
+        // A trim may have removed all of the replaced runs meanwhile.
         let place = (count > 0).then_some(run);
         if let Some(run) = &place {
             partition.run_bytes += self.segments.retain(run);
@@ -236,7 +241,7 @@ impl Journal {
         self.cold.forget_held(id);
     }
 
-    /// The segments that nothing refers to any more once a partition's runs below `replaced` are gone.
+    /// The segments that become dead once the partition's runs below `replaced` are dropped.
     pub(in crate::journal) fn emptied_by(&self, id: PartitionId, replaced: Offset) -> BTreeSet<u64> {
         let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
         if let Some(partition) = self.state.partitions.get(id) {
@@ -250,7 +255,7 @@ impl Journal {
 }
 
 impl Compacting {
-    /// What to read after `from`, and where to go on after that.
+    /// Returns the next blocks to read and advances `from` past them.
     pub(crate) fn next(&mut self, partition: &Partition, segments: &Segments, from: &mut Offset) -> Next {
         if self.pass == Pass::Noting {
             let full_at = self.keys.as_ref().and_then(|keys| keys.full_at);
@@ -274,17 +279,17 @@ impl Compacting {
         Next::Blocks(range)
     }
 
-    /// Pass 1 wants the blocks only looked at.
+    /// True during pass 1, which only indexes keys.
     pub(crate) fn is_noting(&self) -> bool {
         self.pass == Pass::Noting
     }
 
-    /// Where noting ends.
+    /// The end offset of pass 1.
     pub(crate) fn until(&self) -> Offset {
         self.until
     }
 
-    /// What stays, for pass 2.
+    /// The filter for pass 2.
     pub(crate) fn rule(&self) -> Rule {
         Rule {
             until: self.until,
@@ -294,7 +299,7 @@ impl Compacting {
         }
     }
 
-    /// What the checkpoint is to say.
+    /// The row to store in the checkpoint.
     pub(crate) fn row(&self, segment: u64) -> Compacted {
         let (replaced, tombstones_due_ms) = (self.replaced, self.tombstones_due_ms);
         Compacted { segment, replaced, clean: self.until, tombstones_due_ms }

@@ -1,22 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Lending: what stands in the log for good, and is large, is not written a second time. The log lends the slot, and a segment has it.
+//! Slot lending avoids writing large batches twice: the WAL lends their slot, which becomes part of a segment.
 //!
-//! Owns: whether a spill asks for slots, which of those it takes, and when they are given back. Must not know: how the log keeps or
-//! prepares slots; how a segment says where its blocks stand (`format/v1/segment.rs`).
+//! Owns: whether a spill requests slots, which slots it accepts, and when it returns them.
+//! Must not know: how the WAL manages slots, or how a segment records block locations (`format/v1/segment.rs`).
 //!
 //! ```text
-//! captured, and most of it large batches   wait until the cut is durable, ask the log (WalOp::Lend)
-//! it answers (WalDone::Lent)               a slot is taken if large batches of this spill are three quarters of it;
-//!                                          the others go back at once, and what is in them is copied as ever;
-//!                                          of the one that the spill before ended in, two fifths are enough
-//! the checkpoint that names the segment    decides; before it the slots are the log's, after it the segment's
-//! the segment's blob is removed, durably   its slots go back (WalOp::GiveBack)
+//! a spill is mostly large batches      wait until the cut is durable, then ask the WAL (WalOp::Lend)
+//! the WAL answers (WalDone::Lent)      accept a slot if this spill's large batches fill three quarters of it,
+//!                                      or two fifths of the slot in which the previous spill ended;
+//!                                      return the other slots and copy their batches as usual
+//! the checkpoint names the segment     ownership of the slots passes from the WAL to the segment
+//! the segment is durably deleted       return its slots (WalOp::GiveBack)
 //! ```
-//! The rule is one of bytes: a large batch is as long as a block or longer, so the index grows no finer by it, and of a slot that is taken
-//! at most a quarter is kept for nothing, or of one a spill more than half. A spill of small batches asks for nothing. A slot that comes back is the best there is to
-//! write over, so a stream in balance with its retention neither copies nor prepares.
-//! Bound: `LENT_SLOTS_MAX`; beyond it everything is copied. Dead bytes of a slot count as its segment's, so a merge copies forward what
-//! is alive in one that is mostly dead, and the slots come back.
+//! A large batch is at least one block long, so lending does not enlarge the index. An accepted slot wastes at most a
+//! quarter of its bytes, except for one slot per spill. A returned slot is ready for overwriting, so a stream in
+//! balance with its retention neither copies batches nor prepares slots.
+//!
+//! Bound: beyond `LENT_SLOTS_MAX` slots, everything is copied. A slot's dead bytes count towards its segment, so a
+//! merge eventually frees mostly dead slots.
 
 use crate::effect::Effect;
 use crate::format::v1::segment::Place;
@@ -29,22 +30,22 @@ use model::planted::{Bug, planted};
 use model::{Lsn, Offset, PartitionId};
 use std::collections::BTreeMap;
 
-/// Each is a file that a start lists and asks for its length, 30 us on a cold disk: so a second for all of them. Nothing else grows with them:
-/// files are open only while they are read, and a checkpoint names segments. Slots of 4 MiB hold 128 GiB.
+/// Startup stats each slot, at 30 us on a cold disk: one second at this limit. No other cost grows with the count,
+/// because slots are open only during reads. With 4 MiB slots the limit is 128 GiB.
 const LENT_SLOTS_MAX: u64 = 32_768;
 
-/// A large batch that is spilled, and where it stands in the log.
+/// A large batch in a spill, and its position in the WAL.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Large {
     pub partition: PartitionId,
     pub base_offset: Offset,
     pub bytes: u32,
     pub frame: Lsn,
-    /// In the frame's body.
+    /// Position in the frame body.
     pub pos: u32,
 }
 
-/// What a spill takes of the slots that it was lent.
+/// The slots that a spill accepts and refuses.
 #[derive(Debug, Default)]
 struct Taken {
     places: BTreeMap<(PartitionId, Offset), Place>,
@@ -53,7 +54,7 @@ struct Taken {
     bytes: u64,
 }
 
-/// Slot by slot: is it full of what this spill would copy otherwise?
+/// Accepts each slot that is mostly filled with batches that this spill would otherwise copy.
 fn take(slots: &[LentSlot], larges: &[Large], tail: &Tail, slots_max: u64) -> Taken {
     let mut by_frame: Vec<Large> = larges.to_vec();
     by_frame.sort_unstable_by_key(|large| (large.frame, large.pos));
@@ -67,14 +68,14 @@ fn take(slots: &[LentSlot], larges: &[Large], tail: &Tail, slots_max: u64) -> Ta
             let mut before = None;
             for large in of_frame {
                 let Some(place) = Place::in_slot(lent.slot, body_at + u64::from(large.pos)) else { continue };
-                // Several queues may have it.
+                // Count a batch once even if several queues share it.
                 if before.replace(place) != Some(place) {
                     alive += u64::from(large.bytes);
                 }
                 places.push(((large.partition, large.base_offset), place));
             }
         }
-        // One whose last frame is of an earlier spill holds nothing of this one.
+        // A slot whose last frame was already spilled holds nothing of this spill.
         let end = lent.frames.last().and_then(|(frame, body_at)| Some(body_at + tail.body_bytes(*frame)?));
         let is_shared = lent.frames.first().is_some_and(|(frame, _)| tail.body_bytes(*frame).is_none());
         let least = |end: u64| if is_shared { end / 5 * 2 } else { end - end / 4 };
@@ -91,7 +92,7 @@ fn take(slots: &[LentSlot], larges: &[Large], tail: &Tail, slots_max: u64) -> Ta
 }
 
 impl Journal {
-    /// All is captured: asks for slots, if there is something to be had by it, or goes on without.
+    /// After the capture, requests slots if lending pays off, and otherwise builds the segment.
     pub(super) fn ask_for_slots(&mut self) {
         let no_space = self.spill.no_space();
         let is_bounded = self.segments.lent_slots() < LENT_SLOTS_MAX;
@@ -105,14 +106,14 @@ impl Journal {
         self.spill_step();
     }
 
-    /// The cut is durable, so the log knows which of its slots end below it.
+    /// Sends the lend request. The cut is durable, so the WAL knows which slots end below it.
     pub(super) fn ask_now(&mut self) {
         let Some(job) = &mut self.spill.job else { return };
         job.stage = Stage::Asking;
         self.effects.push_back(Effect::Wal(WalOp::Lend { below: job.cut.next() }));
     }
 
-    /// The log has answered.
+    /// Handles the WAL's answer to a lend request.
     pub(in crate::journal) fn slots_lent(&mut self, lent: &[LentSlot]) {
         if self.failed {
             return;
@@ -136,13 +137,13 @@ impl Journal {
         }
     }
 
-    /// Removes a segment that is no longer among the live ones; then its slots go back.
+    /// Deletes a dead segment and then returns its slots.
     pub(in crate::journal) fn delete_segment(&mut self, number: u64, slots: Vec<u32>) {
         let name = BlobName { shard: self.config.shard, kind: BlobKind::Segment, number };
         self.start_blob(BlobUse::Delete { slots }, BlobOp::Delete { name });
     }
 
-    /// What could not be removed keeps its slots: a start that does not find it named sets them free.
+    /// Returns a deleted segment's slots. If the delete failed, the next start frees them.
     pub(in crate::journal) fn deleted(&mut self, slots: Vec<u32>, is_removed: bool) {
         if is_removed {
             self.figures.lent_slots_freed += slots.len() as u64;
@@ -150,7 +151,7 @@ impl Journal {
         }
     }
 
-    /// A mistake, planted: slots go back as soon as nothing refers to their segment, though the newest checkpoint still names it.
+    /// Planted bug: returns a dead segment's slots while the newest checkpoint still names the segment.
     pub(super) fn give_back_early(&mut self) {
         if planted(Bug::SlotsGivenBackEarly) {
             let dead = self.segments.dead(|_| false);
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
     use bytes::Bytes;
 
-    /// Three frames of a body each; the second is of the next slot.
+    /// Three frames, of which the second starts a new slot.
     fn tail() -> Tail {
         let mut tail = Tail::new(Lsn(5));
         for bytes in [10_000, 10_000, 5_000] {
@@ -188,7 +189,7 @@ mod tests {
         let slots = [lent(0, &[(3, 64), (4, 900)]), lent(2, &[(5, 64)]), lent(7, &[(6, 64), (7, 12_352)])];
         let larges = [large(9, 6, 24, 9_000), large(0, 5, 24, 7_547), large(3, 7, 24, 4_900)];
         let taken = take(&slots, &larges, &tail(), 9);
-        // Of slot 2 7,548 bytes would be three quarters of 10,064.
+        // Slot 2 is one byte short: three quarters of 10,064 are 7,548.
         assert_eq!(taken.refused, [0, 2]);
         let place = |pos| Place::in_slot(7, pos).unwrap();
         let expected = [((PartitionId(1), Offset(3)), place(12_376)), ((PartitionId(1), Offset(9)), place(88))];
@@ -201,7 +202,7 @@ mod tests {
     #[test]
     fn of_the_slot_in_which_the_spill_before_ended_two_fifths_are_enough() {
         let slots = [lent(0, &[(3, 64), (4, 500), (5, 5_064)])];
-        // It ends at 15,064.
+        // The slot ends at 15,064.
         for (bytes, is_taken) in [(6_024, true), (6_023, false)] {
             let taken = take(&slots, &[large(0, 5, 24, bytes)], &tail(), 9);
             assert_eq!(taken.slots.is_empty(), !is_taken, "{bytes} bytes");

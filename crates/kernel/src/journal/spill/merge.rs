@@ -1,35 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Merges: what is alive in several segments is copied into one, and they go. So runs stay large, files few, and the space of
-//! records that were trimmed or deleted comes back.
+//! A merge copies the live data of several segments into one and deletes the sources. Merging keeps runs large and
+//! files few, and reclaims trimmed or deleted records.
 //!
-//! Owns: which segments are merged and when, the order of a merge. Must not know: layouts (`format/v1/segment.rs`), how blobs are
-//! kept.
+//! Owns: which segments are merged and when, and the steps of a merge.
+//! Must not know: layouts (`format/v1/segment.rs`), or how blobs are stored.
 //!
 //! ```text
-//! a round: look for the next live blocks of all sources, by partition and offset, until they are `ROUND_BYTES_MAX`      (slices)
-//!   -> read what they are of each source in large pieces, one after another
-//!   -> check and copy them in that order (Work) -> put what has come together as a piece -> the next round
-//! end: footer (Work) -> put the last piece: the new segment is durable
-//! prove that it holds every live run of the sources                          (slices)
-//! ride: the next checkpoint names the new segment and not its sources        (spill/mod.rs)
-//! then, and not before: partitions refer to the new runs, the sources are deleted
+//! round:  collect the sources' next live blocks by partition and offset, up to `ROUND_BYTES_MAX`    (in slices)
+//!         -> read them in large pieces -> verify and copy them (Work) -> write the output -> next round
+//! finish: encode the footer (Work) -> write the last piece: the new segment is durable
+//! verify: check that the new segment covers every live run of the sources                           (in slices)
+//! commit: the next checkpoint names the new segment instead of its sources
+//! only then: partitions switch to the new runs, and the sources are deleted
 //! ```
-//! One merge at a time, one operation of it at a time: that is its pace, and it never holds more than what a round has read, and has
-//! made of it. Sources are sorted as the walk goes, so what a round wants of one stands close together, however many partitions there are:
-//! a round reads about as many pieces as it has sources, or megabytes if those are more.
-//! What several queues have stands in shared runs (`sharing.rs`). These are copied behind all others, once.
-//! Whatever goes wrong, the merge is given up and nothing has changed: the sources stay. A source in which something rotten was
-//! found is not merged again in this life. While space is short spills come first: a merged segment goes again as long as no
-//! checkpoint was written down with it, and the next merge waits for some spills.
+//! One merge runs at a time with one operation in flight, so it holds only one round's input and output. Sources are
+//! sorted in traversal order, so a round needs about one read per source or per megabyte. Shared runs (`sharing.rs`)
+//! are copied once, after all other runs.
 //!
-//! Which: among segments whose runs are small on average, `FAN_IN` of one size class (powers of four of their live bytes), so
-//! each byte is copied about once a class; else segments more than half of whose bytes are dead. Large runs are left alone: copying
-//! them would gain nothing. A source's runs only ever get fewer: no merge begins while a spill's runs are still being handed out, and
-//! none takes what another one, riding on that spill's checkpoint, has copied.
+//! Any failure abandons the merge and leaves the sources unchanged. An unreadable source is not merged again until the
+//! next restart. When space is short, spills have priority: an uncommitted merged segment is deleted, and merging
+//! pauses for several spills.
 //!
-//! Its share: load without a pause leaves no moment without a spill, so a merge goes on beside it, as does a compaction, which is a job of the
-//! same kind; the two take turns. While a spill is under way the job reads at most `SHARE` times what that one spills. That is enough for every size class that a byte passes through; where it is
-//! not, segments wait, and a later merge takes up to `SOURCES_MAX` at once, so fewer copies do.
+//! Selection: among segments with small average runs, take `FAN_IN` of one size class (powers of four of live bytes).
+//! Each byte is thus copied about once per class. Otherwise take segments that are more than half dead. Large runs gain
+//! nothing from copying.
+//!
+//! A source can only lose runs during a merge. No merge starts while a spill installs its runs, and none selects the
+//! sources of a merge that is being committed.
+//!
+//! Pacing: under sustained load a spill is always running, so merges and compactions run beside it, in turns. They read
+//! at most `SHARE` times the spill's bytes, enough for every size class. If they fall behind, a later merge takes up to
+//! `SOURCES_MAX` segments and so copies less.
 
 use crate::effect::Effect;
 use crate::format::v1::object::Compacted;
@@ -50,81 +51,80 @@ use model::planted::{Bug, planted};
 use model::{Now, Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Segments of one size class that are merged into one; and most that are.
+/// Segments of one size class that trigger a merge. One merge takes at most `SOURCES_MAX`.
 const FAN_IN: usize = 4;
 pub(crate) const SOURCES_MAX: usize = 16;
-/// So many of one class wait for no compaction.
+/// A backlog of this many segments in one class takes priority over compactions.
 const LATE: usize = 2 * FAN_IN;
-/// Runs of this size on average are large: reading them is sequential.
+/// Runs of this average size already read sequentially and need no merging.
 const RUN_BYTES_LARGE: u64 = 256 * 1024;
 /// No segment grows beyond this by merging.
 const MERGED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
-/// Dead bytes are worth a copy from here on.
+/// Minimum dead bytes that justify rewriting a segment.
 const DEAD_BYTES_MIN: u64 = 64 * 1024;
-/// Beside a spill, what merges and compactions read for each byte that it spills: 128 MiB grow fourfold to 512 MiB and 2 GiB, and one to spare.
+/// Bytes that merges and compactions may read per spilled byte. Growing 128 MiB to 512 MiB and 2 GiB takes two copies,
+/// and one is spare.
 const SHARE: u64 = 3;
-/// After a merge that found no space, spills that end before the next begins.
+/// Number of spills to wait after a merge ran out of space.
 const SPILLS_RESTED: u32 = 8;
-/// What a round reads at most, or one block; ranges are what it remembers of small runs, a hundred bytes and more each.
+/// Read limit of one round. Ranges are limited too, because each takes over 100 bytes of memory.
 const ROUND_BYTES_MAX: u64 = 8 * 1024 * 1024;
 const ROUND_RANGES_MAX: usize = 16 * 1024;
-/// One read of a source, unless a block is larger; and what nobody needs any more and is read along, where a second read would cost
-/// as much.
+/// Size limit of one source read. A read spans dead gaps up to `GAP_BYTES_MAX`, which cost less than a second read.
 const PIECE_BYTES_MAX: u64 = 1024 * 1024;
 const GAP_BYTES_MAX: u64 = 64 * 1024;
-/// Work of one slice.
+/// Work limits per slice.
 const PARTITIONS_A_SLICE: usize = 2_048;
 const RANGES_A_SLICE: usize = 512;
 const RUNS_A_SLICE: usize = 512;
 
-/// See the module.
+/// The scheduler of merges and compactions.
 #[derive(Debug, Default)]
 pub(crate) struct Merge {
     job: Option<Job>,
-    /// Whole, durable and proven: waits for a checkpoint.
+    /// A durable and verified result that waits for a checkpoint.
     ready: Option<Merged>,
-    /// Something has changed since segments were last looked through.
+    /// Segments have changed since the last search for candidates.
     look: bool,
     /// The last job was a merge.
     is_compactions_turn: bool,
-    /// The next job is a compaction, which waits for what rides on the checkpoint under way.
+    /// The next job is a compaction that waits for the running checkpoint to commit a merge.
     waits: bool,
-    /// Spills to let pass before the next look.
+    /// Number of spills to wait before the next search.
     rest: u32,
-    /// What may still be read while this spill is under way; less than nothing when a round took more than was left, which the next
-    /// spills make up for.
+    /// The remaining read budget during this spill. A round may overdraw it, and later spills repay the debt.
     share_bytes: i64,
-    /// In these something could not be read.
+    /// Segments excluded from merging after a read error.
     left_alone: BTreeSet<u64>,
 }
 
-/// A merge under way.
+/// A running merge or compaction.
 #[derive(Debug)]
 struct Job {
     number: u64,
     sources: BTreeSet<u64>,
     stage: Stage,
-    /// Where to look on; `None`: all is copied.
+    /// The traversal cursor. `None` once all partitions are done.
     from: Option<(PartitionId, Offset)>,
-    /// Where the last range of the round ends, or of the one before.
+    /// The end of the most recently planned range.
     copied: Option<(PartitionId, Offset)>,
     round: Round,
     shared: SharedRuns,
-    /// Not here while a computation has it.
+    /// `None` while a background computation owns the writer.
     writer: Option<Box<SegmentWriter>>,
     written: u64,
     index: Option<SegmentIndex>,
-    /// It is one partition's compaction.
+    /// Set if the job compacts a partition.
     compacting: Option<Box<Compacting>>,
 }
 
-/// Shared runs of the sources that some partition needed when the merge began. They are copied when all partitions have been looked at; whole, as there may
-/// be others in need of the rest.
+/// The sources' shared runs that were live when the merge started. They are copied last, and whole, because queues use
+/// different parts.
 #[derive(Debug, Default)]
 struct SharedRuns {
-    /// Source and run there, ascending: in this order they stand in the new segment.
+    /// Source segment and run index, in ascending order, which is also the output order.
     order: Vec<(u64, u32)>,
-    /// The next to be copied, from this offset there on if it was begun.
+    /// Index of the next run to copy. `begun` is the resume offset within that run.
     next: usize,
     begun: Option<Offset>,
 }
@@ -139,27 +139,27 @@ impl SharedRuns {
         SharedRuns { order, ..SharedRuns::default() }
     }
 
-    /// The number that a run gets among the shared ones of the new segment.
+    /// The run's index among the shared runs of the new segment.
     fn number_of(&self, segment: u64, run: u32) -> Option<u32> {
         self.order.binary_search(&(segment, run)).ok()?.try_into().ok()
     }
 }
 
-/// What is read and copied next.
+/// The reads and copies of one round.
 #[derive(Debug, Default)]
 struct Round {
-    /// In the order in which they are copied.
+    /// In copy order.
     steps: Vec<MergeStep>,
-    /// What they stand in, in the order in which they were begun; the first of them are read already.
+    /// The file ranges to read. The first `read` of them are complete.
     pieces: Vec<MergePiece>,
     read: usize,
     bytes: u64,
-    /// Of each file of a source, the piece that was begun last.
+    /// The latest piece of each source file.
     last: BTreeMap<BlobName, usize>,
 }
 
 impl Round {
-    /// Adds a range: to the last piece of its file, if it stands close behind it.
+    /// Adds a range, extending its file's latest piece if the gap is small.
     fn push(&mut self, shard: ShardId, range: BlockRange, joined: bool) {
         let file = range.file(shard);
         let (at, end) = (range.at(), range.at() + u64::from(range.bytes()));
@@ -191,41 +191,41 @@ enum Stage {
     Looking,
     Waiting,
     PuttingLast,
-    /// The run of the new segment to be looked at next, and how many live runs of the sources are found to be in it so far.
+    /// Verifying the output: the next run to check, and the number of live source runs covered so far.
     Proving {
         run: usize,
         found: u64,
     },
 }
 
-/// A merge that is done but for the checkpoint.
+/// A finished merge that a checkpoint must still commit.
 #[derive(Debug)]
 pub(crate) struct Merged {
     pub index: SegmentIndex,
     pub sources: BTreeSet<u64>,
-    /// Of the sources only this partition's runs go, those below the row's `replaced`.
+    /// Set for a compaction, which replaces only this partition's runs below the row's `replaced`.
     pub compacted: Option<(PartitionId, Compacted)>,
 }
 
 impl Merge {
-    /// It copies from this segment.
+    /// True if the segment is a source of the running or finished job.
     pub(crate) fn reads(&self, number: u64) -> bool {
         let ready = self.ready.as_ref().is_some_and(|merged| merged.sources.contains(&number));
         ready || self.job.as_ref().is_some_and(|job| job.sources.contains(&number))
     }
 
-    /// Segments, or what is alive in them, have changed.
+    /// Schedules a search for candidates after a spill, and counts down any pause.
     pub(crate) fn look_again(&mut self) {
         self.look = self.rest == 0;
         self.rest = self.rest.saturating_sub(1);
     }
 
-    /// The same, without a spill that ended.
+    /// Schedules a search for candidates unless merging is paused.
     pub(crate) fn look_now(&mut self) {
         self.look |= self.rest == 0;
     }
 
-    /// Space is short: what a merge takes, until its sources go, is taken from spills.
+    /// Pauses merging, because its temporary space competes with spills.
     pub(crate) fn rest(&mut self) {
         self.rest = SPILLS_RESTED;
     }
@@ -234,28 +234,28 @@ impl Merge {
         self.ready.is_some()
     }
 
-    /// Nothing is under way, and nothing waits for a checkpoint.
+    /// True if no job is running or waiting for a checkpoint.
     pub(crate) fn is_idle(&self) -> bool {
         self.job.is_none() && self.ready.is_none()
     }
 
-    /// In this segment something could not be read.
+    /// True if the segment is excluded after a read error.
     pub(crate) fn is_left_alone(&self, number: u64) -> bool {
         self.left_alone.contains(&number)
     }
 
-    /// For the checkpoint that begins now.
+    /// Hands the finished merge to the checkpoint that starts now.
     pub(crate) fn take_ready(&mut self) -> Option<Merged> {
         self.ready.take()
     }
 
-    /// A spill of so many bytes begins.
+    /// Grants the read budget for a spill of this size.
     pub(crate) fn spill_begins(&mut self, bytes: u64) {
         let share_bytes = i64::try_from(SHARE.saturating_mul(bytes)).unwrap_or(i64::MAX);
         self.share_bytes = self.share_bytes.min(0).saturating_add(share_bytes);
     }
 
-    /// There is more to do for which no event must be waited, if there is a share left.
+    /// True if the job can make progress without an event and within its budget.
     pub(crate) fn wants_slice(&self, beside_spill: bool) -> bool {
         self.job.as_ref().is_some_and(|job| match job.stage {
             Stage::Looking => !beside_spill || self.share_bytes > 0 || !job.round.steps.is_empty(),
@@ -265,7 +265,7 @@ impl Merge {
     }
 }
 
-/// Which segments to merge now, if any: ascending numbers, none for which `is_left_out` is true.
+/// Selects the sources of the next merge, skipping segments for which `is_left_out` is true.
 fn choose(segments: &Segments, is_left_out: impl Fn(u64) -> bool) -> Option<BTreeSet<u64>> {
     let candidates: Vec<(u64, Usage)> =
         segments.usages().filter(|(number, usage)| usage.live_runs > 0 && !is_left_out(*number)).collect();
@@ -289,7 +289,7 @@ fn choose(segments: &Segments, is_left_out: impl Fn(u64) -> bool) -> Option<BTre
     (!half_dead.is_empty()).then_some(half_dead)
 }
 
-/// The first of them, as many as one merge may take.
+/// The longest prefix of the candidates that fits into one merge.
 fn within_bounds(candidates: impl Iterator<Item = (u64, Usage)>) -> BTreeSet<u64> {
     let mut bytes = 0;
     candidates
@@ -303,7 +303,7 @@ fn within_bounds(candidates: impl Iterator<Item = (u64, Usage)>) -> BTreeSet<u64
 }
 
 impl Journal {
-    /// Goes on with a merge as far as it can without an event, or begins one.
+    /// Advances the running job by one slice, or starts a new job.
     pub(in crate::journal) fn merge_step(&mut self, now: Now) {
         match self.merge.job.as_ref().map(|job| job.stage) {
             None => self.merge_start(now),
@@ -345,8 +345,8 @@ impl Journal {
         self.merge_look();
     }
 
-    /// Merges and compactions take turns, as long as there is something to do for both; but `LATE` segments of a class come
-    /// first, because a compaction can be long.
+    /// Alternates between merges and compactions. A backlog of `LATE` segments goes first, because a compaction can
+    /// take long.
     fn next_job(&mut self, now: Now) -> Option<(BTreeSet<u64>, Option<Compacting>)> {
         let compaction = |turn| match turn {
             Turn::Begins(compacting, sources) => Some((sources, Some(compacting))),
@@ -366,7 +366,7 @@ impl Journal {
             match self.next_compaction(now) {
                 Turn::Nothing => {}
                 turn => {
-                    // It is the next, or merges would always be there first.
+                    // A blocked compaction keeps its turn, or merges could starve it.
                     self.merge.waits = matches!(turn, Turn::Waits);
                     return compaction(turn);
                 }
@@ -383,12 +383,12 @@ impl Journal {
         BlobName { shard: self.config.shard, kind: BlobKind::Segment, number }
     }
 
-    /// Finds the next live blocks of the sources, until they are a round; or, when there are none, ends the segment.
+    /// Collects the sources' next live blocks into a round, or finishes the segment if none remain.
     fn merge_look(&mut self) {
         if self.merge.job.as_ref().is_some_and(|job| job.compacting.is_some()) {
             return self.compaction_look();
         }
-        // A round that was begun is gone on with, so that its reads are large.
+        // A started round is filled even without budget, so that its reads stay large.
         let is_share_spent = self.spill.is_under_way() && self.merge.share_bytes <= 0;
         let steps_before = self.merge.job.as_ref().map_or(0, |job| job.round.steps.len());
         for _ in 0..PARTITIONS_A_SLICE {
@@ -432,8 +432,8 @@ impl Journal {
             let Some((index, run)) = self.segments.run(run_ref) else {
                 return self.merge_give_up(None);
             };
-            // Another segment may hold what lies between two runs of the sources; then they stay two, also when a trim has taken
-            // that away by now, because its segment may be named for longer. A run that was begun is gone on with.
+            // Two source runs join only if they are adjacent in the partition. Another segment may hold offsets between
+            // them, and can stay listed even after a trim. The parts of one source run always join.
             let joined = job.copied.is_some_and(|(before, end)| {
                 before == partition.id
                     && (end > run_ref.first || at.checked_sub(1).is_some_and(|at| partition.runs[at].end == end))
@@ -461,7 +461,7 @@ impl Journal {
         }
     }
 
-    /// Adds the next blocks of the next shared run to the round. False: it is not there.
+    /// Adds the next blocks of a shared run to the round. Returns false if the run is missing.
     fn merge_shared(&mut self) -> bool {
         let Some(job) = &mut self.merge.job else { return false };
         let Some((segment, number)) = job.shared.order.get(job.shared.next).copied() else { return false };
@@ -480,7 +480,7 @@ impl Journal {
         true
     }
 
-    /// Asks for the next piece of the round; or, when all are there, has them copied.
+    /// Reads the round's next piece, or starts the copy once all pieces are read.
     fn merge_read(&mut self) {
         let Some(job) = &mut self.merge.job else { return };
         job.stage = Stage::Waiting;
@@ -513,7 +513,7 @@ impl Journal {
         self.merge_read();
     }
 
-    /// The same for the next pass, or the next piece, of a compaction.
+    /// Reads a compaction's next blocks, or finishes its segment.
     fn compaction_look(&mut self) {
         let beside_spill = self.spill.is_under_way();
         if beside_spill && self.merge.share_bytes <= 0 {
@@ -545,7 +545,7 @@ impl Journal {
         let name = range.file(self.config.shard);
         let Some(job) = &mut self.merge.job else { return };
         let Some(compacting) = &mut job.compacting else { return };
-        // What could not be read just now may be at the next look.
+        // A transient read error is retried at the next compaction check.
         let again = matches!(&got, Err(error) if !matches!(error, MediaError::Corrupt(_)));
         let bytes = got.ok().filter(|bytes| bytes.len() == range.bytes() as usize);
         let Some(bytes) = bytes else { return self.merge_give_up((!again).then_some(range.segment)) };
@@ -620,7 +620,7 @@ impl Journal {
         }
     }
 
-    /// All is copied: the footer is next.
+    /// Starts encoding the footer once everything is copied.
     fn merge_end(&mut self) {
         let Some(job) = &mut self.merge.job else { return };
         job.stage = Stage::Waiting;
@@ -628,7 +628,7 @@ impl Journal {
             Some(writer) if !writer.is_empty() => {
                 self.effects.push_back(Effect::Work(Work::MergeFinish(writer)));
             }
-            // All of it died meanwhile.
+            // All source data died during the merge.
             _ => self.merge_give_up(None),
         }
     }
@@ -640,8 +640,8 @@ impl Journal {
         self.merge_put(done.parts, true);
     }
 
-    /// Counts, run by run, what the new segment takes over. Runs of the sources only get fewer, so what has been counted covers
-    /// what is alive at the end, or the merge has missed something and must not replace them.
+    /// Counts the source runs that the new segment covers. Sources only lose runs, so a count below their live runs
+    /// means lost data, and aborts the merge.
     fn merge_prove(&mut self, from: usize, mut found: u64) {
         let Some(job) = &mut self.merge.job else { return };
         let Some(index) = &job.index else { return };
@@ -656,7 +656,7 @@ impl Journal {
             return;
         }
         let counted: u64 = job.sources.iter().map(|source| self.segments.live_runs(*source)).sum();
-        // Of partitions dropped in the frame that is still open, the runs are counted until it is closed.
+        // Exclude partitions dropped in the open frame, whose runs stay counted until it closes.
         let dropped = self.state.dropped.iter().flat_map(|partition| &partition.runs);
         let alive = counted - dropped.filter(|run| job.sources.contains(&run.segment)).count() as u64;
         if found < alive && !planted(Bug::MergeLosesRun) {
@@ -674,20 +674,20 @@ impl Journal {
         }
     }
 
-    /// Nothing has changed but that a number is used. `rotten`: a source that is not to be tried again, nor the partition that was to be
-    /// compacted.
+    /// Abandons the job and deletes its output. `rotten` excludes that source, and a compaction's partition, from later
+    /// jobs.
     fn merge_give_up(&mut self, rotten: Option<u64>) {
         let Some(job) = self.merge.job.take() else { return };
         if let (Some(compacting), Some(_)) = (&job.compacting, rotten) {
             self.compaction.leave_alone(compacting.partition);
         }
-        // One that is gone because all of it died is not rotten.
+        // A segment that was deleted as dead is not damaged.
         self.merge.left_alone.extend(rotten.filter(|number| self.segments.index(*number).is_some()));
         let name = self.merge_name(job.number);
         self.delete_blob(name);
     }
 
-    /// The checkpoint that names the new segment is durable: its runs take the place of the sources'.
+    /// Replaces a partition's source runs with the merged run, once the checkpoint is durable.
     pub(in crate::journal) fn merge_swap(&mut self, id: PartitionId, run: RunRef, sources: &BTreeSet<u64>) {
         let Some(partition) = self.state.partitions.get_mut(id) else { return };
         let place = replaced(&partition.runs, run.first, run.end, sources);
@@ -697,14 +697,14 @@ impl Journal {
         partition.run_bytes += self.segments.retain(&run);
         let at = place.start;
         let gone: Vec<RunRef> = partition.runs.splice(place, [run]).collect();
-        // What a trim has taken off the front of a source's run is not in the new one.
+        // The merged run omits trimmed prefixes, so it cannot overlap its predecessor.
         debug_assert!(at == 0 || partition.runs[at - 1].end <= partition.runs[at].first);
         partition.run_bytes -= gone.iter().map(|run| self.segments.release(run)).sum::<u64>();
         self.cold.forget_held(id);
     }
 }
 
-/// Where in a partition's runs those of the sources stand that a run from `first` to `end` takes over.
+/// The index range of the source runs that a merged run `first..end` replaces.
 fn replaced(runs: &[RunRef], first: Offset, end: Offset, sources: &BTreeSet<u64>) -> std::ops::Range<usize> {
     let from = runs.partition_point(|run| run.end <= first);
     let count = runs[from..].iter().take_while(|run| run.first < end && sources.contains(&run.segment)).count();

@@ -1,25 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The spill: memory tail to sorted segment, and the checkpoint with it. One boundary, C, moves.
+//! The spill writes the memory tail as a sorted segment, together with a checkpoint. It advances one boundary, the cut
+//! C.
 //!
-//! Owns: when a spill is due, its order, what it frees. Must not know: how segment and checkpoint are laid out (`work.rs`, computed
-//! elsewhere), how blobs are kept.
+//! Owns: when a spill is due, its steps, and what it frees.
+//! Must not know: segment and checkpoint layouts (`work.rs` builds them in the background), or how blobs are stored.
 //!
 //! ```text
-//! cut at the last closed frame C     state at C begins to be captured (state/capture.rs), in slices
-//! ask the log for slots (lending.rs)  only where most of it is large batches, which then stay where they are
-//! segment: build, put                the tail's batches up to C, sorted by partition; none if nothing is left of them
-//! wait until C is durable            a checkpoint never holds what a crash could take back
-//! checkpoint: encode, put            names all live segments; base, or delta to the one before
-//! then, and not before:              the log is trimmed to C, tail entries become runs, frames are freed (in slices),
-//!                                    what no checkpoint names any more is deleted
+//! cut at the last closed frame C     capture the state at C in slices (state/capture.rs)
+//! request WAL slots (lending.rs)     only if the spill is mostly large batches, which then stay in place
+//! build and write the segment        the tail's batches up to C, sorted by partition; skipped if all are trimmed
+//! wait until C is durable            a checkpoint never holds state that a crash could revoke
+//! encode and write the checkpoint    a base or a delta; lists all live segments
+//! only then                          trim the WAL to C, turn tail entries into runs, free frames (in slices),
+//!                                    and delete the blobs that no checkpoint names
 //! ```
-//! A merge or a compaction that is ready (`merge.rs`, `compaction.rs`) rides on the next checkpoint.
-//! Where it stops: a put without space, or failed, is tried again every `RETRY_MS`. Nothing is given up meanwhile: reads go on, the
-//! tail fills, and admission refuses publishes when it is full.
-//! On a full disk that would be for ever: what deleting a topic or a trim sets free goes with a checkpoint, and there is no room for one. So
-//! while space is short a record in the log, which has its room already, says which segments hold nothing any more, and when that is durable they go; a
-//! start does not miss them. Where what is dead shares segments with what is alive, a reserve lets it be copied out (`reserve.rs`).
-//! Invariant: numbers of segments and checkpoints are never used again, for other bytes.
+//! The checkpoint also commits a finished merge or compaction (`merge.rs`, `compaction.rs`).
+//!
+//! A failed write is retried every `RETRY_MS`. Meanwhile reads continue, and admission rejects publishes once the tail
+//! is full.
+//!
+//! A full disk could deadlock, because freeing dead segments needs a checkpoint, which needs space. The shard then logs
+//! the dead segments in the preallocated WAL and deletes them once that record is durable. Recovery accepts their
+//! absence. For partly dead segments, a reserve provides space to copy out the live data (`reserve.rs`).
+//!
+//! Invariant: a segment or checkpoint number is never reused for different bytes.
 
 pub(super) mod compaction;
 mod lending;
@@ -48,24 +52,24 @@ use model::{Lsn, Now, Offset, PartitionId, ShardEpoch};
 use reserve::Reserve;
 use std::collections::BTreeMap;
 
-/// Between tries of a put that failed.
+/// Delay before a failed write is retried.
 const RETRY_MS: u64 = 2_000;
 /// The most names of failed checkpoints that a shard remembers. The next start finds any others by listing.
 const LEFTOVERS_MAX: usize = 1_024;
-/// Segments that one record lets go.
+/// Maximum segments per `SegmentsGone` record.
 const GONE_A_RECORD_MAX: usize = 1_024;
-/// Work of one slice of a capture.
+/// Work limits per capture slice.
 const BATCHES_A_SLICE: usize = 4_096;
 const PARTITIONS_A_SLICE: usize = 8_192;
 const OBJECTS_A_SLICE: usize = 1_024;
-/// Work of one slice of what comes after the checkpoint.
+/// Work limits per slice after the checkpoint.
 const RUNS_A_SLICE: usize = 1_024;
 const BYTES_FREED_A_SLICE: u64 = 4 * 1024 * 1024;
-/// Deltas on one base, and the least bytes of them, before a new base is due.
+/// A new base is due at this chain length, or once the deltas exceed both the base and `DELTA_BYTES_MIN`.
 const CHAIN_MAX: usize = 32;
 const DELTA_BYTES_MIN: u64 = 64 * 1024;
 
-/// See the module.
+/// The checkpoint chain and the running spill.
 #[derive(Debug)]
 pub(crate) struct Spill {
     segment_next: u64,
@@ -78,46 +82,46 @@ pub(crate) struct Spill {
     done_lsn: Lsn,
     requested: bool,
     no_space: bool,
-    /// Blobs found at open that are part of nothing. They go when the next checkpoint is durable, which remembers that their
-    /// numbers were used; or at once when space is short.
+    /// Unreferenced blobs found at startup. They are deleted after the next checkpoint has recorded their numbers as
+    /// used, or immediately if space is short.
     leftovers: Vec<BlobName>,
-    /// Segments that go before a checkpoint says so, when this frame is durable.
+    /// Segments to delete without a checkpoint once this frame is durable.
     gone: Option<(Lsn, Vec<u64>)>,
     pub(crate) reserve: Reserve,
     job: Option<Job>,
 }
 
-/// A spill under way.
+/// A running spill.
 #[derive(Debug)]
 struct Job {
     cut: Lsn,
-    /// The frame that must be durable before the checkpoint: the cut, or a later drop of a partition that the capture did not see any
-    /// more. Else the partition could come back without its records.
+    /// The frame that must be durable before the checkpoint is written: the cut, or a later partition drop. Otherwise a
+    /// crash could restore that partition without its records.
     needs: Lsn,
     stage: Stage,
     requested: bool,
     is_base: bool,
-    /// Where the next slice goes on.
+    /// The capture cursor.
     from: Option<(PartitionId, Offset)>,
     pieces: Vec<PartitionPiece>,
     captured_bytes: u64,
-    /// The large ones among the batches of the pieces.
+    /// The captured batches that are large enough for lending.
     larges: Vec<Large>,
-    /// Slots that the segment being built is to have.
+    /// Slots accepted for the new segment.
     taken: Vec<u32>,
     objects: Option<Vec<Captured>>,
-    /// Live at the cut, and then the new one.
+    /// The segments live at the cut, plus the new segment.
     segments: Vec<u64>,
     index: Option<SegmentIndex>,
     checkpoint: u64,
-    /// What is being put.
+    /// The blob being written.
     name: BlobName,
     parts: Vec<Bytes>,
-    /// The segment's bytes after they were put: freed in slices, because a hundred megabytes at once take milliseconds.
+    /// The written segment's buffers. They are freed in slices, because freeing 100 MB at once takes milliseconds.
     spent: Vec<Bytes>,
-    /// Runs of the new segment that are still to take the place of tail entries.
+    /// New runs that have not replaced their tail entries yet.
     runs: Vec<(PartitionId, RunRef)>,
-    /// A merge that this checkpoint makes true: segments that go, and runs that are still to take the place of theirs.
+    /// The merge that this checkpoint commits. `merged_runs` holds its runs that are not installed yet.
     merged: Option<Merged>,
     merged_runs: Vec<(PartitionId, RunRef)>,
 }
@@ -159,12 +163,12 @@ impl Spill {
         }
     }
 
-    /// The last put found no space.
+    /// True if the last write failed for lack of space.
     pub(crate) fn no_space(&self) -> bool {
         self.no_space
     }
 
-    /// Blobs of an earlier life that are part of nothing: they go with the next checkpoint, which remembers their numbers.
+    /// Unreferenced blobs from before the restart, which the next checkpoint deletes.
     #[cfg(test)]
     pub(crate) fn leftovers(&self) -> &[BlobName] {
         &self.leftovers
@@ -182,12 +186,12 @@ impl Spill {
         self.job.is_some()
     }
 
-    /// Its runs, and those of the merge that rides on it, are being handed out to partitions.
+    /// True while new runs are being installed in partitions.
     pub(crate) fn is_moving(&self) -> bool {
         self.job.as_ref().is_some_and(|job| job.stage == Stage::Moving)
     }
 
-    /// The merge that the checkpoint under way makes true.
+    /// The merge that the running checkpoint commits.
     pub(crate) fn riding(&self) -> Option<&Merged> {
         self.job.as_ref()?.merged.as_ref()
     }
@@ -203,7 +207,7 @@ impl Spill {
         self.checkpoint_next - 1
     }
 
-    /// There is more to do for which no event must be waited.
+    /// True if the spill can make progress without an event.
     pub(crate) fn wants_slice(&self) -> bool {
         self.job.as_ref().is_some_and(|job| matches!(job.stage, Stage::Capturing | Stage::Moving))
     }
@@ -213,21 +217,21 @@ fn total(parts: &[Bytes]) -> u64 {
     parts.iter().map(|part| part.len() as u64).sum()
 }
 
-/// What partitions are to know of a segment's runs.
+/// References to a segment's runs, excluding shared runs.
 fn run_refs(index: &SegmentIndex) -> Vec<(PartitionId, RunRef)> {
     let run_ref = |(number, run): (usize, &Run)| (run.partition, RunRef::of(index.number, number, run));
     index.runs.iter().enumerate().filter(|(_, run)| run.partition != SHARED).map(run_ref).collect()
 }
 
 impl Journal {
-    /// There is a reason to begin a spill, and none is under way.
+    /// True if a spill is needed and none is running.
     pub(super) fn spill_is_due(&self, is_wanted: bool) -> bool {
         let is_half_full = self.tail_fill_bytes() >= self.config.tail_bytes_max / 2;
         self.spill.job.is_none() && (is_half_full || is_wanted || self.spill.requested || self.merge.is_ready())
     }
 
-    /// Begins a spill if one is due; true when it did. Called when the open frame has just been closed, so that the state is that of the last closed
-    /// frame.
+    /// Starts a spill if one is due, and returns whether it did. The open frame must be empty, so that the state
+    /// matches the last closed frame.
     pub(super) fn spill_start(&mut self, is_wanted: bool) -> bool {
         if self.spill.job.is_some() {
             return false;
@@ -255,7 +259,7 @@ impl Journal {
             };
             segments.retain(|number| !emptied.contains(number));
             segments.push(merged.index.number);
-            // Its number was taken before those of later spills.
+            // The merge took its number before later spills took theirs.
             segments.sort_unstable();
         }
         self.spill.job = Some(Job {
@@ -283,7 +287,7 @@ impl Journal {
         true
     }
 
-    /// Goes on with a spill as far as it can without an event.
+    /// Advances the running spill by one step.
     pub(crate) fn spill_step(&mut self) {
         let durable = self.durable_lsn();
         self.remove_gone(durable);
@@ -343,7 +347,7 @@ impl Journal {
                 match job.pieces.last_mut() {
                     Some(piece) if piece.partition == partition.id => piece.batches.push(batch),
                     _ => {
-                        // All of them at once: growing would copy megabytes in one slice.
+                        // Allocate once, because growing would copy megabytes within one slice.
                         let count = partition.tail.partition_point(|entry| self.tail.lsn(entry) <= cut);
                         let mut batches = Vec::with_capacity(count);
                         batches.push(batch);
@@ -357,7 +361,7 @@ impl Journal {
         }
     }
 
-    /// `lent`: batches that stay where they are.
+    /// Starts building the segment. The batches in `lent` stay in their WAL slots.
     fn build_segment(&mut self, lent: BTreeMap<(PartitionId, Offset), Place>) {
         let Some(job) = &mut self.spill.job else { return };
         job.needs = job.cut.max(self.state.placement_lsn);
@@ -495,7 +499,7 @@ impl Journal {
         self.effects.push_back(Effect::Work(work));
     }
 
-    /// The checkpoint is durable: everything moves to the cut.
+    /// Advances the boundary to the cut once the checkpoint is durable.
     fn complete_spill(&mut self) {
         let spill = &mut self.spill;
         let Some(job) = &mut spill.job else { return };
@@ -538,11 +542,12 @@ impl Journal {
         self.spill_step();
     }
 
-    /// Tail entries become runs, then frames are freed. Until then both say the same, and reads take the tail.
+    /// Replaces tail entries with runs, then frees frames. Until then both hold the same records, and reads use the
+    /// tail.
     fn move_slice(&mut self, cut: Lsn) {
         let Some(job) = &mut self.spill.job else { return };
         let mut left = job.runs.len().saturating_sub(RUNS_A_SLICE);
-        // Those of one partition together: with some of them its records would be neither here nor there.
+        // Install a partition's runs in one slice, or some records would be in neither tail nor runs.
         while left > 0 && job.runs[left - 1].0 == job.runs[left].0 {
             left -= 1;
         }
@@ -562,7 +567,7 @@ impl Journal {
                 partition.tail.shrink_to(2 * partition.tail.len());
             }
             if run.end > partition.visible_start {
-                // It may have several, and the last are handed out first.
+                // A partition may get several runs, so insert in offset order.
                 partition.runs.insert(partition.run_index(run.first), run);
                 partition.run_bytes += self.segments.retain(&run);
             }
@@ -605,8 +610,8 @@ impl Journal {
         self.look_after_reserve();
     }
 
-    /// Without space a merged segment would stay beside its sources, for want of the checkpoint that removes them: as long as that is
-    /// not written down, the sources can stay instead.
+    /// On a full disk, discards a merge that no checkpoint names yet. Its segment would otherwise occupy space beside
+    /// its sources.
     fn give_back_merged(&mut self) {
         let mut merged = self.merge.take_ready();
         if let Some(job) = self.spill.job.as_mut().filter(|job| job.stage == Stage::PuttingSegment)
@@ -628,7 +633,7 @@ impl Journal {
         }
     }
 
-    /// Logs which segments hold nothing any more. What set them free stands in the log before it.
+    /// Logs the dead segments. The records that made them dead precede this one in the WAL.
     fn let_dead_go(&mut self) {
         if self.spill.gone.is_some() || self.failed {
             return;
@@ -642,7 +647,7 @@ impl Journal {
         }
     }
 
-    /// Removes them. One that somebody has begun to read stays until it is let go again.
+    /// Deletes the logged dead segments once that record is durable. A segment with a reader stays for a later attempt.
     fn remove_gone(&mut self, durable: Lsn) {
         let Some((_, numbers)) = self.spill.gone.take_if(|(lsn, _)| *lsn <= durable) else {
             return;

@@ -1,22 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The reserve: room set aside, so that on a full disk what is dead can be copied out from between what is alive.
+//! The disk reserve: preallocated space that lets merges reclaim dead data on a full disk.
 //!
-//! Owns: when room is set aside and when it is used, which segments are copied meanwhile. Must not know: how a medium sets room
-//! aside, how segments are copied (`merge.rs`).
+//! Owns: when the reserve is allocated and used, and which segments are merged meanwhile.
+//! Must not know: how a medium reserves space, or how segments are copied (`merge.rs`).
 //!
-//! A deleted topic's, trimmed or expired records lie beside others' in the same segments. Only a merge gives their space back, and it
-//! needs space for its copy, as the spill and the checkpoint before it do. On a full disk there is none, and what is dead would stay for ever.
+//! Deleted, trimmed and expired records share segments with live records. Only a merge reclaims them, and the merge,
+//! its spill and its checkpoint all need space. Without a reserve, a full disk would keep dead data forever.
 //!
 //! ```text
-//! set aside     when as much is stored as is set aside: less is not worth it. Asked again at each start, for it may be in use
-//! in use        when a spill finds no space, and something is dead: spill, checkpoint, merge, checkpoint, merge, ...
-//!               as little as is needed is used at a time, and publishes are refused, or they would fill what comes back
-//! whole again   when what came back suffices; publishes go on
+//! allocated   once the stored data is as large as the reserve; requested again at each start, as it may be in use
+//! in use      when a spill runs out of space and dead data exists: spill, checkpoint, merge, checkpoint, merge, ...
+//!             space is released as needed, and publishes are rejected so that they cannot consume it
+//! restored    once enough space is reclaimed; publishes resume
 //! ```
-//! Where it stops: others may take what becomes free in between. Then less is left of it, and in the end it is as without a
-//! reserve: puts are tried again, reads go on, publishes are refused until space comes from outside. What is not dead enough to be worth it stays
-//! until more is.
-//! A medium that cannot set room aside has none.
+//! Limits: other processes may take the released space. If the reserve runs out, writes are retried and publishes are
+//! rejected until an operator frees space; reads continue. Segments with little dead data are not merged. A medium that
+//! cannot preallocate has no reserve.
 
 use crate::format::v1::segment::Run;
 use crate::journal::Journal;
@@ -29,19 +28,20 @@ use model::Now;
 use model::media::{BlobOp, MediaError};
 use std::collections::BTreeSet;
 
-/// A merge copies a tail's worth at most at first; half as much when one found no space, twice as much when one did, so many times.
+/// The copy limit starts at the tail size. It halves after a merge runs out of space and doubles after a success, at
+/// most this many times.
 const HALVED_MAX: i32 = 5;
 const DOUBLED_MAX: i32 = 5;
 
-/// See the module.
+/// The state of a shard's disk reserve.
 #[derive(Debug, Default)]
 pub(crate) struct Reserve {
     is: Is,
-    /// It was asked for, and not answered yet.
+    /// An allocation request is in flight.
     asked: bool,
-    /// Segments may be copied: something has changed since none was, or could be.
+    /// A search for segments to merge is due.
     look: bool,
-    /// By how many powers of two what a merge may copy is more, or less, than a tail.
+    /// The copy limit relative to the tail size, as a power of two.
     copy_bits: i32,
 }
 
@@ -51,17 +51,17 @@ enum Is {
     NotThere,
     Whole,
     InUse,
-    /// The medium cannot.
+    /// The medium cannot reserve space.
     Impossible,
 }
 
 impl Reserve {
-    /// Publishes are refused.
+    /// True while the reserve is in use and publishes are rejected.
     pub(crate) fn is_in_use(&self) -> bool {
         self.is == Is::InUse
     }
 
-    /// A merge found space, or none.
+    /// Adapts the copy limit after a merge succeeded or ran out of space.
     pub(crate) fn copied(&mut self, has_space: bool) {
         self.copy_bits = (self.copy_bits + if has_space { 1 } else { -1 }).clamp(-HALVED_MAX, DOUBLED_MAX);
     }
@@ -72,24 +72,24 @@ fn dead_bytes(usage: &Usage) -> u64 {
 }
 
 impl Journal {
-    /// A tail that was full when the process ended, an eighth of notes on top, and what is alive in a segment of half a tail, of which that
-    /// much is left: less, and after such a spill nothing can be copied. At most times a spill is half a tail.
+    /// One and a half tails. The worst spill is a full tail plus an eighth of notes. The remainder lets a merge copy
+    /// the live part of a typical half-tail segment.
     fn reserve_bytes(&self) -> u64 {
         self.config.tail_bytes_max / 2 * 3
     }
 
-    /// What a merge may copy.
+    /// The most live bytes that one merge may copy.
     fn copy_bytes_max(&self) -> u64 {
         let bits = self.spill.reserve.copy_bits;
         (self.config.tail_bytes_max << bits.max(0)) >> -bits.min(0)
     }
 
-    /// The least that is worth copying a segment for.
+    /// Minimum dead bytes that justify rewriting a segment.
     fn gain_bytes_min(&self) -> u64 {
         self.config.tail_bytes_max / 64
     }
 
-    /// Asks for it, if it should be there and is not.
+    /// Requests the reserve if it is due and not whole.
     pub(crate) fn look_after_reserve(&mut self) {
         let is_due = match self.spill.reserve.is {
             Is::NotThere => self.segments.bytes() >= self.reserve_bytes(),
@@ -125,13 +125,13 @@ impl Journal {
     pub(in crate::journal) fn reserve_retry(&mut self, now: Now) {
         self.look_after_reserve();
         if self.spill.reserve.is_in_use() && !self.spill.reserve.asked {
-            // Something is under way. It asks when it ends well; when it does not, nothing else would.
+            // A spill or merge is running. It requests the reserve only on success, so keep the timer armed.
             self.spill.reserve.look = true;
             self.timers.set(now.mono_us_after_ms(RETRY_MS), Timer::ReserveRetry);
         }
     }
 
-    /// From now on until it is whole it is asked for every `RETRY_MS`, or has been.
+    /// Releases the reserve. From now on the shard tries to restore it every `RETRY_MS`.
     fn begin_use(&mut self, now: Now) {
         self.spill.reserve.is = Is::InUse;
         self.spill.reserve.look = true;
@@ -140,10 +140,11 @@ impl Journal {
         self.start_blob(BlobUse::UseReserve, BlobOp::UseReserve { shard: self.config.shard });
     }
 
-    /// A spill found no space: uses the reserve, if something is dead. True when there is something to be tried again with.
+    /// Uses the reserve for a spill that ran out of space, if enough data is dead. Returns true if the spill should be
+    /// retried.
     ///
-    /// What comes back may be less than the spill adds. Then publishes, which a full tail would refuse as well, are refused until more is dead, or
-    /// space comes: but from then on all that dies lies in segments, and comes back without another spill.
+    /// The spill may add more than merges reclaim. Publishes then stay rejected, as they would with a full tail. But
+    /// all data is then in segments, so later deletions free space without another spill.
     pub(super) fn use_reserve(&mut self, now: Now) -> bool {
         if self.spill.reserve.is != Is::Whole || self.spill.gone.is_some() {
             return false;
@@ -156,7 +157,7 @@ impl Journal {
         true
     }
 
-    /// What has died of the spill's segment since the cut.
+    /// Bytes of the pending segment that have died since the cut.
     fn spill_dead_bytes(&self) -> u64 {
         let Some(job) = self.spill.job.as_ref().filter(|job| job.stage == Stage::PuttingSegment) else { return 0 };
         let Some(index) = &job.index else { return 0 };
@@ -185,7 +186,7 @@ impl Journal {
         })
     }
 
-    /// While it is in use, and nobody waits for it to be whole: the segments to copy next, those first that give most back for a byte.
+    /// Selects the next merge while the reserve is in use, preferring the most dead bytes per copied byte.
     pub(super) fn next_copy(&mut self) -> Option<BTreeSet<u64>> {
         let reserve = &mut self.spill.reserve;
         if reserve.asked || !std::mem::take(&mut reserve.look) {

@@ -1,25 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The queues' clock: a wall clock that goes on as time does.
+//! The queue clock: wall-clock time that never jumps.
 //!
-//! Owns: what time it is where lives and delays are counted. Must not know: what they are for.
+//! Owns: the time base of TTLs and delays.
+//! Must not know: what the times are used for.
 //!
-//! The wall clock of a machine is set back and ahead while it runs. What had an hour to live would then go at once, or live for two. So from a
-//! start on, queues count by the monotonic clock. A start begins at the wall clock's time, or where the last life had come to, whichever is
-//! later: time stands still for them rather than going back.
+//! The system clock can step in either direction, which would expire a one-hour TTL immediately or double it. After
+//! startup, queue time therefore advances with the monotonic clock. It starts at the wall clock or at the last logged
+//! queue time, whichever is later, so it never runs backwards.
 
 use model::Now;
 
-/// See the module. What is then, by both clocks.
+/// The queue time and the monotonic time at startup.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Clock(Now);
 
 impl Clock {
-    /// From `now` on, and not before `past_ms`.
+    /// Starts the clock at `now`, but not before `past_ms`.
     pub(super) fn from(now: Now, past_ms: u64) -> Clock {
         Clock(Now { wall_ms: now.wall_ms.max(past_ms), ..now })
     }
 
-    /// The same moment with the queues' time for the wall clock's. Of that it makes nothing else.
+    /// Replaces the wall-clock part of `now` with queue time. Idempotent.
     pub(super) fn at(&self, now: Now) -> Now {
         let passed_us = now.mono_us.saturating_sub(self.0.mono_us);
         Now { wall_ms: self.0.wall_ms + passed_us / 1_000, ..now }

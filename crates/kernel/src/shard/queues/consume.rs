@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What holders do with queues: consume, take, settle, leave.
+//! Consumer commands: consume, cancel, credit, take, settle and disconnect.
 //!
-//! Owns: what follows for a queue when its last consumer has gone. Must not know: in which order consumers are given records (`turns`).
+//! Owns: these commands, and auto-delete after a queue's last consumer.
+//! Must not know: the order in which consumers get records (`dispatch`).
 
 use crate::auth::Action;
 use crate::command::Ctx;
@@ -16,7 +17,7 @@ use model::{HolderId, Now, PartitionId, Ticket};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Somebody who asked for one record.
+/// A pending take.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Taker {
     pub queue: PartitionId,
@@ -56,7 +57,7 @@ impl QueueOps<'_> {
             let pauses = self.queues.consumer_table.join(number, pool.id, std::iter::empty());
             self.pause(&pauses);
         }
-        // A client is told that it consumes before it is sent anything.
+        // The consume reply must precede the first delivery.
         let after = self.queue_lsn(id);
         if let Some(live) = self.queue_uncaptured(id) {
             live.deliver_after = live.deliver_after.max(after);
@@ -64,7 +65,7 @@ impl QueueOps<'_> {
         Ok((0, after))
     }
 
-    /// What is on its way to the consumer arrives before the answer.
+    /// Stops a consumer. Its in-flight deliveries arrive before the reply.
     pub(super) fn cancel(&mut self, now: Now, ctx: &Ctx, consumer: ConsumerId) -> Outcome<u64> {
         if let Some(number) = self.queues.consumer_table.of(ctx.holder, consumer)
             && let Some(consumer_entry) = self.queues.consumer_table.leave(number)
@@ -77,13 +78,13 @@ impl QueueOps<'_> {
             }
             live.ledger.detach(number);
             self.left(now, consumer_entry.queue);
-            // It may have been given something in this drain.
+            // Flush any deliveries that the consumer got in this drain.
             self.journal.send_deliveries();
         }
         Ok((0, self.journal.deliveries_lsn()))
     }
 
-    /// A consumer has left the queue, which may go with its last.
+    /// Starts the idle time, or auto-deletes the queue, once its last consumer has left.
     fn left(&mut self, now: Now, id: PartitionId) {
         let Some(live) = self.queue_for_change(id).filter(|live| live.ledger.consumer_count() == 0) else { return };
         live.used_us = now.mono_us;
@@ -143,7 +144,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Leases that are not there any more, or are somebody else's by now, are left alone: their holder knows what it had.
+    /// Settles leases. Ignores leases that have ended or were reassigned; the head validates its own delivery tags.
     pub(super) fn settle_leases(&mut self, ctx: &Ctx, settle: &Settle) {
         if self.journal.has_failed() {
             return;
@@ -168,7 +169,7 @@ impl QueueOps<'_> {
         self.pause(&pauses);
     }
 
-    /// A holder is gone: its consumers and its queues with it, and what it held is ready again.
+    /// Handles a disconnect: removes the holder's consumers and exclusive queues, and requeues its leases.
     pub(in crate::shard) fn leave_queues(&mut self, now: Now, holder: HolderId) {
         let takers = std::mem::take(&mut self.queues.takers);
         let (own, others) = takers.into_iter().partition(|taker| taker.holder == holder);

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Who uses queues: holders, their consumers, and credit that several of these share.
+//! Tracks the holders that use queues, their consumers, and shared prefetch pools.
 //!
-//! Owns: the numbers by which ledgers know consumers, what belongs to a holder and goes with it. Must not know: records.
+//! Owns: shard-wide consumer numbers, and everything that must be cleaned up when a holder disconnects.
+//! Must not know: records.
 //!
-//! A holder numbers its consumers by itself; a ledger has those of many holders. So each has a seat, with a number that is never used again.
-//! Leases of a pool are counted here, because they are of several queues: as long as it is full, its members are paused.
+//! Each holder chooses its own consumer ids, but a ledger serves many holders. Every consumer therefore gets a
+//! shard-wide number that is never reused. Pools span queues, so their leases are counted here. The members of a full
+//! pool are paused.
 
 use crate::queue::{Lease, Pool};
 use crate::subscription::ConsumerId;
@@ -17,25 +19,25 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConsumerEntry {
     pub holder: HolderId,
-    /// As its holder numbers it.
+    /// The holder's own id for the consumer.
     pub consumer: ConsumerId,
     pub queue: PartitionId,
     pub pool: Option<u64>,
 }
 
-/// What a holder has of queues.
+/// One holder's consumers, queues and pools.
 #[derive(Debug, Default)]
 pub(super) struct Holder {
-    /// Its consumers' seats.
+    /// Maps the holder's consumer ids to shard-wide numbers.
     pub consumers: BTreeMap<ConsumerId, ConsumerId>,
-    /// It consumes from them, or has taken of them.
+    /// Queues that the holder has consumed or taken from.
     pub queues: BTreeSet<PartitionId>,
-    /// They go with it.
+    /// Exclusive queues, deleted when the holder disconnects.
     pub owned: BTreeSet<PartitionId>,
     pools: BTreeMap<u64, Shared>,
 }
 
-/// Credit of several consumers together.
+/// A prefetch limit that several consumers share.
 #[derive(Debug, Default)]
 struct Shared {
     records_max: u32,
@@ -49,7 +51,7 @@ impl Shared {
     }
 }
 
-/// A consumer that is to be paused from now on, or not any more.
+/// An instruction to pause or resume a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pause {
     pub queue: PartitionId,
@@ -57,7 +59,7 @@ pub(super) struct Pause {
     pub paused: bool,
 }
 
-/// See the module.
+/// All consumers of a shard, by number and by holder.
 #[derive(Debug, Default)]
 pub(super) struct ConsumerTable {
     by_number: HashMap<ConsumerId, ConsumerEntry, FixedState>,
@@ -74,7 +76,7 @@ impl ConsumerTable {
         self.by_number.get(&consumer_entry)
     }
 
-    /// The seat of a holder's consumer.
+    /// The shard-wide number of a holder's consumer.
     pub(super) fn of(&self, holder: HolderId, consumer: ConsumerId) -> Option<ConsumerId> {
         self.holders.get(&holder)?.consumers.get(&consumer).copied()
     }
@@ -83,14 +85,14 @@ impl ConsumerTable {
         self.holders.entry(holder).or_default()
     }
 
-    /// The queue is no more, with which its holder would have gone.
+    /// Forgets an exclusive queue that has been deleted.
     pub(super) fn disown(&mut self, holder: HolderId, queue: PartitionId) {
         if let Some(holder) = self.holders.get_mut(&holder) {
             holder.owned.remove(&queue);
         }
     }
 
-    /// A number for a seat to be taken.
+    /// Allocates a consumer number.
     pub(super) fn number(&mut self) -> ConsumerId {
         self.number += 1;
         ConsumerId(self.number)
@@ -103,7 +105,7 @@ impl ConsumerTable {
         holder.queues.insert(consumer_entry.queue);
     }
 
-    /// A consumer is gone. What it holds still counts in its pool.
+    /// Removes a consumer. Its leases still count against its pool.
     pub(super) fn leave(&mut self, number: ConsumerId) -> Option<ConsumerEntry> {
         let consumer_entry = self.by_number.remove(&number)?;
         if let Some(holder) = self.holders.get_mut(&consumer_entry.holder) {
@@ -115,7 +117,7 @@ impl ConsumerTable {
         Some(consumer_entry)
     }
 
-    /// A holder is gone, and its seats with it.
+    /// Removes a holder and all its consumers.
     pub(super) fn gone(&mut self, holder: HolderId) -> Option<Holder> {
         let known = self.holders.remove(&holder)?;
         for consumer_entry in known.consumers.values() {
@@ -124,14 +126,14 @@ impl ConsumerTable {
         Some(known)
     }
 
-    /// The pool has this credit from now on.
+    /// Sets a pool's limit and returns the pause state of its members.
     pub(super) fn set_pool(&mut self, holder: HolderId, pool: Pool) -> Vec<Pause> {
         let shared = self.holder(holder).pools.entry(pool.id).or_default();
         shared.records_max = pool.records_max;
         self.pauses(holder, pool.id)
     }
 
-    /// A consumer shares a pool from now on, with what it holds.
+    /// Moves a consumer and its leases into a pool.
     pub(super) fn join(&mut self, number: ConsumerId, pool: u64, held: impl Iterator<Item = Lease>) -> Vec<Pause> {
         let Some(consumer_entry) = self.by_number.get_mut(&number) else { return Vec::new() };
         let before = consumer_entry.pool.replace(pool);
@@ -146,7 +148,7 @@ impl ConsumerTable {
         self.pauses(holder, pool)
     }
 
-    /// A record was given to a consumer. Whoever must be paused now, if its pool is full by it.
+    /// Counts a new lease. Returns the consumers to pause if the lease fills the pool.
     pub(super) fn given(&mut self, number: ConsumerId, lease: Lease) -> Vec<Pause> {
         let Some(ConsumerEntry { holder, pool: Some(pool), .. }) = self.by_number.get(&number).copied() else {
             return Vec::new();
@@ -156,7 +158,7 @@ impl ConsumerTable {
         if shared.is_full() { self.pauses(holder, pool) } else { Vec::new() }
     }
 
-    /// Leases of a holder have ended: whoever may go on.
+    /// Removes ended leases and returns the consumers to resume.
     pub(super) fn ended(&mut self, holder: HolderId, leases: &[Lease]) -> Vec<Pause> {
         let Some(known) = self.holders.get_mut(&holder).filter(|known| !known.pools.is_empty()) else {
             return Vec::new();

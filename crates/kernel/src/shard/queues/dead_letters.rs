@@ -1,16 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What becomes of records that a queue gives up: they are sent on, as their queue says, and settled, in one frame.
+//! Dead-lettering: decides where a discarded record goes, then republishes and settles it in one frame.
 //!
-//! Owns: the way of a dead letter, what is remembered for it when a record comes. Must not know: why a queue gives a record up (its ledger does), how a protocol tells of it.
+//! Owns: the route of a dead letter, and the metadata that a publish must store for it.
+//! Must not know: why a ledger discards a record, or how a protocol presents the history.
 //!
 //! ```text
-//! ledger: Leave -> wait here -> the record is found, or read first -> a copy with its history (`record_meta.rs`)
-//!                            -> the queues that the dead letter's topic leads to -> one frame { appends, settled }
+//! ledger: Leave -> backlog -> find or read the record -> copy it with its history (`record_meta.rs`)
+//!               -> route it through the dead-letter topic -> one frame { appends, settled }
 //! ```
-//! A dead letter goes to whatever takes it: where there is no such topic, no binding, or no room in a queue, it is gone, and so is one that
-//! goes round in circles without anybody having rejected it. What waits here is leased to its ledger, so nobody else gets it; after a restart
-//! it is ready again, and given up again.
-//! One that is too large for the frames of all its queues together is appended in several: a crash in between can leave it twice.
+//! A dead letter is dropped if the topic is missing, no binding matches, or the target queue is full. It is also
+//! dropped if it cycles without a consumer rejecting it.
+//!
+//! The ledger leases backlog records to itself, so no consumer gets them. After a restart they are ready again, and
+//! limits and TTLs apply anew.
+//!
+//! If all copies together exceed one frame, they span several frames. A crash in between can then duplicate the dead
+//! letter.
 
 use crate::format::v1::entry::entry_bytes;
 use crate::journal::Where;
@@ -31,13 +36,13 @@ use model::{NamespaceId, Now, PartitionId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A record's own time may be so far from the clock's when it came, and still be taken for it.
+/// A record's timestamp stands in for its arrival time if the two differ by at most this.
 const CAME_MS_AROUND: u64 = 1_000;
 
-/// Where there is no room for a record, it is tried again after this.
+/// Retry delay when the destination has no space.
 const ROOM_AGAIN_MS: u64 = 10;
 
-/// Records that were given up and not yet sent on, by queue. Bounded by the leases of its ledger.
+/// Discarded records that wait to be dead-lettered, by queue. Each ledger's lease limit bounds them.
 #[derive(Debug, Default)]
 pub(super) struct Leaving(BTreeMap<PartitionId, VecDeque<(Handle, Why)>>);
 
@@ -66,24 +71,25 @@ impl Leaving {
     }
 }
 
-/// A dead letter, and where it goes.
+/// A dead letter and its destinations.
 struct Letter {
     batch: Batch,
     queues: Vec<PartitionId>,
     priority: u8,
-    /// It goes to where its time is waited for (wall clock, milliseconds).
+    /// Set for a delayed record that moves to the `held` queue: its wall-clock due time.
     due_ms: Option<u64>,
 }
 
-/// What becomes of a record that was given up and that somebody takes.
+/// The result of routing a discarded record.
 enum Fate {
     Goes(Letter),
-    /// There is no room for it where it goes.
+    /// The destination has no space, so the record stays and is retried.
     Stays,
 }
 
 impl QueueOps<'_> {
-    /// Sends on what the queue has given up, in that order, at most so many. True: its ledger, or this, may go on at once.
+    /// Dead-letters up to `left` records of the queue's backlog, in order. Returns true if more work may be possible
+    /// immediately.
     pub(super) fn send_dead(&mut self, now: Now, id: PartitionId, left: &mut usize) -> bool {
         let mut is_any = false;
         while let Some((handle, why)) = self.queues.leaving.next(id) {
@@ -108,14 +114,14 @@ impl QueueOps<'_> {
                     self.set_queue_timer(id, now.mono_us_after_ms(ROOM_AGAIN_MS));
                     return is_any;
                 }
-                // Nobody is there to take it.
+                // No destination accepts the record, so it is only settled.
                 None => None,
                 Some(Fate::Goes(letter)) => Some(letter),
             };
             *left -= 1;
             is_any = true;
             self.queues.leaving.is_done(id);
-            // What was decided before goes ahead, so that the frame holds this alone.
+            // Log earlier outcomes first, so that the atomic group holds only this dead letter.
             self.log_decided(id);
             let bytes =
                 letter.as_ref().map_or(0, |letter| letter.queues.len() * entry_bytes(letter.batch.bytes().len()));
@@ -147,7 +153,7 @@ impl QueueOps<'_> {
         };
     }
 
-    /// What the queue gave up is settled.
+    /// Settles a dead-lettered record in its source queue.
     fn has_left(&mut self, id: PartitionId, handle: Handle) {
         if let Some(live) = self.queue_with_turn(id) {
             let _is_known = live.ledger.left(handle, &mut live.decided);
@@ -155,7 +161,7 @@ impl QueueOps<'_> {
         self.log_decided(id);
     }
 
-    /// Makes a dead letter of a record, if it is its time. `None`: nobody is there to take it.
+    /// Routes a discarded or delayed record. `None` if no destination accepts it.
     fn fate(&mut self, now: Now, id: PartitionId, why: Why, found: Found) -> Option<Fate> {
         let live = self.queue(id)?;
         let (namespace, queue) = (live.namespace, live.queue.clone());
@@ -177,7 +183,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// A bucket is opened before its records are due: this one goes on to a narrower one, or to where its time is waited for.
+    /// Moves a delayed record from an opened bucket to a narrower bucket or to the `held` queue.
     fn not_yet(
         &mut self,
         now: Now,
@@ -196,7 +202,7 @@ impl QueueOps<'_> {
         })
     }
 
-    /// A record has waited for its time, and goes on as if it came now.
+    /// Routes a record whose delay has ended, as if it were published now.
     fn letter_due(
         &mut self,
         now: Now,
@@ -243,7 +249,7 @@ impl QueueOps<'_> {
         let mut queues = self.queues_by(namespace, By::Shard, topic, &keys, Some(&attributes(&record))).ok()?;
         if why != Why::Rejected {
             queues.retain(|id| {
-                // A log has what the queue of its name has.
+                // A log mirrors the queue of the same name, so the same cycle check applies.
                 let log_name = || self.journal.state().partitions.get(*id).map(|log| &log.hosted.name);
                 let name = self.queue(*id).map(|live| &live.queue.name).or_else(log_name);
                 !name.is_some_and(|name| record_meta.circles(name))
@@ -256,7 +262,7 @@ impl QueueOps<'_> {
         Some(Letter { batch, queues, priority, due_ms: None })
     }
 
-    /// Sends on what full queues did not take, where these say that it is a dead letter then.
+    /// Dead-letters the publishes that full queues rejected, if their overflow policy asks for that.
     pub(super) fn send_refused(&mut self, now: Now) {
         while let Some((id, batch, origin)) = self.queues.refused.pop_front() {
             let Some(live) = self.queue(id) else { continue };
@@ -269,7 +275,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// The records as these queues take them: with a slip, if there is something to be remembered that they do not say themselves.
+    /// Attaches metadata to the records if these queues need facts that the records do not carry.
     pub(super) fn with_record_meta<'a>(&self, now: Now, queues: &[PartitionId], route: &'a Route) -> Cow<'a, Batch> {
         let Route { keys, batch, ttl_ms, priority, .. } = route;
         let expires_ms = ttl_ms.map(|ttl_ms| now.wall_ms.saturating_add(ttl_ms));
@@ -298,7 +304,7 @@ impl QueueOps<'_> {
     }
 }
 
-/// A record's headers, as far as they can be asked for without its protocol: by their bytes.
+/// A record's headers as routing inputs. The kernel does not know their types, so they match as bytes.
 pub(super) fn attributes(record: &Record<'_>) -> Attributes {
     let owned = |(name, value): (&[u8], Option<&[u8]>)| {
         let value = value.map_or(AttributeValue::Void, |value| AttributeValue::Bytes(Bytes::copy_from_slice(value)));

@@ -1,32 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Records that are to be routed later: topics that delay keep them back until their time has come.
+//! Delayed publishes: a delaying topic holds records until they are due.
 //!
-//! Owns: where they wait. Must not know: where they go then (that is asked when it is so).
+//! Owns: where delayed records wait.
+//! Must not know: their destinations, which are computed when they are due.
 //!
-//! They wait in queues of the kernel's own. In one of them, `held`, the ledger knows each record's time: that is for what is due in a moment. What is
-//! due later goes to a *bucket*: the queue of all that is due in the same stretch of time. Of a bucket nothing is in memory but that it is there,
-//! and when it is opened, a little before its stretch begins: its records expire there then, and go on.
+//! Delayed records wait in internal queues. The ledger of the `held` queue tracks each due time in memory, so only
+//! records due within seconds go there. Later records go to a *bucket*, a queue for one time interval, which needs no
+//! memory per record. A bucket opens shortly before its interval: its records expire and move on.
 //!
 //! ```text
 //! due in < 4 s       held
 //!        < 2.8 h     a bucket of 2 s, opened 2 s before          -> held
-//!        later       one of 2.3 h, opened half an hour before    -> one of 2 s
+//!        later       a bucket of 2.3 h, opened 34 min before     -> a bucket of 2 s
 //! ```
-//! A record is written once more for each step: so there are few widths, and up to some thousand buckets. Which way it goes is decided by its
-//! delay alone, so that those of one delay do not overtake each other.
+//! Each step rewrites the record, so there are few widths and up to a few thousand buckets. The path depends only on
+//! the delay, so records with equal delays stay in order.
 //!
-//! What is due, or leaves a bucket, is given up by its ledger and goes the way of dead letters (`deaths.rs`). What is due goes to the topic and with
-//! the keys that it was sent with, and without a death to tell of. So it is sent on and settled in one frame: never early, and never twice.
+//! A record that is due or leaves a bucket takes the dead-letter path (`dead_letters.rs`). A due record keeps its
+//! original topic and keys and gains no history. One frame routes and settles it, so it is never early and never
+//! duplicated.
 //!
-//! Much can be overdue, after a start say. Then too it goes on by its time, to one narrow bucket, and that of one delay in the order in which it came:
-//! - buckets are emptied one after another as their stretches begin, of two that begin together the wider first;
-//! - a record joins those of its own stretch while a bucket is there that begins before it is due, however soon that is;
-//! - of what is due in `held`, that goes first which came there first. (Strictly by their times, records would be read from all over the disk.)
+//! A large overdue backlog, for example after a restart, still leaves in due order to within one narrow bucket. Equal
+//! delays keep their arrival order:
+//! - Buckets drain one at a time in interval order. On a tie, the wider bucket goes first.
+//! - While a bucket that starts before a record's due time exists, the record joins its own interval's bucket, however
+//!   soon it is due.
+//! - Due records leave `held` in arrival order. Strict due order would cause random disk reads.
 //!
-//! A bucket whose records cannot be read now keeps them, and holds up no other.
+//! An unreadable bucket keeps its records and blocks no other bucket.
 //!
-//! Bound: `HELD_MAX` records in `held` of a namespace, about 100 bytes of memory each. Beyond, publishes that are due in a moment are refused,
-//! buckets wait, and `held` waits for none. In buckets there are as many as there is room for on the disk.
+//! Bound: `HELD_MAX` records in a namespace's `held` queue, at about 100 bytes of memory each. At the limit,
+//! short-delay publishes are rejected and buckets wait; `held` itself never waits. Only disk space limits buckets.
 
 use crate::live_queue::LiveQueue;
 use crate::queue::{Queue, QueueError, QueueSettings, Route, Routed};
@@ -40,41 +44,41 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const HELD_MAX: u64 = 1_000_000;
-/// How long the stretches of buckets are, in milliseconds.
+/// The interval lengths of buckets.
 const WIDTHS_MS: [u64; 2] = [2_000, 8_192_000];
 
-/// Where the kernel's own queues of a namespace are: in one that nobody is connected to.
+/// Maps a namespace to the hidden namespace of its internal queues, and back. No client can connect there.
 pub(super) fn behind(namespace: NamespaceId) -> NamespaceId {
     NamespaceId(!namespace.0)
 }
 
-/// Is it one of those?
+/// True for a hidden namespace.
 fn is_behind(namespace: NamespaceId) -> bool {
     namespace.0 > !namespace.0
 }
 
-/// Of one of the kernel's own queues: is it a bucket?
+/// True if this internal queue is a bucket.
 pub(super) fn is_bucket(queue: &Queue) -> bool {
     queue.settings.auto_delete
 }
 
-/// A bucket that has been emptied is needed no more.
+/// True for an empty bucket, which can be deleted.
 pub(super) fn is_spent(live: &LiveQueue) -> bool {
     is_behind(live.namespace) && is_bucket(&live.queue) && live.ledger.is_empty()
 }
 
-/// The buckets that are there and can be read, by where they are, their width, and when they begin.
+/// All readable buckets, sorted by namespace, width and start time.
 #[derive(Debug, Default)]
 pub(super) struct Buckets(BTreeSet<(NamespaceId, u64, u64, PartitionId)>);
 
 impl Buckets {
-    /// The first bucket of that width, and when it begins.
+    /// Start time and id of the earliest bucket of this width.
     fn first(&self, behind: NamespaceId, width_ms: u64) -> Option<(u64, PartitionId)> {
         let (namespace, width, begins_ms, id) = self.0.range((behind, width_ms, 0, PartitionId(0))..).next()?;
         ((*namespace, *width) == (behind, width_ms)).then_some((*begins_ms, *id))
     }
 
-    /// Is there a bucket, at least so wide, that begins no later than this?
+    /// True if a bucket of at least this width starts at or before `due_ms`.
     fn is_before(&self, behind: NamespaceId, width_ms_min: u64, due_ms: u64) -> bool {
         let mut widths_ms = WIDTHS_MS.into_iter().filter(|width_ms| *width_ms >= width_ms_min);
         widths_ms.any(|width_ms| self.first(behind, width_ms).is_some_and(|(begins_ms, _)| begins_ms <= due_ms))
@@ -83,15 +87,15 @@ impl Buckets {
 
 const HELD: &str = "held";
 
-/// Where records wait.
+/// The internal queue in which delayed records wait.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Held {
     pub queue: PartitionId,
-    /// The ledger keeps them back until then. `None`: they are in a bucket.
+    /// The due time that the ledger tracks. `None` in a bucket.
     pub due_ms: Option<u64>,
 }
 
-/// All that is due in one stretch of time.
+/// One interval of due times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Bucket {
     width_ms: u64,
@@ -100,7 +104,7 @@ struct Bucket {
 }
 
 impl Bucket {
-    /// The widest that is still closed, wherever in its stretch the record is due. `None`: it is due in a moment.
+    /// The widest bucket that is sure to be unopened for this delay. `None` if the record is due within seconds.
     fn of(now_ms: u64, due_ms: u64) -> Option<Bucket> {
         let left_ms = due_ms.saturating_sub(now_ms);
         let width_ms =
@@ -108,13 +112,13 @@ impl Bucket {
         Some(Bucket::at(width_ms, due_ms))
     }
 
-    /// The one of that width in whose stretch the record is due.
+    /// The bucket of this width that contains `due_ms`.
     fn at(width_ms: u64, due_ms: u64) -> Bucket {
         let begins_ms = due_ms / width_ms * width_ms;
         Bucket { width_ms, begins_ms, opens_ms: begins_ms.saturating_sub(Bucket::ahead_ms(width_ms)) }
     }
 
-    /// How long before its stretch a bucket is opened: so that its records have gone on when the first is due.
+    /// How early a bucket opens, so that it has drained before its first record is due.
     fn ahead_ms(width_ms: u64) -> u64 {
         (width_ms / 4).max(WIDTHS_MS[0])
     }
@@ -123,7 +127,7 @@ impl Bucket {
         format!("{HELD}-{}-{}", self.width_ms, self.begins_ms)
     }
 
-    /// The bucket of that name.
+    /// Parses a bucket's queue name.
     fn named(name: &str) -> Option<Bucket> {
         let (width_ms, begins_ms) = name.strip_prefix(HELD)?.strip_prefix('-')?.split_once('-')?;
         Some(Bucket::at(width_ms.parse().ok()?, begins_ms.parse().ok()?))
@@ -131,7 +135,7 @@ impl Bucket {
 }
 
 impl QueueOps<'_> {
-    /// Where a record waits that asks for a delay, and what it is then. `None`: its topic does not delay.
+    /// Chooses the internal queue for a delayed publish and attaches its metadata. `None` if no delay applies.
     pub(super) fn plan_later(
         &mut self,
         now: Now,
@@ -147,14 +151,15 @@ impl QueueOps<'_> {
         }
         let due_ms = now.wall_ms.saturating_add(delay_ms);
         let later = Later { due_ms, topic: route.topic.clone(), ttl_ms: route.ttl_ms };
-        // By the clock that it waits by: its publisher's may be set otherwise.
+        // Store the arrival time by the queue clock, because the publisher's clock may differ.
         let (came_ms, keys) = (Some(now.wall_ms), route.keys.clone());
         let record_meta =
             RecordMeta { came_ms, keys, priority: route.priority, later: Some(later), ..RecordMeta::default() };
         self.put_later(now, behind(namespace), None, due_ms, &record_meta, &route.batch).map(Some)
     }
 
-    /// Where records wait that are due then, and what they are there. `from` is the bucket that they leave.
+    /// Chooses the internal queue for records due at `due_ms` and attaches their metadata. `from` is the bucket that
+    /// they leave.
     pub(super) fn put_later(
         &mut self,
         now: Now,
@@ -183,40 +188,40 @@ impl QueueOps<'_> {
         Ok((Held { queue, due_ms: bucket.is_none().then_some(due_ms) }, batch))
     }
 
-    /// One of the kernel's own queues, made if it is not there.
+    /// Finds or creates an internal queue.
     fn held_queue(&mut self, now: Now, behind: NamespaceId, name: &str) -> Result<PartitionId, QueueError> {
         if let Some(queue) = self.queue_id(behind, name) {
             return Ok(queue);
         }
         let is_bucket = name != HELD;
         let ledger = Settings {
-            // What is ready there has waited for its time, and has none left. In a bucket each record says when it is opened.
+            // A record in `held` expires as soon as it is due. In a bucket, each record's own TTL is the opening time.
             ttl_ms: (!is_bucket).then_some(0),
             has_dead_letters: true,
             ..Settings::default()
         };
         let settings = QueueSettings { auto_delete: is_bucket, ledger: Arc::new(ledger), ..QueueSettings::default() };
         let (queue, _) = self.make_queue(now, behind, Arc::from(name), Arc::new(settings))?;
-        // If nothing comes into it after all, it goes again.
+        // The turn deletes the bucket again if it stays empty.
         self.queue_with_turn(queue.id);
         self.bucket_there(queue.id);
         Ok(queue.id)
     }
 
-    /// Where a queue is among the buckets, if it is one.
+    /// The queue's namespace and interval, if the queue is a bucket.
     fn place_of(&self, id: PartitionId) -> Option<(NamespaceId, Bucket)> {
         let live = self.queue(id).filter(|live| is_behind(live.namespace))?;
         Some((live.namespace, Bucket::named(&live.queue.name)?))
     }
 
-    /// A queue is there: if it is a bucket, others wait for it from now on.
+    /// Registers the queue if it is a bucket, so that later buckets wait for it.
     pub(super) fn bucket_there(&mut self, id: PartitionId) {
         if let Some((behind, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) {
             self.queues.buckets.0.insert((behind, width_ms, begins_ms, id));
         }
     }
 
-    /// A queue goes, or cannot be read now: if it is a bucket, no other waits for it any more.
+    /// Unregisters a deleted or unreadable bucket and wakes the buckets that waited for it.
     pub(super) fn bucket_gone(&mut self, id: PartitionId) {
         let Some((behind, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) else { return };
         self.queues.buckets.0.remove(&(behind, width_ms, begins_ms, id));
@@ -227,9 +232,9 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Is it a bucket that others have to be emptied before? It has work when they have gone.
+    /// True for a bucket that must wait for earlier buckets. It gets a turn when they are gone.
     pub(super) fn is_behind_buckets(&self, id: PartitionId) -> bool {
-        // Asked at every turn of every queue.
+        // Fast path: this runs in every turn of every queue.
         if self.queues.buckets.0.is_empty() {
             return false;
         }
@@ -239,7 +244,7 @@ impl QueueOps<'_> {
             || buckets.is_before(behind, width_ms + 1, begins_ms)
     }
 
-    /// Appends records to `held`, which keeps them back until then. All in one frame, if there is room in it.
+    /// Appends records to `held` and logs their due time. The caller keeps both in one frame.
     pub(super) fn append_held(
         &mut self,
         now: Now,
@@ -271,7 +276,7 @@ mod tests {
             let due_ms = now_ms + delay_ms;
             let mut now_ms = now_ms;
             let mut buckets = 0;
-            // As a record goes from one to the next, each as soon as it is opened.
+            // Follow a record that leaves each bucket as soon as the bucket opens.
             while let Some(bucket) = Bucket::of(now_ms, due_ms) {
                 prop_assert!(now_ms <= bucket.opens_ms && bucket.opens_ms + WIDTHS_MS[0] <= due_ms);
                 prop_assert!(bucket.begins_ms <= due_ms && due_ms < bucket.begins_ms + bucket.width_ms);

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Turns: at the end of a drain each queue in which something has changed gives its consumers what they may have.
+//! Dispatch: at the end of a drain, each changed queue gets a *turn* in which it delivers to its consumers.
 //!
-//! Owns: who has a turn and for how long, when what was decided is logged, records that must be read first, a queue's one timer.
-//! Must not know: who among a queue's consumers is next (the ledger does).
+//! Owns: scheduling of turns, logging of ledger outcomes, disk reads for cold records, and each queue's timer.
+//! Must not know: which consumer is next; the ledger decides that.
 //!
-//! What a ledger decides in a drain is gathered and logged at once, so that a thousand acknowledgements in order are one entry of a few bytes.
-//! A record is given out when it is decided, and leaves when it is durable and so is the frame that says how far records were given out.
+//! A ledger's outcomes from one drain are logged together, so a thousand in-order acknowledgements become one small
+//! entry. A lease is granted immediately. The delivery leaves once both the record and the delivery watermark are
+//! durable.
 //!
-//! Bounds: a turn gives `TURN_RECORDS_MAX` records and a drain `DRAIN_RECORDS_MAX`; whoever has more to give has another turn. While the log
-//! has no room, nothing is given out.
-//! A queue whose next record cannot be read stands still, and asks again every `READ_AGAIN_MS`: nothing is passed over in silence.
+//! Bounds: `TURN_RECORDS_MAX` records per turn and `DRAIN_RECORDS_MAX` per drain; a queue with more gets another turn.
+//! Nothing is dispatched while the WAL is full. A queue whose next record is unreadable stalls and retries every
+//! `READ_AGAIN_MS`, so no record is silently skipped.
 
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
@@ -32,7 +33,7 @@ use std::collections::VecDeque;
 const TURN_RECORDS_MAX: usize = 128;
 const DRAIN_RECORDS_MAX: usize = 1_024;
 const READ_AGAIN_MS: u64 = 1_000;
-/// Ranges in one entry. More are several.
+/// Maximum ranges per `Settled` entry. More ranges use several entries.
 const RANGES_AN_ENTRY_MAX: usize = 32 * 1024;
 
 impl QueueOps<'_> {
@@ -40,7 +41,7 @@ impl QueueOps<'_> {
         super::may_give(self.journal)
     }
 
-    /// Ends a drain for the queues: what was decided is logged, and consumers are given records.
+    /// Runs the scheduled turns at the end of a drain: logs outcomes and dispatches records.
     pub(in crate::shard) fn give_out(&mut self, now: Now) {
         let now = self.queues.clock.at(now);
         for id in std::mem::take(&mut self.queues.unread) {
@@ -73,7 +74,7 @@ impl QueueOps<'_> {
         self.journal.send_deliveries();
     }
 
-    /// The queue has given these up: they are sent on when it has its turn.
+    /// Adds discarded records to the dead-letter backlog and schedules the queue.
     fn gives_up(&mut self, id: PartitionId, given_up: Vec<(Handle, Why)>) {
         if !given_up.is_empty() {
             self.queues.leaving.add(id, given_up);
@@ -81,7 +82,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Gives a queue's consumers what they may have. True: there may be more.
+    /// Runs one turn of a queue. Returns true if more work may remain.
     pub(super) fn turn(&mut self, now: Now, id: PartitionId, left: &mut usize) -> bool {
         let mut granted = std::mem::take(&mut self.queues.granted);
         let (mut late, mut pauses, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
@@ -114,7 +115,7 @@ impl QueueOps<'_> {
                             }
                         }
                     }
-                    // It was looked at a moment ago.
+                    // The ledger has just inspected this record, so the lookup succeeds.
                     granted.extend(queue_records.take(grant.handle.key).map(|found| (grant, found)));
                 }
                 Step::Pause => break,
@@ -122,7 +123,7 @@ impl QueueOps<'_> {
             }
         }
         *left -= granted.len();
-        // Of one that was not looked at nothing is wanted any more.
+        // A queue whose head was not inspected needs no disk read.
         let wanted = live.ledger.wanted().filter(|_| looks).map(|(_, key)| key);
         self.queues.leaving.add(id, given_up);
         self.moved(id, moved);
@@ -173,7 +174,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Gives the next record to who asks for one, past all consumers; these have their turn first.
+    /// Serves a take. The queue's consumers get their turn first.
     pub(super) fn take_one(&mut self, now: Now, taker: Taker) {
         let Taker { queue: id, holder, ticket, no_ack } = taker;
         if let Some(live) = self.queue_with_turn(id) {
@@ -212,7 +213,7 @@ impl QueueOps<'_> {
         self.journal.answer_take((holder, ticket), after, ready, (delivery, found.place()));
     }
 
-    /// Logs what a queue's ledger has decided. The last frame that changed the queue.
+    /// Logs a ledger's pending outcomes. Returns the last frame that changed the queue.
     pub(super) fn log_decided(&mut self, id: PartitionId) -> Lsn {
         if id.0 >= VOLATILE_FROM {
             self.let_go(id);
@@ -262,7 +263,7 @@ impl QueueOps<'_> {
         last
     }
 
-    /// Frees the memory of what is settled in a volatile queue.
+    /// Frees the settled records of a volatile queue.
     fn let_go(&mut self, id: PartitionId) {
         let Some(queue) = self.queues.volatile.get_mut(&id) else { return };
         let VolatileQueue { live, held } = &mut **queue;
@@ -276,7 +277,7 @@ impl QueueOps<'_> {
         }
     }
 
-    // Records at rest.
+    // Cold records.
 
     pub(super) fn read_wanted(&mut self, id: PartitionId, key: u64) {
         if !self.queues.reading.insert(id) {
@@ -301,20 +302,20 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Records were read for a queue, from this key on.
+    /// Handles a finished read of a queue's records starting at `key`.
     fn piece_came(&mut self, now: Now, range: &BlockRange, key: u64, checked: Checked) {
         let id = range.partition;
         let mut pieces = checked.pieces.into_iter();
         let Some(piece) = pieces.next() else {
-            // It was read for nothing if the queue is beyond it by now; if not, it asks again.
+            // The queue retries later, unless it has moved past the key by then.
             return self.piece_failed(id);
         };
-        // What did not come with it, or is damaged behind it, is asked for when it is reached.
+        // Any missing or damaged remainder is read again when the queue reaches it.
         let is_all = checked.stopped.is_none() && pieces.next().is_none();
         self.piece_is_here(now, id, Piece::new(key, is_all.then_some(range.end.0), piece.bytes));
     }
 
-    /// Records that the queue's ledger waits for.
+    /// Caches the records that a ledger waits for, and resumes the queue and its takes.
     pub(super) fn piece_is_here(&mut self, now: Now, id: PartitionId, piece: Piece) {
         let now = self.queues.clock.at(now);
         self.queues.reading.remove(&id);
@@ -333,7 +334,7 @@ impl QueueOps<'_> {
         own
     }
 
-    /// Its records cannot be read now: who takes is told, and consumers wait.
+    /// Handles a failed read: takes get an error, and consumers wait for the retry.
     pub(super) fn piece_failed(&mut self, id: PartitionId) {
         self.queues.reading.remove(&id);
         self.queues.unread.push(id);
@@ -343,9 +344,9 @@ impl QueueOps<'_> {
         }
     }
 
-    // Time.
+    // Timers.
 
-    /// A queue that nobody has used for too long goes. Otherwise it is looked at again when something in it comes due.
+    /// Deletes the queue if it has been unused for too long. Otherwise arms its timer for the next deadline.
     fn look_at_clock(&mut self, now: Now, id: PartitionId) {
         let Some(live) = self.queue(id) else { return };
         if delays::is_spent(live) {
@@ -362,7 +363,7 @@ impl QueueOps<'_> {
             let unused_ms_max = if planted(Bug::UnusedQueueGoneEarly) { unused_ms_max / 2 } else { unused_ms_max };
             let mut gone_us = live.used_us.saturating_add(unused_ms_max.saturating_mul(1_000));
             if gone_us <= now.mono_us {
-                // Who waits for its next record to be read uses it.
+                // A take that waits for a disk read counts as use.
                 if !self.queues.takers.iter().any(|taker| taker.queue == id) {
                     self.remove_queue(id);
                     return;
@@ -372,7 +373,7 @@ impl QueueOps<'_> {
             due_us = Some(due_us.map_or(gone_us, |due_us| due_us.min(gone_us)));
         }
         if let Some(due_us) = due_us {
-            // Never at once: what could be done now has been.
+            // Wait at least 1 ms, because this turn did all that was possible now.
             self.set_queue_timer(id, due_us.max(now.mono_us_after_ms(1)));
         }
     }
@@ -384,7 +385,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// A timer of the queue came due, perhaps one that an earlier one has taken the place of.
+    /// Handles a queue timer. Ignores a timer that an earlier deadline has superseded.
     pub(in crate::shard) fn queue_due(&mut self, now: Now, id: PartitionId) {
         if let Some(live) = self.queue_uncaptured(id).filter(|live| live.timer_us != 0 && live.timer_us <= now.mono_us)
         {
@@ -393,7 +394,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// After a start: what may have been delivered before is known, and time runs again.
+    /// After recovery, marks possible redeliveries and restarts the queue clock and timers.
     pub(in crate::shard) fn start_queues(&mut self, now: Now) {
         self.queues.clock = Clock::from(now, self.journal.state().queue_ms);
         for id in self.journal.state().partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
@@ -403,7 +404,7 @@ impl QueueOps<'_> {
             live.used_us = now.mono_us;
             self.count(id);
             let Some(live) = self.queue_uncaptured(id) else { continue };
-            // What waits for its time is counted when somebody has a turn.
+            // Delayed records become ready only during a turn.
             let waits = live.ledger.depth().held > 0;
             if live.queue.settings.unused_ms_max.is_some() || waits || looks_at_head(live) {
                 live.has_turn = true;
@@ -413,7 +414,8 @@ impl QueueOps<'_> {
     }
 }
 
-/// Somebody may be given the head, or it may have to go. Otherwise it is not looked at: it may rest on a medium, with those of a thousand queues.
+/// True if the first record may be delivered, expired or dropped. Otherwise the queue skips it, which saves a disk read
+/// per idle queue.
 fn looks_at_head(live: &LiveQueue) -> bool {
     let settings = live.ledger.settings();
     live.ledger.consumer_count() > 0
@@ -423,7 +425,7 @@ fn looks_at_head(live: &LiveQueue) -> bool {
         || settings.bytes_max.is_some()
 }
 
-/// What a ledger wants done that is no delivery.
+/// Collects a ledger step that is not a delivery.
 fn aside(step: Step, late: &mut Vec<(HolderId, Option<ConsumerId>, Handle)>, given_up: &mut Vec<(Handle, Why)>) {
     match step {
         Step::Leave { handle, why } => given_up.push((handle, why)),

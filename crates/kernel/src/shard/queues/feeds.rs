@@ -1,18 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! From logs into queues: what clients write to a topic's log goes on to the queues that are bound to the topic.
+//! Feeds records that clients append to a topic's log into the queues bound to that topic.
 //!
-//! Owns: which records of a batch go where, and their copies. Must not know: how a route is found, what a queue does with a record.
+//! Owns: choosing each record's queues, and building the copies.
+//! Must not know: how a route is computed, or what a queue does with a record.
 //!
-//! A topic with partitions and one that routes are one if they have the same name (`State::join`). What is sent to it is routed, and stands in its log
-//! too (`routing/`). What is written to its log is routed here, record by record, by its header `subject`, or its key.
+//! A partitioned topic and a routed topic with the same name are one topic (`State::join`). A routed publish is also
+//! stored in the log (`routing/`). A log append is routed here, record by record, by the `subject` header or else the
+//! key.
 //!
 //! ```text
-//! publish to a log -> its records, by the queues that they go to -> one frame { copies in the queues, the batch in the log }
+//! append to a log -> group the records by destination -> one frame { copies in the queues, the batch in the log }
 //! ```
-//! So a record is in the queues if and only if it is in the log, and no place is kept up to which that was done. Only where all copies are more than a
-//! frame holds do they go ahead of the batch: a crash in between can leave them twice, since the batch is then sent again.
+//! A record is therefore in the queues if and only if it is in the log, and no cursor is needed. Copies that exceed one
+//! frame are logged before the batch. A crash in between can duplicate them, because the producer resends the batch.
 //!
-//! No transaction reaches a log yet. The records of one will have to wait for its end.
+//! Logs do not support transactions yet. Transactional records will have to be fed at commit.
 
 use crate::command::{Origin, Publish};
 use crate::format::v1::entry::entry_bytes;
@@ -30,7 +32,7 @@ use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The header that says by what a record is routed, where that is not its key.
+/// The header that overrides the record's key as its routing key.
 const SUBJECT: &[u8] = b"subject";
 
 /// Records that go to the same queues.
@@ -45,17 +47,17 @@ impl Copy {
     }
 }
 
-/// Records that are being gathered.
+/// A copy that is still collecting records.
 struct Open {
     set: Arc<Set>,
     records: Builder,
     subject: Bytes,
-    /// It is one, and its first header is called as a slip is.
+    /// The copy is a single record whose first header has the metadata header's name.
     has_likeness: bool,
 }
 
 impl QueueOps<'_> {
-    /// Appends a batch to a log, and with it what of it goes on to queues.
+    /// Appends a batch to a log together with its copies for bound queues.
     pub(in crate::shard) fn append_and_feed(
         &mut self,
         now: Now,
@@ -89,7 +91,7 @@ impl QueueOps<'_> {
         if bytes <= FRAME_BODY_BYTES_MAX { self.in_one_frame(bytes, append) } else { append(self) }
     }
 
-    /// What of a batch goes on to queues, in its order.
+    /// Builds the queue copies of a batch, in record order.
     fn fed(&mut self, now: Now, publish: &Publish) -> Vec<Copy> {
         let router = self.journal.state().routes.router();
         if !publish.feeds_queues || router.binding_count() == 0 {
@@ -119,7 +121,7 @@ impl QueueOps<'_> {
             if set.queues.iter().all(|queue| *queue == own) {
                 continue;
             }
-            // What is kept with a batch is said of each of its records.
+            // Metadata applies to a whole batch, so a record that needs its own metadata gets its own batch.
             let has_likeness = Times::of(&record).is_some();
             let is_like_others = subject == key && !has_likeness;
             if let Some(before) = open.take_if(|open| !is_like_others || open.set.id != set.id) {
@@ -143,7 +145,7 @@ impl QueueOps<'_> {
         let batch = records.finish(Origin::COPIED.numbering());
         let route = Route::plain(Arc::from(""), vec![subject], batch, Origin::COPIED);
         let batch = match self.with_record_meta(now, &queues, &route) {
-            // A client's header that looks like a slip is none: one is put before it.
+            // Prepend empty metadata, so that a client's header of the same name is never trusted.
             Cow::Borrowed(batch) if has_likeness => RecordMeta::default().put_on(batch),
             batch => Some(batch.into_owned()),
         };

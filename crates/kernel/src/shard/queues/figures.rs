@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Answers what operators ask about queues (`survey.rs`).
+//! Answers operators' queries about queues (`survey.rs`).
 //!
-//! Owns: how much is looked at for one answer. Must not know: who shows it.
+//! Owns: the work limit of one reply.
+//! Must not know: how results are presented.
 
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::Ctx;
@@ -17,15 +18,15 @@ use model::batch::Batch;
 use model::{Now, PartitionId, Ticket};
 use std::sync::Arc;
 
-/// Ids looked at for one piece.
+/// Maximum ids scanned per page.
 const LOOKED_AT_MAX: usize = 2_048;
-/// Queues in one piece.
+/// Maximum queues per page.
 const QUEUES_MAX: usize = 256;
-/// Topics in one piece.
+/// Maximum topics per page.
 const TOPICS_MAX: usize = 256;
-/// Bindings in one piece.
+/// Maximum bindings per page.
 const BINDINGS_MAX: usize = 1_000;
-/// Consumers told of a queue; how many there are is told beside them.
+/// Maximum consumers listed per queue. The total count is reported separately.
 const CONSUMERS_TOLD_MAX: usize = 1_000;
 
 fn may_see(ctx: &Ctx, resource: Resource<'_>) -> bool {
@@ -59,7 +60,7 @@ impl Queues {
 }
 
 impl QueueOps<'_> {
-    /// Counts what has moved through a queue.
+    /// Adds to the traffic counters of a queue and of the shard.
     pub(super) fn moved(&mut self, id: PartitionId, flow: Flow) {
         if flow != Flow::default() {
             self.queues.totals.flow += flow;
@@ -69,7 +70,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Counts what has come for queues.
+    /// Counts received and unroutable records.
     pub(super) fn received(&mut self, batch: &Batch, routed: Routed) {
         let records = batch.header().record_count as u64;
         self.queues.totals.received += records;
@@ -78,7 +79,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Keeps the sums over all queues true. Called when a queue has had its turn.
+    /// Updates the shard-wide depth totals. Called after each turn of a queue.
     pub(super) fn count(&mut self, id: PartitionId) {
         let Some(live) = self.queue_uncaptured(id) else { return };
         let depth = live.ledger.depth();
@@ -117,14 +118,14 @@ impl QueueOps<'_> {
             Survey::Bindings { topic, behind } => self.piece_of_bindings(ctx, topic, behind.as_ref()),
             Survey::BindingsTo { destination } => self.bindings_to(ctx, destination),
         };
-        // Queues are shown when they are durable, as everything is.
+        // Like every reply, a survey shows only durable queues and routes.
         let after = self.journal.state().queue_names.last_lsn.max(self.journal.state().routes.last_lsn);
         self.journal.reply_after(after, ctx.holder, ticket, Reply::Surveyed(surveyed));
     }
 
     /// Returns every id from `from` on that may belong to a queue.
     fn queue_ids_from(&self, from: PartitionId) -> impl Iterator<Item = PartitionId> {
-        // Volatile ones come after all others; their ids are given out one after the other.
+        // Volatile ids are consecutive and sort after all durable ids.
         let volatile = from.0.max(VOLATILE_FROM)..VOLATILE_FROM + self.queues.volatile_next;
         self.journal.state().partitions.ids_from(from).chain(volatile.map(PartitionId))
     }
@@ -156,7 +157,7 @@ impl QueueOps<'_> {
         Surveyed { queues, ..Surveyed::default() }
     }
 
-    /// Bindings of one place stay together, so a piece may be a little longer.
+    /// Bindings with the same destination and key stay together, so a page may exceed the limit.
     fn piece_of_bindings(&self, ctx: &Ctx, topic: &Arc<str>, behind: Option<&Place>) -> Result<Surveyed, QueueError> {
         let topic = self.journal.state().routes.named(ctx.namespace, topic).ok_or(QueueError::NoTopic)?;
         let mut surveyed = Surveyed::default();
@@ -188,7 +189,7 @@ impl QueueOps<'_> {
         Ok(Surveyed { bindings, ..Surveyed::default() })
     }
 
-    /// `None`: one of its ends is nothing that the asker may know of.
+    /// Returns `None` if the caller may not describe both ends.
     fn binding_figures(&self, ctx: &Ctx, binding: &Binding) -> Option<BindingFigures> {
         let namespace = ctx.namespace;
         let topic_named = |id| {
@@ -209,7 +210,7 @@ impl QueueOps<'_> {
         Some(BindingFigures { source: topic_named(binding.source)?, destination, key: binding.key.clone(), arguments })
     }
 
-    /// `None`: nothing that the asker may know of.
+    /// Returns `None` if the caller may not describe the queue.
     fn figures_of(&self, now: Now, ctx: &Ctx, live: &LiveQueue) -> Option<QueueFigures> {
         let (namespace, name) = (live.namespace, &live.queue.name);
         let resource = Resource::Queue { namespace, name };

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Records for queues: which queues, then into each of them, in one frame.
+//! Publishing to queues: routes records and appends them to each destination.
 //!
-//! Owns: the order of the checks, what a publisher is told. Must not know: consumers.
+//! Owns: the order of the checks, and the publisher's reply.
+//! Must not know: consumers.
 //!
-//! Room is the log's, as for any publish (`quota/`): who sends to durable queues waits with all others when the tail is full. What goes to
-//! volatile queues alone waits for nothing.
+//! Publishes to queues pass the same admission control (`quota/`) as log publishes and wait when the tail is full. A
+//! direct publish to one volatile queue never waits.
 
 use crate::auth::Action;
 use crate::command::{Ctx, Origin};
@@ -23,13 +24,13 @@ use model::{Lsn, Now, PartitionId, Ticket};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-/// What is set aside in a frame for the outcomes of a lease that is settled with it.
+/// Frame space reserved for the outcomes of one settled lease.
 pub(super) const OUTCOME_BYTES: usize = 64;
 
-/// Queues that share one entry. More are several.
+/// Maximum queues per `Share` entry. A wider fan-out uses several entries.
 const SHARES_AN_ENTRY_MAX: usize = 16 * 1024;
 
-/// Records for queues, whoever sends them.
+/// A batch to append to queues.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load<'a> {
     pub batch: &'a Batch,
@@ -37,14 +38,14 @@ pub(super) struct Load<'a> {
     pub priority: u8,
 }
 
-/// Where records go, decided before any of them is appended.
+/// The destinations of a publish, decided before anything is appended.
 #[derive(Debug)]
 struct Plan<'a> {
     queues: Vec<PartitionId>,
     batch: Cow<'a, Batch>,
     origin: Origin,
     priority: u8,
-    /// They wait first.
+    /// Set if the records are delayed.
     held: Option<Held>,
 }
 
@@ -54,7 +55,7 @@ impl Plan<'_> {
     }
 }
 
-/// Each record of a batch as one of its own.
+/// Splits a batch into one batch per record.
 pub(super) fn singles(batch: &Batch) -> Vec<Batch> {
     if batch.header().record_count <= 1 {
         return vec![batch.clone()];
@@ -65,7 +66,7 @@ pub(super) fn singles(batch: &Batch) -> Vec<Batch> {
     records.map(|record| alone(&record, origin)).collect()
 }
 
-/// A batch of this record alone.
+/// Builds a batch that holds only this record.
 pub(super) fn alone(record: &Record<'_>, origin: Origin) -> Batch {
     let mut builder = Builder::default();
     builder.push(record.timestamp_ms, record.key, record.value, (record.header_count, record.headers));
@@ -84,7 +85,7 @@ impl QueueOps<'_> {
                     None => self.append_to_each(now, &plan.queues, plan.load(), true),
                 };
                 self.received(&route.batch, routed);
-                // That one is missing may be news as well.
+                // A missing queue is an observation too: reply once its deletion is durable.
                 let is_missing = plan.queues.len() < route.keys.len();
                 let after = if is_missing { lsn.max(self.journal.state().queue_names.last_lsn) } else { lsn };
                 self.journal.routed_after(after, ctx.holder, ticket, routed);
@@ -93,7 +94,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Decides where records go; nothing is appended yet.
+    /// Authorizes and routes a publish without appending it.
     fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
         self.may_use_topic(ctx, &route.topic, Action::Write)?;
         self.may_use_keys(ctx, &route.topic, route.keys.iter().map(|key| &key[..]), Action::Write)?;
@@ -107,7 +108,7 @@ impl QueueOps<'_> {
         Ok(Plan { queues, batch, origin: *origin, priority: *priority, held: None })
     }
 
-    /// Does as planned. The caller has made room in one frame.
+    /// Executes a plan. The caller has reserved space in one frame.
     fn carry_out(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
         match plan.held {
             Some(Held { queue, due_ms: Some(due_ms) }) => self.append_held(now, (queue, due_ms), plan.load()),
@@ -115,9 +116,10 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Appends records to each of these queues, which ascend, each once. How many took them, and the frame that must be durable before a
-    /// publisher is told. Several durable queues share the records in the log, and have them by the same frame.
-    /// `has_turns`: consumers of a queue that is full may take records before it refuses more.
+    /// Appends records to each of `queues`, which must be sorted and unique. Durable queues share one copy in one
+    /// frame. Returns the counts and the frame that the publisher's reply must wait for.
+    ///
+    /// With `has_turns`, a full queue first dispatches to its consumers before it rejects records.
     pub(super) fn append_to_each(
         &mut self,
         now: Now,
@@ -153,7 +155,7 @@ impl QueueOps<'_> {
         (routed, last)
     }
 
-    /// At least what records take in a frame that go to these queues, however they are parted.
+    /// An upper bound on the frame bytes of appending to these queues, even if the batch is split.
     pub(super) fn frame_bytes_of(&self, queues: &[PartitionId], load: Load<'_>) -> usize {
         let logged = queues.iter().filter(|id| id.0 < VOLATILE_FROM);
         let (shares, others) =
@@ -169,7 +171,7 @@ impl QueueOps<'_> {
         shared_bytes + others * (once_bytes + parted_bytes)
     }
 
-    /// Where records would stand in a queue that can have them together with others: one that is logged, and refuses nothing.
+    /// The records' position in a queue that can share them: one that is durable and never rejects publishes.
     fn share_of(&self, id: PartitionId, priority: u8) -> Option<SharePlace> {
         let partition = self.journal.state().partitions.get(id)?;
         let live = partition.queue.as_deref().filter(|live| live.ledger.settings().overflow == Overflow::DropHead)?;
@@ -180,7 +182,7 @@ impl QueueOps<'_> {
         self.queue(id).is_some_and(|live| live.ledger.settings().overflow != Overflow::DropHead)
     }
 
-    /// Appends records one by one to a queue that may refuse them. How many it did refuse: once it is full, all that follow.
+    /// Appends records one by one until the queue is full. Returns the number rejected and the last frame.
     fn offer(&mut self, now: Now, id: PartitionId, load: Load<'_>, has_turns: bool) -> (u32, Lsn) {
         let mut last = Lsn(0);
         let mut singles: VecDeque<Batch> = singles(load.batch).into();
@@ -205,7 +207,7 @@ impl QueueOps<'_> {
         (refused, last)
     }
 
-    /// `None`: the queue takes no more.
+    /// Returns `None` if the destination rejects the records.
     fn append_to_queue(&mut self, now: Now, id: PartitionId, load: Load<'_>) -> Option<Lsn> {
         let Load { batch, origin, priority } = load;
         let Some(live) = self.queue(id) else { return self.append_to_log(now, id, load) };
@@ -234,7 +236,7 @@ impl QueueOps<'_> {
         Some(lsn)
     }
 
-    /// All of it in one frame, or nothing.
+    /// Commits an atomic group in one frame, or not at all.
     pub(super) fn commit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, atomic: &Atomic) {
         let committed = self.try_commit(now, ctx, atomic);
         self.answer(ctx, ticket, committed, Reply::Committed);
@@ -245,12 +247,13 @@ impl QueueOps<'_> {
         let plans = plans.collect::<Result<Vec<Plan<'_>>, QueueError>>()?;
         let mut bytes: usize = plans.iter().map(|plan| self.frame_bytes_of(&plan.queues, plan.load())).sum();
         let leases = atomic.settles.iter().flat_map(|settle| &settle.leases);
-        // Who waited for room may have left meanwhile: then nothing of it is done. A queue that is gone has taken its leases along.
+        // The holder may have disconnected while parked, which aborts the group. Leases of a deleted queue do not abort
+        // it.
         let is_held = |lease: &Lease| self.queue(lease.queue).is_none_or(|live| live.ledger.is_held(lease.handle));
         if !leases.clone().all(is_held) {
             return Err(QueueError::NotForThis);
         }
-        // What was decided before goes ahead, so that the frame holds this alone.
+        // Earlier outcomes of these queues are logged first, so that the group holds only this commit.
         let mut touched: Vec<PartitionId> = leases.map(|lease| lease.queue).collect();
         bytes += touched.len() * OUTCOME_BYTES;
         if bytes > FRAME_BODY_BYTES_MAX {
@@ -261,7 +264,7 @@ impl QueueOps<'_> {
         for id in &touched {
             self.log_decided(*id);
         }
-        // Whatever was looked up, and not found.
+        // The reply also waits for the deletion of any queue that routing did not find.
         let mut last = self.journal.state().queue_names.last_lsn;
         Ok(self.in_one_frame(bytes, |ops| {
             let mut routed = Vec::with_capacity(plans.len());

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Topics with partitions as queues that keep what they are sent: records are routed to them as to any other.
+//! Partitioned topics as routing destinations: they act as queues that retain their records.
 //!
-//! Owns: how one is found by a queue's name, which of its partitions takes a record. Must not know: who reads it.
+//! Owns: finding such a topic by a queue name, and choosing a record's partition.
+//! Must not know: who reads the topic.
 //!
-//! In routes it goes by the id of its first partition, and so needs no word of its own there. A record goes to the partition of its key, where
-//! clients of logs send those with the same key too. What the kernel keeps with a record for queues, its slip, is taken off: readers of logs
-//! would see it. So a dead letter that comes to a log has no history.
+//! Routes identify the topic by its first partition's id, so routing needs no special case. A record goes to the
+//! partition that a log client would choose for the same key. Record metadata is stripped because log readers would see
+//! it, so a dead letter in a log has no history.
 //!
-//! Bound: of such a topic the namespace's cell needs the partitions itself. One whose first partition is in another shard cannot be bound.
+//! Limit: the partitions must be in the namespace's cell. A topic whose first partition is on another shard cannot be
+//! bound.
 
 use crate::auth::Action;
 use crate::command::Ctx;
@@ -23,21 +25,21 @@ use model::{Lsn, NamespaceId, Now, PartitionId};
 use std::sync::Arc;
 
 impl QueueOps<'_> {
-    /// Where routes lead to the topic of that name, if there is one whose partitions are here.
+    /// The routing id of the named topic, if its first partition is on this shard.
     pub(super) fn log_id(&self, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
         let first = self.journal.state().topics.catalog.named(namespace, name)?.partitions.first()?;
         (first.shard == self.journal.config().shard).then_some(first.partition)
     }
 
-    /// The same for who binds it, or unbinds it.
+    /// Like `log_id`, with the permission check and errors for bind and unbind.
     pub(super) fn find_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
         self.journal.state().topics.catalog.named(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
         self.may_use_topic(ctx, name, Action::Write)?;
         self.log_id(ctx.namespace, name).ok_or(QueueError::Bind(BindError::Elsewhere))
     }
 
-    /// What the topic without a name leads to where no queue is called so: a topic of one partition. Which of several takes a record whose key is the
-    /// topic's name is for its sender to say.
+    /// The default topic's fallback when no queue has the name: a single-partition topic. With several partitions, the
+    /// key (the topic's name) could not choose one.
     pub(super) fn log_by_name(
         &self,
         namespace: NamespaceId,
@@ -54,7 +56,7 @@ impl QueueOps<'_> {
         Ok(self.log_id(namespace, name))
     }
 
-    /// Appends records to a topic. `None`: it has gone, or keeps the last record of each key and there is one without.
+    /// Appends records to a topic. `None` if the topic is gone, or if it is compacted and a record has no key.
     pub(super) fn append_to_log(&mut self, now: Now, first: PartitionId, load: Load<'_>) -> Option<Lsn> {
         let hosted = self.journal.state().partitions.get(first)?.hosted.clone();
         let topic = self.journal.state().topics.get(hosted.topic)?.clone();

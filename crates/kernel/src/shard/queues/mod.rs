@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Queues, live: commands about them, answered in the namespace's cell.
+//! Executes queue commands in the namespace's cell.
 //!
-//! Owns: finding queues by name, making and removing them, volatile ones whole. Must not know: any protocol, how a ledger decides.
+//! Owns: queue lookup, creation and deletion, and all state of volatile queues.
+//! Must not know: any protocol, or how a ledger decides.
 //!
 //! ```text
-//! publish, settle, consume ... -> ledger decides, a turn is due      `intake`, `uses`
-//! end of the drain             -> each queue has its turn: consumers are given records; what was decided is logged      `turns`
-//! the frame is durable         -> answers and records leave      `parcel`
+//! publish, settle, consume -> the ledger decides, and the queue is scheduled       `intake`, `consume`
+//! end of the drain         -> each scheduled queue dispatches and logs outcomes    `dispatch`
+//! the frame is durable     -> replies and deliveries leave                         `pending_delivery`
 //! ```
-//! A durable queue is a partition (`state/queues.rs`). A volatile one is here alone: nothing of it is logged, its records are in memory, its id
-//! is one that is never written.
+//! A durable queue is a partition (`state/queues.rs`). A volatile queue exists only here: its records are in memory,
+//! and neither they nor its id are logged.
 //!
-//! Bounds: `QUEUES_MAX` queues; `ShardConfig::volatile_bytes_max` of records of volatile ones in memory, beyond which these refuse records; what is beyond
-//! half of it goes to `scratch/` before (`scratch`).
+//! Bounds: `QUEUES_MAX` queues. Volatile records overflow to disk (`scratch`) from half of
+//! `ShardConfig::volatile_bytes_max`, and are rejected at that limit.
 
 mod clock;
 mod consume;
@@ -57,19 +58,19 @@ use scratch::Scratch;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Most queues of a cell. Beyond, declaring one is refused until some are gone.
+/// Maximum queues in a cell. At the limit, declares fail until queues are deleted.
 const QUEUES_MAX: usize = 4_000_000;
-/// Longest name.
+/// Maximum name length.
 const NAME_BYTES_MAX: usize = 255;
 
-/// A queue of which nothing is logged.
+/// A queue that is never logged.
 #[derive(Debug)]
 struct VolatileQueue {
     live: LiveQueue,
     held: Held,
 }
 
-/// See the module.
+/// The volatile state of a shard's queues.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     volatile: HashMap<PartitionId, Box<VolatileQueue>, FixedState>,
@@ -78,27 +79,27 @@ pub(super) struct Queues {
     volatile_bytes: u64,
     scratch: Scratch,
     consumer_table: ConsumerTable,
-    /// Queues that have a turn.
+    /// Queues scheduled for a dispatch turn.
     turns: VecDeque<PartitionId>,
     totals: figures::Totals,
-    /// Those of `holds.rs` that are there.
+    /// The existing delay buckets (`delays.rs`).
     buckets: Buckets,
-    /// Of segments, for queues whose next records rest.
+    /// Cached records for queues whose next records are on disk.
     pieces: Pieces,
-    /// For them a piece is on its way.
+    /// Queues with a disk read in flight.
     reading: BTreeSet<PartitionId>,
-    /// Theirs did not come.
+    /// Queues whose disk read failed and must be retried.
     unread: Vec<PartitionId>,
-    /// Who waits for a piece.
+    /// Takes that wait for a disk read.
     takers: VecDeque<Taker>,
-    /// Room for what one turn gives out.
+    /// Reusable buffer for the grants of one turn.
     granted: Vec<(Grant, Found)>,
-    /// Given up, and not yet sent on.
+    /// Records that wait to be dead-lettered.
     leaving: Leaving,
-    /// What full queues did not take, and want to be sent on.
+    /// Publishes that full queues rejected and that must be dead-lettered.
     refused: VecDeque<(PartitionId, Batch, Origin)>,
     clock: Clock,
-    /// Where records went before.
+    /// The route cache.
     destinations: Destinations,
 }
 
@@ -133,14 +134,14 @@ impl Queues {
     }
 }
 
-/// A queue as its ledger needs it to decide.
+/// A queue borrowed together with the records and consumers that its ledger needs.
 struct QueueWithRecords<'a> {
     live: &'a mut LiveQueue,
     queue_records: QueueRecords<'a>,
     consumer_table: &'a mut ConsumerTable,
 }
 
-/// What was asked, with the frame that must be durable for it to be said.
+/// A command's result, and the frame that must be durable before the reply leaves.
 type Outcome<T> = Result<(T, Lsn), QueueError>;
 
 impl QueueOps<'_> {
@@ -206,7 +207,7 @@ impl QueueOps<'_> {
     fn answer<T>(&mut self, ctx: &Ctx, ticket: Ticket, outcome: Outcome<T>, reply: fn(Result<T, QueueError>) -> Reply) {
         let (outcome, after) = match outcome {
             Ok((value, after)) => (Ok(value), after),
-            // That there is none may be news as well.
+            // A missing object is an observation too: reply once its deletion is durable.
             Err(QueueError::NoQueue) => (Err(QueueError::NoQueue), self.journal.state().queue_names.last_lsn),
             Err(error @ (QueueError::NoTopic | QueueError::Bind(BindError::NoDestination))) => {
                 (Err(error), self.journal.state().routes.last_lsn)
@@ -241,12 +242,12 @@ impl QueueOps<'_> {
         }
     }
 
-    /// The last frame that changed it.
+    /// The last frame that changed the queue.
     fn queue_lsn(&self, id: PartitionId) -> Lsn {
         self.journal.state().partitions.get(id).map_or(Lsn(0), |partition| partition.last_lsn)
     }
 
-    /// A queue about which its ledger is going to decide something.
+    /// Borrows a queue for a change, after a running checkpoint has captured it.
     fn queue_for_change(&mut self, id: PartitionId) -> Option<&mut LiveQueue> {
         if id.0 >= VOLATILE_FROM {
             self.queues.volatile.get_mut(&id).map(|queue| &mut queue.live)
@@ -293,7 +294,7 @@ impl QueueOps<'_> {
         Some(QueueWithRecords { live, queue_records, consumer_table })
     }
 
-    /// The queue of that name, if the asker may do this to it.
+    /// Looks up a queue, checking permission and exclusivity.
     fn find_queue(&self, ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<PartitionId, QueueError> {
         if self.journal.has_failed() {
             return Err(QueueError::LogFailed);
@@ -306,7 +307,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Is there room for something small that is decided, not published?
+    /// Checks that there is space for a small metadata record.
     fn has_room_for_queues(&self) -> Result<(), QueueError> {
         match self.journal.has_room() {
             true => Ok(()),
@@ -315,7 +316,7 @@ impl QueueOps<'_> {
         }
     }
 
-    // Making and removing them.
+    // Creating and deleting queues.
 
     fn declare_queue(&mut self, now: Now, ctx: &Ctx, declare: DeclareQueue) -> Outcome<Declared<Queue>> {
         let action = if declare.settings.is_some() { Action::Create } else { Action::Describe };
@@ -330,7 +331,7 @@ impl QueueOps<'_> {
             }
             (Err(QueueError::NoQueue), Some(settings)) => {
                 if let Some(DeadLetter { topic, .. }) = settings.dead_letter.as_ref().filter(|_| !declare.by_policy) {
-                    // Records leave it and go there in the name of whoever declares it.
+                    // Dead-lettering reads the queue and writes the topic on behalf of the declaring user.
                     may_use_queue(ctx, &declare.name, Action::Read)?;
                     self.may_use_topic(ctx, topic, Action::Write)?;
                 }
@@ -409,7 +410,7 @@ impl QueueOps<'_> {
             }
             Lsn(0)
         };
-        // What is there may be too much or too old now.
+        // Existing records may now exceed a limit or TTL.
         self.queue_with_turn(id);
         Ok((1, lsn))
     }
@@ -426,7 +427,7 @@ impl QueueOps<'_> {
         Ok(self.remove_queue(id))
     }
 
-    /// Removes a queue with what is in it, and tells its consumers. How many records were ready, and the frame that says so.
+    /// Deletes a queue and notifies its consumers. Returns the number of ready records and the frame of the deletion.
     fn remove_queue(&mut self, id: PartitionId) -> (u64, Lsn) {
         self.bucket_gone(id);
         let Some(live) = self.queue(id) else { return (0, Lsn(0)) };

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The records of a queue, wherever they are: in frames, in a piece of a segment that was read, or, of a volatile queue, in its own memory.
+//! Looks up a queue's records in frames, in cached segment data, or in a volatile queue's memory.
 //!
-//! Owns: finding one by its key, and what is held of those that are not in the log. Must not know: who is given it.
+//! Owns: lookup by key, the read cache, and the storage of volatile queues.
+//! Must not know: which consumer gets a record.
 //!
 //! ```text
-//! key    [ runs, in segments        ][ tail entries, in frames ][ the open frame ]
-//! look    away until a piece is read   known                      known; its bytes are there when the frame is closed
+//! durable   [ runs, in segments  ][ tail entries, in frames ][ the open frame ]
+//! lookup      needs a disk read     in memory                  in memory; bytes shareable once the frame closes
 //!
-//! key    [ volatile: in memory ][ in a file of `scratch/` ][ in memory ]
+//! volatile  [ in memory ][ in a `scratch/` file ][ in memory ]
 //! ```
-//! A ledger asks for its head again and again, so what was found last is kept until it asks for another.
+//! A ledger inspects its first record repeatedly, so the last lookup is cached.
 
 use crate::format::v1::entry::weigh;
 use crate::journal::{Away, LoggedRecords, RecordPlace, Where};
@@ -26,15 +27,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-/// A record that was found.
+/// The result of a record lookup.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
     pub fields: Where,
     pub timestamp_ms: i64,
     pub origin: Origin,
-    /// The frame that it is in; 0: what it is in needs no log any more, or never did.
+    /// The frame that holds the record, or 0 if the record is spilled or volatile.
     pub lsn: Lsn,
-    /// It has a slip (`record_meta.rs`), which no consumer sees.
+    /// The record carries metadata (`record_meta.rs`), which must be stripped before delivery.
     pub has_record_meta: bool,
     meta: Meta,
 }
@@ -45,16 +46,16 @@ impl Found {
     }
 }
 
-/// See the module.
+/// A borrowed view of one queue's records.
 #[derive(Debug)]
 pub(super) struct QueueRecords<'a> {
     place: Place<'a>,
     last: RefCell<Option<(u64, Found)>>,
-    /// Records are asked for in their order: whoever looks for the next need not pass over all before it again.
+    /// Lets sequential lookups resume within a batch instead of rescanning it.
     mark: Cell<Mark>,
 }
 
-/// Behind the record that was found last: the first key of its batch, the number of the next there, and where that begins among the batch's records.
+/// The position after the last record found: the batch's first key, and the next record's index and byte position.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     base: u64,
@@ -80,16 +81,16 @@ enum Place<'a> {
 
 /// A record in an uncompressed batch.
 struct Placed {
-    /// Where its fields stand in the batch's records.
+    /// The range of the record's fields within the batch's record bytes.
     fields: Range<usize>,
     timestamp_ms: i64,
     value_bytes: u32,
-    /// What its slip says, if it has one.
+    /// The times from the record's metadata, if it has any.
     times: Option<Times>,
 }
 
 impl Placed {
-    /// `came_ms`: as whoever holds the batch knows it.
+    /// `came_ms` is the arrival time according to the batch's storage.
     fn found(self, fields: Where, origin: Origin, lsn: Lsn, came_ms: u64) -> Found {
         let Placed { timestamp_ms, value_bytes, times, .. } = self;
         let expires_ms = times.and_then(|times| times.expires_ms);
@@ -98,7 +99,7 @@ impl Placed {
     }
 }
 
-/// The record of this key in a batch whose first is `base`.
+/// Finds the record `key` in a batch whose first key is `base`.
 fn record_at(records: &[u8], header: &Header, base: u64, key: u64, mark: &Cell<Mark>) -> Option<Placed> {
     let mut walk = batch::Records::of(records, header);
     let number = (key - base) as u32;
@@ -107,7 +108,7 @@ fn record_at(records: &[u8], header: &Header, base: u64, key: u64, mark: &Cell<M
     walk.pass(number - known.number);
     let record = walk.next()?.ok()?;
     mark.set(Mark { base, number: number + 1, at: walk.at(records) });
-    // The fields are a part of the records.
+    // `fields` is a subslice of `records`.
     let start = record.fields.as_ptr() as usize - records.as_ptr() as usize;
     Some(Placed {
         fields: start..start + record.fields.len(),
@@ -131,7 +132,7 @@ impl<'a> QueueRecords<'a> {
         QueueRecords { place, last: RefCell::new(None), mark: Cell::default() }
     }
 
-    /// Finds the record of this key.
+    /// Looks up a record by key.
     pub(super) fn find(&self, key: u64) -> Result<Found, Look> {
         match &self.place {
             Place::Volatile { held, piece } => match held.find(key, &self.mark) {
@@ -157,7 +158,7 @@ impl<'a> QueueRecords<'a> {
         }
     }
 
-    /// The record of this key, which was there when it was looked for.
+    /// Returns a record that the ledger has just inspected, from the cache if possible.
     pub(super) fn take(&self, key: u64) -> Option<Found> {
         match self.last.take() {
             Some((last, found)) if last == key => Some(found),
@@ -207,20 +208,20 @@ impl Records for QueueRecords<'_> {
     }
 }
 
-/// What was read of a segment for a queue: whole batches, from one key to before another.
+/// Whole batches read from disk for a queue, covering the keys `from..end`.
 #[derive(Debug)]
 pub(super) struct Piece {
     from: u64,
     end: u64,
     bytes: Bytes,
-    /// Where each batch begins, and its first key.
+    /// First key and byte position of each batch.
     batches: Vec<(u64, usize)>,
-    /// The batch that was opened last, and its records.
+    /// The most recently decompressed batch and its records.
     opened: Option<(usize, Header, Bytes)>,
 }
 
 impl Piece {
-    /// Checked bytes. They hold everything up to `end`; `None`: up to the end of their last batch.
+    /// Indexes verified bytes that cover all keys up to `end`, or up to the last batch if `end` is `None`.
     pub(super) fn new(from: u64, end: Option<u64>, bytes: Bytes) -> Piece {
         let mut batches = Vec::new();
         let mut last = from;
@@ -252,7 +253,7 @@ impl Piece {
     }
 }
 
-/// The pieces that are here, one a queue. They take [`PIECES_BYTES_MAX`]: beyond, the oldest goes, and is read again.
+/// The read cache, with one entry per queue. Beyond [`PIECES_BYTES_MAX`] the oldest entry is evicted.
 #[derive(Debug, Default)]
 pub(super) struct Pieces {
     by_queue: BTreeMap<PartitionId, (u64, RefCell<Piece>)>,
@@ -288,7 +289,7 @@ impl Pieces {
         }
     }
 
-    /// Nothing below is needed any more.
+    /// Evicts the queue's entry once all its keys are below `floor`.
     pub(super) fn pass(&mut self, queue: PartitionId, floor: u64) {
         if self.get(queue).is_some_and(|piece| piece.borrow().end <= floor) {
             self.remove(queue);
@@ -301,16 +302,16 @@ impl Pieces {
 pub(super) struct Held {
     batches: VecDeque<HeldBatch>,
     next: u64,
-    /// Of the batches that are there, in memory.
+    /// Memory used by the batches.
     pub bytes: u64,
 }
 
-/// Consecutive records that came together, or rest in one file.
+/// Consecutive records that arrived together or share one scratch file.
 #[derive(Debug)]
 struct HeldBatch {
     base: u64,
     count: u32,
-    /// So many from the first on are known to be settled.
+    /// Length of the settled prefix.
     done: u32,
     origin: Origin,
     came_ms: u64,
@@ -321,20 +322,20 @@ struct HeldBatch {
 enum Rest {
     Here(Bytes),
     Away(Away),
-    /// All of it is settled.
+    /// All records are settled.
     Settled,
 }
 
-/// What is counted for a batch beside its bytes.
+/// Bytes charged per batch in addition to its contents.
 const HELD_OVERHEAD_BYTES: u64 = size_of::<HeldBatch>() as u64;
 
 impl Held {
-    /// What a batch of so many bytes will take.
+    /// The memory that storing this batch takes.
     pub(super) fn need(batch: &batch::Batch) -> u64 {
         batch.bytes().len() as u64 + HELD_OVERHEAD_BYTES
     }
 
-    /// Puts a batch behind the others: its records, as a ledger is told of them, and whether some of them expires by itself.
+    /// Appends a batch. Returns the outcome for the ledger, and whether any record has its own TTL.
     pub(super) fn push(&mut self, came_ms: u64, origin: Origin, lane: u8, batch: &batch::Batch) -> (Outcome, bool) {
         let (base, count) = (self.next, batch.header().last_offset_delta.max(0) as u32 + 1);
         self.next += u64::from(count);
@@ -363,7 +364,7 @@ impl Held {
         Ok(placed.found(fields, batch.origin, Lsn(0), batch.came_ms))
     }
 
-    /// The file in which the record of this key is.
+    /// The scratch file that holds the record `key`.
     pub(super) fn away(&self, key: u64) -> Option<Away> {
         match &self.batches.get(self.index(key))?.rest {
             Rest::Away(away) => Some(*away),
@@ -376,8 +377,8 @@ impl Held {
         self.batches.iter().filter_map(away).collect()
     }
 
-    /// Takes the newest records out of memory, at least so many bytes of them, if there are as many behind those that are out already: whole batches,
-    /// one after another, as they stand in a segment. They are one batch from then on.
+    /// Evicts at least `bytes_min` of the newest batches and returns them concatenated, as in a segment. They become
+    /// one entry. `None` if fewer bytes follow the last scratch file.
     pub(super) fn put_away(&mut self, queue: PartitionId, number: u64, bytes_min: u64) -> Option<(Away, Bytes)> {
         let (mut first, mut bytes) = (self.batches.len(), 0);
         while bytes < bytes_min {
@@ -407,7 +408,7 @@ impl Held {
         Some((away, out.into()))
     }
 
-    /// Lets go of batches whose records are all settled, also of those behind one that is not. Files that are needed no more.
+    /// Frees every fully settled batch, even behind unsettled ones. Returns the scratch files to delete.
     pub(super) fn let_go(&mut self, decided: &[Outcome], is_settled: impl Fn(u64) -> bool) -> Vec<Away> {
         let before = self.bytes;
         let mut gone = Vec::new();

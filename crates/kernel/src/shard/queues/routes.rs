@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Topics that route, and their bindings: what may be changed about them, what goes along, and where records go.
+//! Commands on routed topics and bindings, and the routing of a publish.
 //!
-//! Owns: the checks and their order. Must not know: how a route is found (`routing/`), what a queue does with a record.
+//! Owns: the checks and their order, and cascading deletes.
+//! Must not know: how a route is computed (`routing/`), or what a queue does with a record.
 //!
-//! What survives is logged and answered when it is durable. What is volatile changes at once, and is answered when that is durable upon which
-//! it was decided.
+//! A durable change is logged and answered once it is durable. A volatile change applies immediately, and its reply
+//! waits until the state that it depends on is durable.
 
 use crate::auth::{self, Action, Principal, Resource, Verdict};
 use crate::command::Ctx;
@@ -19,16 +20,16 @@ use bytes::Bytes;
 use model::{NamespaceId, PartitionId, TopicId};
 use std::sync::Arc;
 
-/// Most bytes that a head may keep with a topic or a binding. Beyond, it is refused.
+/// Maximum opaque bytes that a head may store with a topic or a binding.
 const STORED_BYTES_MAX: usize = 128 * 1024;
-/// Most topics that route, in all namespaces of the cell. Beyond, declaring is refused until some are removed.
+/// Maximum routed topics in a cell, over all namespaces. At the limit, declares fail until some are deleted.
 const ROUTED_TOPICS_MAX: usize = 1_000_000;
 
-/// Who sends records.
+/// The publisher of a record.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum By<'a> {
     Client(&'a Ctx),
-    /// A queue gives them up, or their time has come.
+    /// The shard itself, for dead letters and delayed records.
     Shard,
 }
 
@@ -46,7 +47,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// May the asker use these keys of a topic? Asked of topics whose keys are patterns, and of users who may not use all.
+    /// Checks key permissions. They apply only to pattern topics and to users with key rules.
     pub(super) fn may_use_keys<'a>(
         &self,
         ctx: &Ctx,
@@ -73,7 +74,7 @@ impl QueueOps<'_> {
         self.journal.state().routes.named(ctx.namespace, name).cloned().ok_or(QueueError::NoTopic)
     }
 
-    /// The same. A topic with partitions alone is one as well to who asks: one that routes by patterns, and has no binding yet.
+    /// Looks up a routed topic. A partitioned topic without routing state appears as a pattern topic with no bindings.
     fn routed_topic_or_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<RoutedTopic>, QueueError> {
         self.routed_topic_named(ctx, name).or_else(|missing| {
             let topic = self.journal.state().topics.catalog.named(ctx.namespace, name);
@@ -93,7 +94,7 @@ impl QueueOps<'_> {
         if name.is_empty() {
             return Err(QueueError::NotForThis);
         }
-        // Who only looks needs no right to make it.
+        // A passive declare needs no create permission.
         let action = if settings.is_some() { Action::Create } else { Action::Describe };
         if !is_given {
             self.may_use_topic(ctx, &name, action)?;
@@ -116,7 +117,7 @@ impl QueueOps<'_> {
                 return Err(QueueError::TooLarge { bytes_max: bytes_max as u32 });
             }
         }
-        // Ids are random bytes: one that is taken is nobody's wish.
+        // Ids are random, so a collision is never intended.
         if id == TopicId::NONE || self.journal.state().routes.get(id).is_some() {
             return Err(QueueError::NotForThis);
         }
@@ -161,7 +162,7 @@ impl QueueOps<'_> {
         Ok((0, self.journal.change_routes(self.deletes(routed_topic.id))))
     }
 
-    /// A topic goes, and what goes along.
+    /// The deletion of a topic and the auto-deletes that it triggers.
     fn deletes(&self, id: TopicId) -> Vec<RouteChange> {
         let along = self.journal.state().routes.goes_along(Destination::Topic(id));
         [id].into_iter().chain(along).map(RouteChange::Delete).collect()
@@ -227,7 +228,7 @@ impl QueueOps<'_> {
         Ok((0, self.journal.change_routes(changes)))
     }
 
-    /// From where to where a binding leads, if both are there and the asker may.
+    /// Resolves and authorizes a binding's source and destination.
     fn ends_of(&self, ctx: &Ctx, bind: &Bind) -> Result<(Arc<RoutedTopic>, Destination), QueueError> {
         self.decides()?;
         if bind.source.is_empty() || matches!(&bind.destination, BindTo::Topic(name) if name.is_empty()) {
@@ -250,7 +251,7 @@ impl QueueOps<'_> {
         Ok((self.routed_topic_or_log(ctx, &bind.source)?, destination))
     }
 
-    /// The queues and logs that a record goes to, ascending, each once.
+    /// The queues and logs that receive a record, sorted and unique.
     pub(super) fn queues_by(
         &mut self,
         namespace: NamespaceId,
@@ -283,7 +284,7 @@ impl QueueOps<'_> {
         Ok(self.journal.state().with_logs(queues))
     }
 
-    /// The same, of a topic that is known.
+    /// Routes through a topic that is already resolved.
     pub(super) fn set_by(
         &mut self,
         topic: TopicId,

@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Records of volatile queues for which memory has no room: they rest in files that are never synced, and go with the process.
+//! Overflows volatile queues to scratch files, which are never synced and do not survive a restart.
 //!
-//! Owns: which records go there and when, those on their way. Must not know: where a queue's records are (`records.rs`), when one is wanted.
+//! Owns: which records overflow and when, and the writes in flight.
+//! Must not know: how a queue's records are looked up (`records.rs`), or when they are needed.
 //!
 //! ```text
-//! memory is half full -> the newest records of the largest queue -> a file
-//! a ledger comes to them -> the file is read, as a piece of a segment is -> all of it is settled -> the file goes
+//! memory is half full  -> the newest records of the largest queue -> a file
+//! a ledger reaches them -> the file is read like a segment -> all its records are settled -> the file is deleted
 //! ```
-//! The oldest records of a queue stay: they are next. What is on its way out is still here, and is given from here.
+//! A queue's oldest records stay in memory, because they are delivered next. Records that are being written are served
+//! from the write buffer.
 //!
-//! Bounds: `PUTS_MAX` files on their way; `ShardConfig::scratch_bytes_max` in all. Beyond, or where the medium takes none, memory fills up, and what is sent is refused.
+//! Bounds: `PUTS_MAX` writes in flight and `ShardConfig::scratch_bytes_max` in total. At these limits, or if writes
+//! fail, memory fills up and publishes are rejected.
 
 use crate::journal::{Away, QueueRead};
 use crate::log::read::Walk;
@@ -21,23 +24,23 @@ use model::media::MediaError;
 use model::{Now, PartitionId, crc};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A file has about so many bytes, or a sixteenth of the memory that there is.
+/// Target file size, capped at a sixteenth of the memory budget.
 const FILE_BYTES: u64 = 1024 * 1024;
 const PUTS_MAX: usize = 4;
-/// The medium took none: it is asked again after this.
+/// Retry delay after a failed write.
 const AGAIN_MS: u64 = 1_000;
-/// No queue had anything that could go: they are looked at again after this.
+/// Retry delay when no queue had enough records to evict.
 const LOOK_AGAIN_MS: u64 = 10;
 
-/// See the module.
+/// The scratch files of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
     number_next: u64,
-    /// On their way out, by the file's number.
+    /// Unfinished writes by file number.
     going: BTreeMap<u64, Going>,
-    /// Of files that are there.
+    /// Total size of the written files.
     bytes: u64,
-    /// Queues that have records which may go.
+    /// Queues large enough to evict from.
     large: BTreeSet<PartitionId>,
     again_us: u64,
 }
@@ -46,11 +49,11 @@ pub(super) struct Scratch {
 struct Going {
     away: Away,
     bytes: Bytes,
-    /// The medium has been asked, and has not answered.
+    /// The write is in flight.
     is_asked: bool,
-    /// A ledger waits for it.
+    /// A ledger waits for these records.
     is_wanted: bool,
-    /// All of it is settled.
+    /// All records were settled during the write.
     is_settled: bool,
 }
 
@@ -59,7 +62,7 @@ impl Scratch {
         self.bytes
     }
 
-    /// The queue has records which may go, or has none.
+    /// Adds or removes a queue as an eviction candidate.
     pub(super) fn is_large(&mut self, queue: PartitionId, is_large: bool) {
         if is_large {
             self.large.insert(queue);
@@ -74,8 +77,8 @@ impl QueueOps<'_> {
         FILE_BYTES.min(self.journal.config().volatile_bytes_max / 16)
     }
 
-    /// A volatile queue has more records, and has so many bytes of them in memory now. Where all queues together have more than half of what they may, the
-    /// newest of the largest go to files.
+    /// Called after a volatile queue grew by `more_bytes` to `held_bytes`. Above half of the memory budget, evicts the
+    /// largest queue's newest records.
     pub(super) fn make_memory(&mut self, now: Now, queue: PartitionId, (held_bytes, more_bytes): (u64, u64)) {
         if self.journal.config().scratch_bytes_max == 0 {
             return;
@@ -89,7 +92,7 @@ impl QueueOps<'_> {
         if self.queues.volatile_bytes <= half_bytes || now.mono_us < self.queues.scratch.again_us {
             return;
         }
-        // The medium took none of these the last time.
+        // Retry failed writes.
         let going = &self.queues.scratch.going;
         let again: Vec<u64> = going.iter().filter(|(_, going)| !going.is_asked).map(|(number, _)| *number).collect();
         again.into_iter().for_each(|number| self.put_out(number));
@@ -112,7 +115,7 @@ impl QueueOps<'_> {
             let Some(queue) = self.queues.volatile.get_mut(&id) else { continue };
             let before = queue.held.bytes;
             let Some((away, bytes)) = queue.held.put_away(id, number, file_bytes) else { continue };
-            // The records themselves are in memory until they are out.
+            // The records count as memory until the write completes.
             self.queues.volatile_bytes -= before - queue.held.bytes;
             self.queues.volatile_bytes += u64::from(away.bytes);
             let scratch = &mut self.queues.scratch;
@@ -121,7 +124,7 @@ impl QueueOps<'_> {
             scratch.going.insert(number, going);
             return self.put_out(number);
         }
-        // None has enough behind what is out already.
+        // No queue has enough records after its last scratch file.
         self.queues.scratch.again_us = now.mono_us_after_ms(LOOK_AGAIN_MS);
     }
 
@@ -133,7 +136,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// Records are in their file, or the medium took none.
+    /// Handles the completion or failure of a scratch write.
     pub(super) fn went_out(&mut self, now: Now, number: u64, is_out: bool) {
         let scratch = &mut self.queues.scratch;
         let Some(going) = scratch.going.get_mut(&number) else { return };
@@ -154,13 +157,13 @@ impl QueueOps<'_> {
         if is_out && is_settled {
             self.forget_away(vec![away]);
         }
-        // Who waits for it is told, also that nothing is left of it.
+        // Wake a waiting ledger even if all the records are settled by now.
         if let Some(piece) = piece {
             self.piece_is_here(now, away.queue, piece);
         }
     }
 
-    /// Reads the file in which the record of this key is.
+    /// Starts reading the scratch file that holds `key`.
     pub(super) fn read_away(&mut self, id: PartitionId, key: u64) -> QueueRead {
         let Some(away) = self.queues.volatile.get(&id).and_then(|queue| queue.held.away(key)) else {
             return QueueRead::NothingStored;
@@ -175,7 +178,7 @@ impl QueueOps<'_> {
         QueueRead::Started
     }
 
-    /// A file was read. What is not as it was written is not served.
+    /// Handles a finished scratch read. Batches with a wrong checksum are never served.
     pub(super) fn came_back(&mut self, now: Now, away: &Away, got: Result<Bytes, MediaError>) {
         let is_whole = |bytes: &Bytes, at: usize, header: Header| {
             header.crc == crc::crc32c(&bytes[at + CRC_START..at + header.bytes])
@@ -188,7 +191,7 @@ impl QueueOps<'_> {
         }
     }
 
-    /// All that is in these files is settled, or its queue is gone.
+    /// Deletes scratch files whose records are settled or whose queue is gone.
     pub(super) fn forget_away(&mut self, settled: Vec<Away>) {
         for Away { number, bytes, .. } in settled {
             match self.queues.scratch.going.get_mut(&number) {

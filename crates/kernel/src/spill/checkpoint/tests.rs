@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Chains of checkpoints: folded, broken, rotten and left over.
+//! Tests of checkpoint chains: merged, broken, corrupt and obsolete.
 
 use super::*;
 use crate::spill::test_blobs::TestBlobs;
@@ -11,7 +11,7 @@ fn name(number: u64) -> BlobName {
     BlobName { shard: SHARD, kind: BlobKind::Checkpoint, number }
 }
 
-/// Objects are written `key=value` or `key=` for one that is gone.
+/// `objects` lists `key=value`, or `key=` for a deletion.
 fn put(blobs: &mut TestBlobs, number: u64, previous: Option<u64>, lsn: u64, objects: &str) {
     let base_number = previous.map_or(number, |previous| {
         let file = &blobs.files[&name(previous)];
@@ -116,7 +116,7 @@ fn damage_below_the_newest_refuses_the_start() {
         let Err(OpenError::Corrupt(corrupt)) = load(&mut blobs, SHARD) else { panic!("{number} is missing") };
         assert!(corrupt.why.contains("not there"), "{corrupt}");
 
-        // The newest and the one below it: only one may be passed over.
+        // Only the newest file may be skipped, so two damaged files fail the start.
         let mut blobs = three();
         blobs.files.get_mut(&name(5)).unwrap().clear();
         blobs.files.get_mut(&name(number)).unwrap().truncate(100);

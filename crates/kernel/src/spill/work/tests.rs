@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Segments as a spill makes and an open loads them.
+//! Round trips from building a segment to loading its index.
 
 use super::*;
 use crate::error::OpenError;
@@ -54,7 +54,7 @@ fn plan(partitions: &[u64], batches: u64) -> SegmentPlan {
 
 #[test]
 fn a_segment_is_loaded_with_the_index_it_was_built_with() {
-    // One whose footer comes with the trailer, and one whose footer has to be read by itself.
+    // Cover a footer that arrives with the trailer, and a footer that needs its own read.
     let many: Vec<u64> = (0..9_000).rev().collect();
     for (partitions, batches) in [([9, 2, 5].as_slice(), 500), (many.as_slice(), 1), (&[], 0)] {
         let work = Work::BuildSegment(plan(partitions, batches));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Figures, not checks: run by name, optimised: `cargo test --release -p kernel ledger_figures -- --ignored --nocapture`.
+//! Ledger measurements: `cargo test --release -p kernel ledger_figures -- --ignored --nocapture`.
 
 use super::super::lane::{Busy, Lane};
 use super::super::*;
@@ -82,7 +82,7 @@ fn ledger_figures() {
         println!("given out and acked {what}: {} ns a record", started.elapsed().as_nanos() / u128::from(COUNT));
         assert_eq!(ledger.floor(0), COUNT);
     }
-    // Unlimited credit; then every second acked, from the front.
+    // Lease with unlimited credit, then acknowledge every second record.
     const COUNT: u64 = 10_000_000;
     let mut ledger = filled(COUNT);
     let (mut out, mut wide) = (Vec::new(), vec![Handle { lane: 0, key: 0, number: 0 }; COUNT as usize / 10]);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The ledger written down plainly: a list of records with a state each, looked through from the front for everything.
+//! The reference model of a ledger: a list of records with one state each, scanned linearly for every operation.
 
 use super::super::ledger::Release;
 use super::super::*;
@@ -23,12 +23,12 @@ pub struct Record {
     meta: Meta,
     is_absent: bool,
     pub state: State,
-    /// Of the lease, or of the leave.
+    /// The number of the current lease.
     number: u64,
     failures: u32,
-    /// It was given back in this life.
+    /// The record was delivered since the last restart.
     came_back: bool,
-    /// It has been given out in any life.
+    /// The record was ever delivered.
     was_given: bool,
     due_ms: Option<u64>,
 }
@@ -45,7 +45,7 @@ pub struct Plain {
     pub settings: Arc<Settings>,
     pub records: BTreeMap<(u8, u64), Record>,
     consumers: BTreeMap<ConsumerId, Consumer>,
-    /// Whose turn it is, from the front; each priority has its own order among them.
+    /// The round-robin order, with all priorities interleaved.
     row: Vec<ConsumerId>,
     pub active: Option<ConsumerId>,
     leaving: Vec<(u8, u64)>,
@@ -53,7 +53,7 @@ pub struct Plain {
     count: u64,
 }
 
-/// What a step is without its numbers, which only the ledger knows.
+/// A step without its lease numbers, which only the ledger knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
     Deliver {
@@ -93,7 +93,7 @@ impl Plain {
         }
     }
 
-    /// What of it survives, with what the log says of what was given out.
+    /// The model after a crash, with the delivery watermarks from the log.
     pub fn after_crash(&self, settings: Arc<Settings>, log: &[Outcome]) -> Plain {
         let mut plain = Plain { records: self.records.clone(), ..Plain::new(settings) };
         for outcome in log {
@@ -114,7 +114,7 @@ impl Plain {
             if let (State::Ready, Some(due_ms)) = (record.state, record.due_ms) {
                 record.state = State::Waiting(due_ms);
             }
-            // No false "never seen".
+            // A delivered record must never appear as a first delivery again.
             assert!(
                 !record.was_given
                     || record.state == State::Settled
@@ -347,7 +347,7 @@ impl Plain {
     fn put_away(&mut self, place: (u8, u64), why: Why) {
         if self.settings.has_dead_letters {
             self.end_lease(place, State::Leaving(why));
-            // The number is the ledger's, told with the step.
+            // The ledger assigns the number and reports it with the step.
             self.records.get_mut(&place).expect("a record").number = 0;
             self.leaving.push(place);
         } else {
@@ -415,7 +415,7 @@ impl Plain {
         self.records.get_mut(&(handle.lane, handle.key)).expect("a record").number = handle.number;
     }
 
-    // What becomes of a record.
+    // Ending leases.
 
     fn lease(&self, handle: Handle) -> Result<State, SettleError> {
         let record = self.records.get(&(handle.lane, handle.key)).ok_or(SettleError::Unknown)?;

@@ -1,25 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One frame at rest: a header of 64 bytes, the body, zeros up to the next page of 4 KiB.
+//! The on-disk WAL frame: a 64-byte header, the body, and zero padding to the next 4 KiB page.
+//!
+//! Owns: this layout.
+//! Must not know: slot headers, which frame comes next, or what a body means.
 //!
 //! ```text
 //!  0 magic u32 "PLWF"   4 format u8 | 5 kind u8 | 6 flags u16   8 shard u32   12 body length u32
 //! 16 epoch u32         20 turn u32                             24 frame number (lsn) u64
 //! 32 durable mark u64                                          40 nonce u64
-//! 48 crc of the frame before, u32   52 zero u64                60 crc u32
+//! 48 crc of previous frame u32   52 zero u64                60 crc u32
 //! ```
-//! All little-endian. The checksum (CRC-32C) covers, in this order, the cluster id, the slot's number, the position in the slot,
-//! the header up to the checksum, and the body: a frame that stands where it was not written, or in another cluster's log, is no
-//! frame, and bytes that a client published are none either.
+//! All fields are little-endian. The CRC-32C covers, in order: cluster id, slot number, position in the slot, header
+//! and body. A misdirected write, another cluster's frame, or client bytes that resemble a frame therefore fail the
+//! check.
 //!
-//! Kinds: *data* carries a body and takes a number. *Proof* carries none and takes none: it repeats the number of the last data
-//! frame as its durable mark, so that this frame, should it rot, is known to have been durable.
+//! A *data* frame has a body and its own number. A *proof* frame has neither. It carries the last data frame's number
+//! as its durable mark, so that later damage to that frame is recognized as corruption.
 //!
-//! Epoch, turn and nonce are the *life* of the slot, repeated from its header: what an earlier life left behind is told apart.
+//! Epoch, turn and nonce form the slot's *life*, repeated from the slot header. The life exposes stale frames from
+//! earlier uses of the slot.
 //!
-//! The durable mark says: every frame up to here was synced before this one was written. It is what tells a torn end (nobody was
-//! told of it) from a rotten one.
-//!
-//! Owns: these bytes. Must not know: slots' headers, which frame ought to come next, what a body means.
+//! The durable mark states that all frames up to it were synced before this frame was written. It distinguishes a torn,
+//! unacknowledged end from corruption.
 
 use model::crc::crc32c_of;
 use model::limits::{FRAME_BODY_BYTES_MAX, PAGE_BYTES};
@@ -34,15 +36,15 @@ const MAGIC: [u8; 4] = *b"PLWF";
 const FORMAT: u8 = 1;
 const CRC_AT: usize = 60;
 
-/// What a frame is.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {
     Data,
     Proof,
 }
 
-/// One use of a slot. Ordered by time: the epoch is new at every open of the log, the turn grows with every slot begun in it. The
-/// nonce is random, so that nothing a client publishes can look like a frame of this life.
+/// Identifies one use of a slot, ordered by time. The epoch grows at every open of the WAL, and the turn with every
+/// slot started. The random nonce keeps clients from forging frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life {
     pub epoch: ShardEpoch,
@@ -55,21 +57,21 @@ impl Life {
     pub const NONE: Life = Life { epoch: ShardEpoch(0), turn: 0, nonce: 0 };
 }
 
-/// What stands in a frame's header.
+/// The decoded frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     pub kind: FrameKind,
     pub shard: ShardId,
     pub body_bytes: u32,
     pub life: Life,
-    /// Its number; of a proof, the number of the last data frame before it.
+    /// The frame's number. A proof repeats the number of the last data frame.
     pub lsn: Lsn,
-    /// Everything up to this was synced when the frame was written.
+    /// All frames up to this number were synced before this frame was written.
     pub durable: Lsn,
     pub previous_crc: u32,
 }
 
-/// Where a frame stands: part of what its checksum covers.
+/// A frame's location, which its checksum covers.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
     pub cluster_id: &'a [u8; 16],
@@ -77,46 +79,46 @@ pub struct Place<'a> {
     pub at: u64,
 }
 
-/// A frame whose checksum is right.
+/// A frame with a valid checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub header: FrameHeader,
     pub crc: u32,
 }
 
-/// Why bytes are no frame.
+/// The reason why bytes are not a valid frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FrameFault {
     /// No frame begins here.
     NoMagic,
-    /// The length is more than a frame may have, or than there are bytes.
+    /// The length exceeds the frame limit or the available bytes.
     Length,
-    /// The shard in it is another one.
+    /// The frame belongs to another shard.
     Shard,
-    /// The checksum is wrong: torn or rotten, or a stale frame partly written over.
+    /// Checksum mismatch: the frame is torn, corrupt, or stale and partly overwritten.
     Crc,
-    /// The checksum is right and the frame is of a kind that this version does not know.
+    /// The checksum matches, but this version does not know the frame's format.
     Newer(String),
 }
 
-/// Bytes that a frame with a body of that length takes in a slot.
+/// The padded size of a frame with this body length.
 pub const fn frame_bytes(body_bytes: usize) -> u64 {
     (HEADER_BYTES as u64 + body_bytes as u64).next_multiple_of(PAGE)
 }
 
 impl Frame {
-    /// Bytes it takes in its slot.
+    /// The frame's padded size.
     pub fn bytes(&self) -> u64 {
         frame_bytes(self.header.body_bytes as usize)
     }
 
-    /// Its body, given the slot's bytes from the frame's first on.
+    /// Extracts the body from `bytes`, which start at the frame.
     pub fn body<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
         bytes.get(HEADER_BYTES..HEADER_BYTES + self.header.body_bytes as usize).unwrap_or_default()
     }
 }
 
-/// The header's bytes and the frame's checksum.
+/// Encodes a header and returns it with the frame's checksum.
 pub fn encode(header: &FrameHeader, place: Place<'_>, body: &[u8]) -> ([u8; HEADER_BYTES], u32) {
     let mut bytes = [0; HEADER_BYTES];
     bytes[0..4].copy_from_slice(&MAGIC);
@@ -138,7 +140,7 @@ pub fn encode(header: &FrameHeader, place: Place<'_>, body: &[u8]) -> ([u8; HEAD
     (bytes, crc)
 }
 
-/// The frame that begins at `bytes`, which reach to the end of the slot.
+/// Decodes the frame at the start of `bytes`, which extend to the end of the slot.
 pub fn decode(place: Place<'_>, shard: ShardId, bytes: &[u8]) -> Result<Frame, FrameFault> {
     let Some(head) = bytes.first_chunk::<HEADER_BYTES>() else { return Err(FrameFault::NoMagic) };
     if head[0..4] != MAGIC {
@@ -178,7 +180,7 @@ pub fn decode(place: Place<'_>, shard: ShardId, bytes: &[u8]) -> Result<Frame, F
     })
 }
 
-/// The life that a frame header claims, looked at without its checksum: a hint, never a proof.
+/// The life that a frame header claims. The checksum is not verified, so this is only a hint.
 pub fn claimed_life(bytes: &[u8]) -> Option<Life> {
     let head = bytes.first_chunk::<HEADER_BYTES>()?;
     (head[0..4] == MAGIC).then(|| life_at(head))

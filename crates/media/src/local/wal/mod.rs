@@ -1,20 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The write-ahead log on a disk: a state machine that stages frames and makes them durable with one write and one sync at a time.
+//! The on-disk write-ahead log: a state machine that stages frames and flushes them with one write and one fsync.
 //!
-//! Owns: slots in use, what is staged, in flight and durable, what failed. Its parts: `frame.rs` and `slot.rs` (the bytes), `preparation.rs` (new slots),
-//! `survey.rs` (what is there), `recovery.rs` (opening), `writer.rs` (going on), `offline.rs` (tools that change nothing).
-//! Must not know: what a body means, a thread, a clock.
+//! Owns: slot usage, the staged, in-flight and durable frames, and the failure state.
+//! Must not know: what a body means, threads, or clocks.
 //!
-//! Group commit: `submit` only stages. [`LocalWal::advance`] starts the next flush when none is in flight: one write with all that
-//! is staged, one sync, then `Durable`. On a disk that answers at once (`RealDisk`) all of it happens inside `advance`.
+//! `frame.rs` and `slot.rs` define the bytes, and `preparation.rs` creates slots. `survey.rs` reads an existing WAL,
+//! `recovery.rs` opens it, and `writer.rs` appends. `offline.rs` serves read-only tools.
 //!
-//! Lending: a slot that is written to no more can be lent ([`LocalWal::lend`]) to whoever goes on serving its bytes. It is not written
-//! again before it is given back, whatever is trimmed; after a restart whoever opens the log says which are lent. The log lends only
-//! beyond the usual number, so that where no more can be made (a full disk) it goes on with what it has.
+//! Group commit: `submit` only stages. When no flush is in flight, [`LocalWal::advance`] writes all staged frames,
+//! syncs them and reports `Durable`. On a synchronous disk (`RealDisk`), all of this happens inside `advance`.
 //!
-//! Invariants: one flush in flight; a slot's header is written only when all frames below its base are durable; a frame never
-//! spans slots; nothing proven durable is written over before it is trimmed or copied; what is lent is not written over; after a failed write or sync nothing
-//! more is written, ever.
+//! Lending: a finished slot can be lent to a segment ([`LocalWal::lend`]). The WAL does not reuse it until it is
+//! returned, regardless of trims. After a restart the caller lists the lent slots. The WAL lends only surplus slots, so
+//! it keeps working on a full disk.
+//!
+//! Invariants:
+//!   1. At most one flush is in flight, and a frame never spans slots.
+//!   2. A slot header is written only once all frames below its base are durable.
+//!   3. A durable frame is never overwritten before it is trimmed or copied. A lent slot is never overwritten.
+//!   4. After a failed write or sync of frames, nothing is ever written again.
 
 pub mod frame;
 pub mod offline;
@@ -39,34 +43,35 @@ pub use preparation::SlotPreparation;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 
-/// What is fixed when a log is opened.
+/// Settings that are fixed when a WAL opens.
 #[derive(Clone, Debug)]
 pub struct WalOptions {
     pub shard: ShardId,
     pub cluster_id: [u8; 16],
-    /// Size of a slot that is made from now on.
+    /// Size of newly created slots.
     pub slot_bytes: u64,
-    /// Slots to have; prepared in the background.
+    /// The usual number of slots, prepared in the background.
     pub slot_count: u32,
-    /// Slots to grow to when trims lag. Beyond it appends wait, staged.
+    /// The slot limit when trims lag. At the limit, appends stay staged.
     pub slot_count_max: u32,
-    /// The new epoch is above this: the epoch that stands in the checkpoint.
+    /// The checkpoint's epoch, which the new epoch must exceed.
     pub epoch_min: ShardEpoch,
-    /// Random bits, new at every open: what a client can publish must not look like a frame of this life.
+    /// Fresh random bits for each open, so that clients cannot forge frames.
     pub nonce: u64,
-    /// Slots that are lent, and stay so until they are given back.
+    /// The slots that are currently lent.
     pub lent: BTreeSet<u32>,
-    /// The data directory is being made: no slots is a new log that begins at `from`, not a lost one.
+    /// The data directory is new, so a WAL without slots starts at `from` instead of counting as lost.
     pub may_create: bool,
 }
 
 impl WalOptions {
-    /// Slots for a memory tail of that size: 32 of a sixteenth of it, together twice the tail, and as many again when trims lag. In a
-    /// small tail they are fewer, of 1 MiB.
+    /// Sizes the WAL for a memory tail: 32 slots of a sixteenth of the tail, and up to 64 when trims lag. A small tail
+    /// gets fewer slots of 1 MiB.
     pub fn new(shard: ShardId, cluster_id: [u8; 16], tail_bytes_max: u64) -> WalOptions {
         const SLOT_BYTES_MIN: u64 = 1024 * 1024;
         let slot_bytes = (tail_bytes_max / 16).max(SLOT_BYTES_MIN);
-        // A batch of a power of two makes a frame of one page more: it is to fit without another one's room being lost at the end.
+        // A power-of-two batch needs one extra page for headers. The margin keeps that from wasting a batch's space per
+        // slot.
         let with_heads = slot::whole_pages(slot_bytes + slot_bytes / 64);
         let options = WalOptions {
             shard,
@@ -82,7 +87,7 @@ impl WalOptions {
         options.with_slots_for(tail_bytes_max, slot_bytes)
     }
 
-    /// The same with slots of another size.
+    /// Overrides the slot size and recomputes the slot counts.
     pub fn with_slot_bytes(self, tail_bytes_max: u64, slot_bytes: u64) -> WalOptions {
         WalOptions { slot_bytes: slot::whole_pages(slot_bytes), ..self }.with_slots_for(tail_bytes_max, slot_bytes)
     }
@@ -94,25 +99,25 @@ impl WalOptions {
         WalOptions { slot_count, slot_count_max: 2 * slot_count, ..self }
     }
 
-    /// Slots to have beyond the usual number once some are asked for: what a spill of the whole tail can be lent, since without a pause
-    /// in what comes in a spill finds more than the half at which it begins.
+    /// Extra slots to keep once lending has started: enough for a whole tail, because sustained load spills more than
+    /// half of it.
     fn slots_to_lend(&self) -> u32 {
         (self.slot_count / 2).max(1)
     }
 
-    /// Size of the very first slot: a new log's open waits until it is filled with zeros, so it is smaller than the others.
+    /// The first slot is smaller than the others, because creating a WAL waits until it is zero-filled.
     fn first_slot_bytes(&self) -> u64 {
         const FIRST_SLOT_BYTES_MIN: u64 = 1024 * 1024;
         slot::whole_pages((self.slot_bytes / 8).max(FIRST_SLOT_BYTES_MIN)).min(self.slot_bytes)
     }
 }
 
-/// Why a log cannot be opened.
+/// The reason why a WAL cannot open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WalOpenError {
-    /// Something that was durable is damaged or gone.
+    /// Durable data is damaged or missing.
     Corrupt(Corrupt),
-    /// Written by a newer version: the feature that this one does not know.
+    /// A newer version wrote the file, using this unknown feature.
     Newer {
         name: String,
         feature: String,
@@ -140,39 +145,39 @@ impl fmt::Display for WalOpenError {
 
 impl std::error::Error for WalOpenError {}
 
-/// Figures for metrics; all cheap.
+/// Counters and gauges for metrics, all cheap to compute.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WalFigures {
     pub staged_frames: u64,
-    /// With headers and padding.
+    /// Includes headers and padding.
     pub staged_bytes: u64,
     pub in_flight_frames: u64,
     pub flushes: u64,
     pub flushed_frames: u64,
-    /// With headers and padding.
+    /// Includes headers and padding.
     pub flushed_bytes: u64,
     pub slots: u32,
-    /// Ready to be used.
+    /// Slots ready for use.
     pub slots_free: u32,
-    /// Hold frames that are not trimmed, or are written to.
+    /// Slots that are active or hold untrimmed frames.
     pub slots_held: u32,
     pub slots_lent: u32,
-    /// Why the last try to prepare a slot failed: no space, most likely. Appends go on while slots are free.
+    /// The last slot preparation error, usually lack of space. Appends continue while slots are free.
     pub preparing_failed: Option<MediaError>,
     /// Staged frames wait for a slot.
     pub waiting_for_slot: bool,
 }
 
-/// See the module.
+/// The `Wal` implementation on a [`Disk`].
 pub struct LocalWal<D: Disk> {
     disk: D,
     options: WalOptions,
     epoch: ShardEpoch,
     slots: Vec<Slot>,
-    /// Those that are neither lent nor cut down: a handful to look through at every flush, beside thousands of the others.
+    /// The slots that are neither lent nor shrunk. Each flush scans only these few, not the thousands of others.
     at_hand: BTreeSet<u32>,
     cut_down: BTreeSet<u32>,
-    /// The slot written to, its life, where the next frame goes, and what that frame must repeat.
+    /// The slot being written. The next fields hold its life, the write position and the checksum to chain from.
     active: u32,
     active_life: Life,
     write_at: u64,
@@ -181,18 +186,18 @@ pub struct LocalWal<D: Disk> {
     data_crc: u32,
     staged: VecDeque<(Lsn, Bytes)>,
     staged_bytes: u64,
-    /// Last frame taken, last frame durable, highest durable mark that is itself durable.
+    /// The last accepted frame. `durable` is the last synced frame, and `marked` the highest durable mark on disk.
     appended: Lsn,
     durable: Lsn,
     marked: Lsn,
     trimmed_below: Lsn,
     settle: bool,
-    /// Slots were asked for in this life.
+    /// Lending was requested since the WAL was opened.
     lends: bool,
     flight: Option<Flight>,
     preparing: Option<Preparing>,
     preparing_failed: Option<MediaError>,
-    /// What was last told.
+    /// The last `Room` report was negative.
     told_no_room: bool,
     failed: Option<MediaError>,
     done: VecDeque<WalDone>,
@@ -206,7 +211,8 @@ pub struct LocalWal<D: Disk> {
 struct Slot {
     bytes: u64,
     usage: Usage,
-    /// Number of its first frame, and the pages where that and those after it begin, if it was put to use in this life.
+    /// The slot's first frame number. `pages` holds each frame's page, if the slot was written since the WAL was
+    /// opened.
     base: Lsn,
     pages: Vec<u32>,
 }
@@ -227,14 +233,14 @@ enum Usage {
         last: Lsn,
     },
     Active,
-    /// Somebody else serves its bytes. The log needs them until everything up to `last` is trimmed; not at all, and knows no more of them
-    /// than the file's length, if they were lent before this life.
+    /// A segment serves the slot's bytes, and the WAL needs them until `last` is trimmed. `None` means lent before this
+    /// open: only the file length is known.
     Lent {
         last: Option<Lsn>,
     },
 }
 
-/// What is being made durable.
+/// The flush in flight.
 #[derive(Clone, Copy, Debug)]
 struct Flight {
     tag: u64,
@@ -242,9 +248,9 @@ struct Flight {
     slot: u32,
     frames: u64,
     bytes: u64,
-    /// Durable when the flight is over.
+    /// The last frame that this flush makes durable.
     through: Lsn,
-    /// Durable mark that its frames carry.
+    /// The durable mark that the flush's frames carry.
     mark: Lsn,
 }
 
@@ -256,14 +262,14 @@ enum FlightStage {
 
 #[derive(Debug)]
 enum Preparing {
-    /// By this log's own disk; the tag of the step in flight.
+    /// Runs on the WAL's own disk handle. `tag` identifies the step in flight.
     Here { preparation: SlotPreparation, tag: Option<u64> },
-    /// Taken by someone else.
+    /// Runs on another thread.
     Away { slot: u32 },
 }
 
 impl<D: Disk> LocalWal<D> {
-    /// This life's epoch.
+    /// The epoch assigned at open.
     pub fn epoch(&self) -> ShardEpoch {
         self.epoch
     }
@@ -273,7 +279,7 @@ impl<D: Disk> LocalWal<D> {
         self.durable
     }
 
-    /// Nothing is staged, in flight or still to be settled.
+    /// True if nothing is staged or in flight, and no proof frame is pending.
     pub fn idle(&self) -> bool {
         self.staged.is_empty() && self.flight.is_none() && (!self.settle || self.failed.is_some())
     }
@@ -297,14 +303,16 @@ impl<D: Disk> LocalWal<D> {
         }
     }
 
-    /// The disk, for a simulator to look at.
+    /// The underlying disk, for the simulator.
     pub fn disk(&mut self) -> &mut D {
         &mut self.disk
     }
 
-    /// Lends the slots that are written for good, all of whose frames are below `below`, if it was this life that wrote them and a
-    /// frame behind them is durable, the oldest first: as many as there are beyond the usual number. (So the first time none, and some are prepared for the next.) Nothing is
-    /// written to them until they are given back.
+    /// Lends finished slots whose frames are all below `below`, oldest first. A slot qualifies if it was written since
+    /// the open and a later frame is durable.
+    ///
+    /// Only slots beyond the usual number are lent, so the first call lends none and triggers preparation. A lent slot
+    /// is not written until it is returned.
     pub fn lend(&mut self, below: Lsn) -> Vec<LentSlot> {
         let mut lent = Vec::new();
         if self.failed.is_some() {
@@ -315,7 +323,7 @@ impl<D: Disk> LocalWal<D> {
         let spare = own.saturating_sub(self.options.slot_count as usize);
         let is_wanted = |slot: &Slot| match slot.usage {
             Usage::Held { .. } if slot.pages.is_empty() => false,
-            // What is lent is never the youngest that is durable: so a start finds where the log ends without a look at what is lent.
+            // The newest durable slot is never lent, so recovery finds the WAL's end without reading lent slots.
             Usage::Held { last } => {
                 last < below.min(self.durable) && slot.base.0 + slot.pages.len() as u64 == last.next().0
             }
@@ -338,7 +346,7 @@ impl<D: Disk> LocalWal<D> {
         lent
     }
 
-    /// Takes a lent slot back: nobody serves its bytes any more, also after a loss of power.
+    /// Takes back a lent slot. Nothing may refer to its bytes, even after a power loss.
     pub fn give_back(&mut self, slot: u32) {
         if let Some(state) = self.slots.get_mut(slot as usize)
             && let Usage::Lent { last } = state.usage
@@ -352,12 +360,12 @@ impl<D: Disk> LocalWal<D> {
         }
     }
 
-    /// The slots at hand, ascending.
+    /// The slots in `at_hand`, in ascending order.
     fn near(&self) -> impl DoubleEndedIterator<Item = (u32, &Slot)> {
         self.at_hand.iter().map(|number| (*number, &self.slots[*number as usize]))
     }
 
-    /// A slot may have been lent, have come back, or have changed its size.
+    /// Updates the slot indexes after a slot was lent, returned or resized.
     fn note_usage(&mut self, number: u32) {
         let slot = &self.slots[number as usize];
         let is_cut_down = slot.usage == Usage::Free && slot.bytes <= CUT_BYTES;
@@ -401,7 +409,7 @@ impl<D: Disk> LocalWal<D> {
     }
 
     fn trim(&mut self, below: Lsn) {
-        // What is not durable cannot have been replaced.
+        // A checkpoint cannot have replaced frames that are not durable.
         let below = below.min(self.durable.next());
         self.trimmed_below = self.trimmed_below.max(below);
         for number in &self.at_hand {
@@ -426,7 +434,7 @@ impl<D: Disk> LocalWal<D> {
 }
 
 impl<D: Disk> Wal for LocalWal<D> {
-    /// Stages; writes nothing.
+    /// Only stages the operation; `advance` does the writing.
     fn submit(&mut self, op: WalOp) {
         match op {
             WalOp::Append { lsn, body } => self.take(lsn, body),
@@ -440,7 +448,7 @@ impl<D: Disk> Wal for LocalWal<D> {
         }
     }
 
-    /// Advances when no outcome is waiting.
+    /// Calls `advance` if no completion is waiting.
     fn poll_done(&mut self) -> Option<WalDone> {
         if self.done.is_empty() {
             self.advance();

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Looking at a log without opening it, for `inspect`, `fsck` and `salvage`. Changes nothing.
+//! Read-only views of a WAL for `inspect`, `fsck` and `salvage`.
 //!
-//! Owns: the three views. Must not know: how they are printed.
+//! Owns: the three views.
+//! Must not know: how they are printed.
 //!
-//! Salvage takes what recovery refuses. Of each frame number it takes the youngest slot's frame whose checksum is right; what an
-//! older slot holds beyond the base of a younger one was cut off before and stays away. Behind the last number that is proven
-//! durable it stops at the first hole, as recovery does. What stands in lent slots lies below the first frame asked for: they are left to
-//! those who have them.
+//! Salvage reads a WAL that recovery rejects. For each frame number it takes the valid frame from the newest slot.
+//! Frames of an older slot beyond a newer slot's base were truncated earlier and stay out. After the last provably
+//! durable frame, salvage stops at the first hole, as recovery does. It skips lent slots, whose frames precede the
+//! checkpoint.
 
 use super::WalOpenError;
 use super::frame::{self, FrameFault, FrameKind, Life, PAGE, Place};
@@ -18,36 +19,36 @@ use model::media::MediaError;
 use model::{Corrupt, Lsn, ShardId};
 use std::collections::BTreeMap;
 
-/// What became of a frame.
+/// The condition of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameState {
-    /// Whole, and of this life.
+    /// Intact and from the slot's current life.
     Good,
-    /// Whole, left behind by an earlier life of the slot.
+    /// Intact but from an earlier life of the slot.
     Stale,
-    /// Begun in this life and not whole; nothing proves that it ever was.
+    /// Incomplete, with no proof that it was ever durable.
     Torn,
-    /// Not whole, though something later proves that it was durable.
+    /// Damaged, although a later frame proves that it was durable.
     Rotten,
 }
 
-/// A frame, or the place of one.
+/// A frame, or the position where one is expected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FrameReport {
     pub at: u64,
-    /// Bytes in the slot; 0 where that is not known.
+    /// Size in the slot, or 0 if unknown.
     pub bytes: u64,
     pub state: FrameState,
-    /// Only of frames that are whole.
+    /// Known only for intact frames.
     pub kind: Option<FrameKind>,
-    /// Of one that is not whole: the number that is due there.
+    /// For a damaged frame, the expected number.
     pub lsn: Lsn,
     pub durable: Lsn,
     pub life: Option<Life>,
     pub body_bytes: u32,
 }
 
-/// A slot's file.
+/// The contents of a slot file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotReport {
     pub page: SlotPage,
@@ -55,7 +56,7 @@ pub struct SlotReport {
     pub frames: Vec<FrameReport>,
 }
 
-/// What a slot's header would tell, for a file whose header is damaged.
+/// A slot's identity, supplied by the caller when the header is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotOf {
     pub cluster_id: [u8; 16],
@@ -63,7 +64,7 @@ pub struct SlotOf {
     pub slot: u32,
 }
 
-/// Looks at one slot's bytes. Without a good header, `of` must say whose they are, else no frame can be told from chance.
+/// Inspects one slot. Without a valid header, `of` is needed to verify frame checksums.
 pub fn inspect_slot(bytes: &[u8], of: Option<SlotOf>) -> SlotReport {
     let page = slot::decode(bytes.get(..PAGE as usize).unwrap_or(bytes));
     let header = match &page {
@@ -84,7 +85,7 @@ fn reports(bytes: &[u8], of: SlotOf, life: Option<Life>, base: Lsn) -> Vec<Frame
     let mut frames: Vec<FrameReport> = Vec::new();
     let mut due = base;
     let mut at = PAGE;
-    // The last place where a frame of this life was due and none stood.
+    // The position where a frame of this life was expected but not found.
     let mut hole: Option<FrameReport> = None;
     while let Some(rest) = bytes.get(at as usize..).filter(|rest| !rest.is_empty()) {
         let place = Place { cluster_id: &of.cluster_id, slot: of.slot, at };
@@ -94,7 +95,8 @@ fn reports(bytes: &[u8], of: SlotOf, life: Option<Life>, base: Lsn) -> Vec<Frame
                 let good = Some(frame.header.life) == life;
                 if good {
                     if let Some(mut hole) = hole.take() {
-                        // Durable by its own number, or a proof frame, which was synced before anything followed it.
+                        // The hole was durable if a mark covers it. If no number is missing, it was a proof frame,
+                        // which is synced before later writes.
                         let number_follows = frame.header.kind == FrameKind::Data && frame.header.lsn == due;
                         if frame.header.durable >= hole.lsn || number_follows {
                             hole.state = FrameState::Rotten;
@@ -132,9 +134,9 @@ fn reports(bytes: &[u8], of: SlotOf, life: Option<Life>, base: Lsn) -> Vec<Frame
             }
         }
     }
-    // Behind the last frame: only what was begun in this life is worth a word.
+    // Report a trailing hole only if a frame of this life started there.
     frames.extend(hole.filter(|hole| hole.life.is_some() && hole.life == life));
-    // Later marks prove earlier damage.
+    // A later durable mark turns a torn frame into corruption.
     let mark = |frame: &FrameReport| if frame.state == FrameState::Good { frame.durable } else { Lsn(0) };
     let proven = frames.iter().map(mark).max().unwrap_or(Lsn(0));
     for frame in frames.iter_mut().filter(|frame| frame.state == FrameState::Torn && frame.lsn <= proven) {
@@ -144,7 +146,7 @@ fn reports(bytes: &[u8], of: SlotOf, life: Option<Life>, base: Lsn) -> Vec<Frame
     frames
 }
 
-/// What `verify` found good.
+/// The result of a successful `verify`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     /// First and last frame needed; `first` is above `last` when there are none.
@@ -157,7 +159,7 @@ pub struct Verified {
     pub slots: u32,
 }
 
-/// Reads the log as an open would. An error is what would stop the start.
+/// Reads the WAL as recovery would, and returns the error that would fail startup.
 pub fn verify(disk: &mut dyn Disk, question: Question<'_>) -> Result<Verified, WalOpenError> {
     let found = survey(disk, question)?;
     Ok(Verified {
@@ -170,23 +172,23 @@ pub fn verify(disk: &mut dyn Disk, question: Question<'_>) -> Result<Verified, W
     })
 }
 
-/// What could be read of a damaged log.
+/// The readable parts of a damaged WAL.
 #[derive(Clone, Debug, Default)]
 pub struct Salvaged {
     /// In order; holes are named in `lost`.
     pub frames: Vec<(Lsn, Bytes)>,
-    /// Frames that were durable and are gone.
+    /// Durable frames that could not be recovered.
     pub lost: Vec<Lost>,
     /// Damage that cost no frame.
     pub notes: Vec<Corrupt>,
 }
 
-/// Frames that were durable and are gone.
+/// A range of durable frames that could not be recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lost {
     pub first: Lsn,
     pub last: Lsn,
-    /// Where they ought to be, as far as that can be told.
+    /// The best estimate of their location.
     pub place: Corrupt,
 }
 
@@ -253,7 +255,7 @@ pub fn read_for_salvage(disk: &mut dyn Disk, question: Question<'_>) -> Result<S
             note(length, "the file ends before its header says".into());
         }
         let header = header.filter(|header| header.life != Life::NONE);
-        // A younger life at the place of the first frame: the header was lost when it was written.
+        // A first frame from a newer life means that the header write was lost.
         let first = first_life(&bytes, question, slot);
         let outlived = first > header.map(|header| header.life);
         let header = header.filter(|_| !outlived);
@@ -268,7 +270,7 @@ pub fn read_for_salvage(disk: &mut dyn Disk, question: Question<'_>) -> Result<S
     let mut frames: BTreeMap<Lsn, Bytes> = BTreeMap::new();
     let mut proven = Lsn(from.0 - 1);
     for slot in &readable {
-        // What younger slots do not have a copy of, older ones held before it was cut off.
+        // Older frames beyond this slot's base and copies were truncated by an earlier recovery.
         let cut = match slot.header {
             Some(header) => header.base.max(header.copies_through.next()),
             None => slot.data().map(|(lsn, _)| lsn.next()).max().unwrap_or(Lsn(u64::MAX)),

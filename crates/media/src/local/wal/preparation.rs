@@ -1,27 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A slot being made ready for the log, or several new ones.
+//! Prepares WAL slots for use, and shrinks surplus slots.
 //!
-//! Preparing: a slot's name is made durable, it is filled with zeros, synced, then given a header of epoch 0, synced. A file whose
-//! blocks exist syncs about twice as often a second as one that grows. A slot in the place of one that was lent is only given its
-//! blocks: filling it would write the bytes a second time that lending saves.
+//! Owns: the steps, and recovery from a failed step.
+//! Must not know: which slot is needed, or when (`writer.rs`).
 //!
-//! Those that are only given their blocks are made several at a time, since a stream that only grows wants hundreds a second:
+//! Preparing a slot makes its name durable, zero-fills and syncs it, and then writes and syncs an epoch-0 header. A
+//! file with written blocks sustains about twice as many fsyncs per second as a growing file. A slot that replaces a
+//! lent slot is only allocated, because zero-filling would cost the writes that lending saves.
+//!
+//! Allocated slots are created in groups, because a growing stream needs hundreds per second:
 //! ```text
 //! create 40..47 | sync the directory | allocate 40..47 | sync 40..47 | write headers of epoch 0
 //! ```
-//! One sync a slot is left, and the file system writes its journal twice for all of them. Why no more is needed:
-//! - *The directory once.* Names can reach the disk in any order, so a loss of power may leave 43 without 42. But no file has a byte
-//!   before all names are durable: a gap with nothing but empty files behind it is a making that was cut off, and the log ends
-//!   at the gap (`survey.rs`). Any other gap is a file that is missing.
-//! - *The length before the header.* A header says how long its file is, and a file that is shorter is refused. So no header is written
-//!   before its file's length is durable; else a sync that fails later, and a start after it, could build on a length that is in memory only.
-//! - *No sync for the header.* Whoever uses the slot writes another one over it and syncs that before anything relies on it. If the power
-//!   fails earlier and takes the header, the slot is blank and is prepared again.
+//! This takes one fsync per slot and two journal commits per group. These rules make it safe:
+//! - *One directory sync.* A power loss may keep slot 43 but lose slot 42. No file gets a byte before all names are
+//!   durable, so a gap followed only by empty files marks an interrupted preparation. The WAL ends at that gap
+//!   (`survey.rs`); any other gap is a missing file.
+//! - *Length before header.* Recovery rejects a file that is shorter than its header states. The header is therefore
+//!   written only once the length is durable. Otherwise a failed sync and a restart could rely on a length that exists
+//!   only in memory.
+//! - *No header sync.* The first use of the slot overwrites and syncs the header. If a power loss takes the header
+//!   earlier, the slot is blank and is prepared again.
 //!
-//! Cutting down: a slot that is not needed keeps its number but not its space. A file of the header's page alone is made beside it, as
-//! above, and renamed over it.
-//!
-//! Owns: the steps, and what is done after one that failed. Must not know: which slot is wanted, and when (`writer.rs`).
+//! Shrinking frees a surplus slot's space but keeps its number: a one-page file is prepared and renamed over the slot.
 
 use super::frame::{Life, PAGE};
 use super::slot::{SlotHeader, SlotPage, decode};
@@ -30,31 +31,30 @@ use bytes::Bytes;
 use model::Lsn;
 use model::media::MediaError;
 
-/// Zeros are written this many bytes a step, each step synced, so that preparing never builds up a storm of dirty pages.
+/// Bytes zero-filled and synced per step, so that dirty pages never pile up.
 const STEP_BYTES: u64 = 1024 * 1024;
-/// What a slot keeps that was cut down: its header's page. No frame fits.
+/// The size of a shrunk slot: only its header page.
 pub(super) const CUT_BYTES: u64 = PAGE;
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
-/// New slots that are made together: the syncs for them are a step each, so whoever waits for the first waits for all.
+/// Maximum slots per group. The first slot is not ready until the whole group is synced.
 pub(super) const TOGETHER_MAX: u32 = 8;
 
-/// A slot being prepared, or several new ones. Steps are synced one by one; done in the log's own turn or, with another handle on the
-/// same disk, on any other thread.
+/// The preparation of one slot or a group of new slots. It runs step by step, in the WAL's thread or on another disk
+/// handle.
 #[derive(Debug)]
 pub struct SlotPreparation {
-    /// Of the first one.
+    /// The header of the first slot.
     header: SlotHeader,
-    /// Numbers from the first one's on. An error at a later one leaves that and those behind it for the next preparation.
+    /// Number of consecutive slots. An error at a later slot leaves it and the rest to the next preparation.
     count: u32,
-    /// Files whose names are durable: those beyond `count` stay blank. Such a file is never removed, so there is no moment at
-    /// which a slot is missing among its neighbours.
+    /// Number of files with durable names; those beyond `count` stay blank. They are never removed, so slot numbers
+    /// have no gaps.
     named: u32,
-    /// Which of them the stage has come to.
+    /// The current stage's position within the group.
     at: u32,
     how: How,
     filled: u64,
-    /// The file is older than this. It may owe its length to a sync that failed: no later one makes that durable, only writing it anew
-    /// does.
+    /// The file already existed. A failed sync may have left its length non-durable, which only rewriting can fix.
     is_old: bool,
     stage: Stage,
 }
@@ -62,40 +62,40 @@ pub struct SlotPreparation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum How {
     Fill,
-    /// Where the disk can; else it is filled.
+    /// Falls back to `Fill` if the disk cannot allocate.
     Allocate,
-    /// A file of [`CUT_BYTES`] takes its place.
+    /// Replaces the slot with a file of [`CUT_BYTES`].
     CutDown,
 }
 
 impl How {
-    /// What comes first once there is a file.
+    /// The first stage once the file exists.
     fn first(self) -> Stage {
         if self == How::Allocate { Stage::Allocate } else { Stage::Fill }
     }
 }
 
-/// What is there of a slot that is to be prepared.
+/// The existing state of a slot to prepare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum There {
     Nothing,
-    /// A file of so many bytes without a header; or one that was lent in an earlier life and has come back, whose header nobody has read since: so that
-    /// is looked at first, and if it is good nothing is left to do.
+    /// A file of this size with a missing or unread header, such as a slot lent before the restart. A valid header
+    /// makes preparation unnecessary.
     Blank(u64),
-    /// A slot of so many bytes, too small for what is wanted.
+    /// A slot of this size, which is too small.
     Small(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Look,
-    /// After a directory could not be synced: whether the name is in it on the medium is not known, and a second sync proves
-    /// nothing about it. A name made anew is covered by the sync after it.
+    /// After a failed directory sync the name is in doubt, and a second sync proves nothing. Recreating the name makes
+    /// the next sync cover it.
     Remove,
     Create,
     SyncName,
     Allocate,
-    /// Of an old file, so that its length is written anew.
+    /// Rewrites an existing file's last page, so that the next sync covers its length.
     LastPage,
     Fill,
     SyncFill,
@@ -119,12 +119,12 @@ impl SlotPreparation {
         SlotPreparation { header, count: 1, named: u32::from(is_old), at: 0, how, filled, is_old, stage }
     }
 
-    /// Leaves a slot its number, and a page.
+    /// Shrinks a slot to one page.
     pub(super) fn cut_down(header: SlotHeader) -> SlotPreparation {
         SlotPreparation::new(SlotHeader { slot_bytes: CUT_BYTES, ..header }, There::Nothing, How::CutDown)
     }
 
-    /// The same with those that follow it, if it is a new one that is only given its blocks.
+    /// Extends the preparation to `count` slots, if they are new and only allocated.
     pub(super) fn together(mut self, count: u32) -> SlotPreparation {
         if self.how == How::Allocate && !self.is_old {
             self.count = count.clamp(1, TOGETHER_MAX);
@@ -132,12 +132,12 @@ impl SlotPreparation {
         self
     }
 
-    /// The slot it is about, or the first of them.
+    /// The first slot being prepared.
     pub fn slot(&self) -> u32 {
         self.header.slot
     }
 
-    /// Its size when it is ready.
+    /// The final size of each slot.
     pub fn slot_bytes(&self) -> u64 {
         self.header.slot_bytes
     }
@@ -147,12 +147,12 @@ impl SlotPreparation {
         self.stage == Stage::Ready
     }
 
-    /// Once it is ready: all slots that it has made, and which can be used. The others are blank.
+    /// After completion: each created slot, and whether it is usable or still blank.
     pub(super) fn slots(&self) -> impl Iterator<Item = (u32, bool)> {
         (0..self.count.max(self.named)).map(|at| (self.header.slot + at, at < self.count))
     }
 
-    /// What is written: a slot that is cut down is made beside the one that it replaces.
+    /// The file being written. A shrunk slot is built under a temporary name.
     fn file(&self) -> FileName {
         let (shard, slot) = (self.header.shard, self.header.slot + self.at);
         match self.how {
@@ -161,7 +161,7 @@ impl SlotPreparation {
         }
     }
 
-    /// What must be done next.
+    /// The next disk operation, or `None` when ready.
     pub(super) fn next_op(&self) -> Option<DiskOp> {
         let file = self.file();
         Some(match self.stage {
@@ -197,7 +197,7 @@ impl SlotPreparation {
         })
     }
 
-    /// The outcome of `next_op`. After an error it can be gone on with.
+    /// Handles the result of `next_op`. The preparation can be resumed after an error.
     pub(super) fn took(&mut self, outcome: Result<DiskDone, DiskError>) -> Result<(), MediaError> {
         match (self.stage, outcome) {
             (Stage::Look, outcome) => self.looked(outcome),
@@ -207,7 +207,7 @@ impl SlotPreparation {
         Ok(())
     }
 
-    /// A good header was written when its file was as long as it says, for good. Where there is none, or it cannot be read, all is written.
+    /// Accepts a valid header, which proves that the file's length is durable. Otherwise prepares the whole slot.
     fn looked(&mut self, page: Result<DiskDone, DiskError>) {
         let SlotHeader { cluster_id, shard, slot, .. } = self.header;
         if let Ok(DiskDone::Read(page)) = page
@@ -222,7 +222,7 @@ impl SlotPreparation {
         (self.filled, self.stage) = (0, self.how.first());
     }
 
-    /// The next one of them, or the next stage.
+    /// Advances to the next slot of the group, or to the next stage.
     fn go_on(&mut self) {
         let is_each = !matches!(self.stage, Stage::SyncName | Stage::SyncRename);
         if is_each && self.at + 1 < self.count {
@@ -260,8 +260,8 @@ impl SlotPreparation {
     fn fell(&mut self, error: DiskError) -> Result<(), MediaError> {
         let file = self.file();
         if self.at > 0 && self.stage != Stage::Remove {
-            // Those before it are gone on with. What is wrong with this one, the preparation that begins with it finds; but a sync that
-            // failed is not found again.
+            // Continue with the earlier slots. The next preparation will hit this slot's error again, except for a
+            // failed sync, which must be reported now.
             self.count = self.at;
             self.at -= 1;
             let is_told = self.stage != Stage::SyncFill;
@@ -269,7 +269,7 @@ impl SlotPreparation {
             return if is_told { Ok(()) } else { Err(error.on(file)) };
         }
         match (self.stage, error) {
-            // A run that ended here has left it behind.
+            // An interrupted run left the file behind.
             (Stage::Create, DiskError::Exists) => {
                 (self.count, self.is_old) = (1, true);
                 self.go_on();
@@ -279,7 +279,7 @@ impl SlotPreparation {
                 (self.how, self.stage, self.count) = (How::Fill, Stage::Fill, 1);
                 Ok(())
             }
-            // Of what a failed sync covered nothing is known, and a second one proves nothing: everything is written again.
+            // After a failed sync, a second sync proves nothing, so rewrite everything.
             (Stage::SyncFill | Stage::SyncHeader, error) => {
                 (self.filled, self.stage, self.count) = (0, Stage::Fill, 1);
                 if self.how == How::Allocate {
@@ -299,7 +299,7 @@ impl SlotPreparation {
         }
     }
 
-    /// One step, waited for: at most 1 MiB written and synced. True when the slot is ready.
+    /// Runs one blocking step, which writes and syncs at most 1 MiB. Returns true once the slot is ready.
     pub fn step(&mut self, disk: &mut dyn Disk) -> Result<bool, MediaError> {
         loop {
             let Some(op) = self.next_op() else { return Ok(true) };
@@ -342,7 +342,7 @@ mod tests {
             disk.fail(move |op| {
                 syncs += u32::from(matches!(op, DiskOp::Sync { .. }));
                 (matches!(op, DiskOp::Sync { .. }) && syncs * 2 == failing).then(|| {
-                    // What it covered is lost though the next sync will succeed.
+                    // The covered data is lost, although the next sync will succeed.
                     DiskError::Io("input/output error".into())
                 })
             });
@@ -371,7 +371,7 @@ mod tests {
             disk.kill();
             let there = (made_as == How::CutDown).then(|| {
                 while earlier.step(&mut disk.clone()) != Ok(true) {}
-                // Another life grows it, and dies after its sync has failed.
+                // Another run grows the slot and dies after its sync fails.
                 disk.fail(|op| matches!(op, DiskOp::Sync { .. }).then(|| DiskError::Io("input/output error".into())));
                 let small = There::Small(CUT_BYTES);
                 SlotPreparation::new(header, small, How::Allocate).step(&mut disk.clone()).unwrap_err();
@@ -437,7 +437,7 @@ mod tests {
         assert_eq!(disk.bytes(grown.file()).unwrap().len() as u64, 2 * STEP_BYTES);
     }
 
-    /// Made together from slot 6 on: all slots there are in the end, and whether each can be used.
+    /// Prepares a group from slot 6 on. Returns each resulting slot and whether it is usable.
     fn together(disk: &TestDisk) -> Vec<(u32, bool)> {
         let header = SlotHeader { slot_bytes: 2 * STEP_BYTES, ..header() };
         let mut preparation = SlotPreparation::new(header, There::Nothing, How::Allocate).together(5);

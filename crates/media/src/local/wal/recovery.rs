@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Opening a log: what the survey found is made safe, then served.
+//! Opens a WAL, and makes all recovered frames durable before returning them.
 //!
-//! After `kill -9` the system may still show frames that were never synced. If they were served and the power failed, what was
-//! seen would vanish. So every open begins a fresh slot: its header (new epoch), copies of all frames not proven durable, a sync,
-//! and a proof frame, synced too; only then does `open` return. Until the copies are all there the older slots rule.
+//! Owns: the first slot of a new epoch, and which frames are copied into it.
+//! Must not know: how frames are read (`survey.rs`) or appended (`writer.rs`).
 //!
-//! A restart without a spill in between uses up a slot. So that restarts in a row do not use up all of them, the copying begins
-//! further back when that sets old slots free at little cost.
+//! After `kill -9`, the page cache may still show frames that were never synced. Serving them would let a power loss
+//! revoke records that clients have seen. Every open therefore starts a fresh slot with a new epoch, copies all
+//! unproven frames, syncs, and syncs a proof frame. The older slots stay authoritative until the copies are complete.
 //!
-//! Owns: the above. Must not know: how frames are read (`survey.rs`), how the log goes on (`writer.rs`).
+//! Each restart without a spill uses up a slot. To survive repeated restarts, the copy starts further back when that
+//! frees old slots cheaply.
 
 use super::frame::{self, FrameKind, Life, PAGE};
 use super::preparation::There;
@@ -23,8 +24,8 @@ use model::{Lsn, ShardEpoch};
 use std::collections::{BTreeSet, VecDeque};
 
 impl<D: Disk> LocalWal<D> {
-    /// Opens the log of a shard and reads the frames from `from` on. Returns when all it returns is durable; one slot is
-    /// prepared, more follow with [`LocalWal::prepare_step`].
+    /// Opens a shard's WAL and returns the frames from `from` on, all of them durable. Prepares only one slot;
+    /// [`LocalWal::prepare_step`] prepares the rest.
     pub fn open(mut disk: D, options: WalOptions, from: Lsn) -> Result<(LocalWal<D>, WalOpened), WalOpenError> {
         let question = Question {
             shard: options.shard,
@@ -36,7 +37,7 @@ impl<D: Disk> LocalWal<D> {
         let from = question.from;
         let found = survey(&mut disk, question)?;
         if !found.slots.is_empty() {
-            // A name that is seen may not be durable yet, if the last run ended between making and syncing it.
+            // A visible name may not be durable, if the last run died before syncing the directory.
             let dir = DirName::Wal(options.shard);
             run(&mut disk, DiskOp::SyncDir { dir }).map_err(|error| WalOpenError::Media(error.on(dir)))?;
         }
@@ -93,7 +94,7 @@ impl<D: Disk> LocalWal<D> {
         Ok((wal, opened))
     }
 
-    /// Begins a fresh slot with the copies that are needed or worth it.
+    /// Starts a fresh slot and copies the required and the worthwhile frames into it.
     fn begin_life(&mut self, found: &Survey) -> Result<(), WalOpenError> {
         let mut first = copy_from(found, &self.slots, &self.options);
         if planted(Bug::RecoveredUnsynced) {
@@ -108,7 +109,7 @@ impl<D: Disk> LocalWal<D> {
         let previous_crc = kept.checked_sub(1).map_or(0, |before| found.frames[before].crc);
         let copies_through = copies.last().map_or(Lsn(0), |frame| frame.lsn);
         let mut writer = FrameWriter::default();
-        // The mark in the copies says what was proven before this open, no more.
+        // The copies' durable mark covers only what was proven before this open.
         writer.parts.push(self.begin_slot(slot, first, copies_through, previous_crc));
         self.data_crc = previous_crc;
         for frame in copies {
@@ -124,7 +125,7 @@ impl<D: Disk> LocalWal<D> {
             self.write_and_sync(slot, at, writer)?;
             self.marked = found.end;
         }
-        // What was copied is not needed in its old place any more.
+        // The old slots no longer need to keep the copied frames.
         for slot in &mut self.slots {
             if let Usage::Held { last } = &mut slot.usage {
                 *last = (*last).min(Lsn(first.0 - 1));
@@ -140,7 +141,7 @@ impl<D: Disk> LocalWal<D> {
         Ok(())
     }
 
-    /// A slot that holds nothing needed and has the room, prepared if there is none.
+    /// Finds or prepares a free slot of at least `needed` bytes.
     fn fresh_slot(&mut self, needed: u64) -> Result<u32, WalOpenError> {
         let usable = |slot: &Slot| slot.usage == Usage::Free && slot.bytes >= needed;
         if let Some(slot) = self.slots.iter().position(usable) {
@@ -156,7 +157,7 @@ impl<D: Disk> LocalWal<D> {
         let mut preparation = match (free, blank) {
             (Some(slot), _) => self.preparation(slot as u32, bytes, There::Small(self.slots[slot].bytes)),
             (None, Some(slot)) => self.preparation(slot as u32, bytes, There::Blank(self.slots[slot].bytes)),
-            // Even beyond `slot_count_max`: a start must not fail for a bound on disk use.
+            // Exceed `slot_count_max` if necessary, because that limit must not fail startup.
             (None, None) => self.preparation(self.slots.len() as u32, bytes, There::Nothing),
         };
         while !preparation.step(&mut self.disk).map_err(WalOpenError::Media)? {}
@@ -173,13 +174,13 @@ impl<D: Disk> LocalWal<D> {
     }
 }
 
-/// Everything up to here is durable where it was found.
+/// The last frame that is durable in its current location.
 fn in_place(found: &Survey) -> Lsn {
     let seen = found.seen_from.map_or(Lsn(u64::MAX), |from| Lsn(from.0.saturating_sub(1)));
     found.proven.min(found.end).min(seen)
 }
 
-/// What each slot is good for before the fresh one is begun.
+/// The usage of each slot before the fresh slot is started.
 fn usages(found: &Survey, options: &WalOptions) -> Vec<Slot> {
     let life = |page: &Option<SlotPage>| match page {
         Some(SlotPage::Header(header, _)) => header.life,
@@ -193,19 +194,19 @@ fn usages(found: &Survey, options: &WalOptions) -> Vec<Slot> {
             let usage = match (&slot.page, slot.holds) {
                 _ if options.lent.contains(&slot.slot) => Usage::Lent { last: None },
                 (_, Some((_, last))) => Usage::Held { last },
-                // The youngest testifies how far the log came: kept until a younger one is durable.
+                // The newest slot proves where the WAL ends, so keep it until a newer slot is durable.
                 (page, None) if Some(life(page)) == youngest => Usage::Held { last: found.end },
                 (page @ Some(SlotPage::Header(..)), None) if found.seen_from.is_some() && life(page) != Life::NONE => {
                     Usage::Held { last: found.end }
                 }
                 (Some(SlotPage::Header(..)), None) => Usage::Free,
-                // Its blocks are there, whatever its header is.
+                // The blocks exist, so a damaged header does not prevent reuse.
                 (_, None) if slot.bytes >= options.slot_bytes && matches!(slot.page, Some(SlotPage::Bad(_))) => {
                     Usage::Free
                 }
                 _ => Usage::Blank,
             };
-            // What a header says is not more than the file has; the survey saw to that.
+            // The survey has checked that the file is as long as its header states.
             let bytes = match &slot.page {
                 Some(SlotPage::Header(header, _)) => header.slot_bytes,
                 _ => slot.bytes,
@@ -215,8 +216,8 @@ fn usages(found: &Survey, options: &WalOptions) -> Vec<Slot> {
         .collect()
 }
 
-/// The first frame to copy into the fresh slot: at the latest the first that is not proven durable; further back, at the beginning of
-/// what an older slot holds, as long as the copies stay small. They may be the larger the fewer slots are free.
+/// The first frame to copy: the first unproven frame, or the start of an older slot if the copy stays small. The size
+/// budget grows as free slots run out.
 fn copy_from(found: &Survey, slots: &[Slot], options: &WalOptions) -> Lsn {
     let first_read = found.frames.first().map_or(found.end.next(), |frame| frame.lsn);
     let unproven = in_place(found).next().max(first_read);

@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A slot: a file of fixed size that holds frames, and the page at its start that says whose.
+//! The slot header: the first page of a fixed-size WAL file, which identifies the frames after it.
+//!
+//! Owns: the header layout.
+//! Must not know: how slots are prepared (`preparation.rs`) or chosen.
 //!
 //! ```text
-//!   0 magic u32 "PLWS" | 4 format u16 | 6 zero u16 | 8 features that must be known u32 | 12 features that may be ignored u32
+//!   0 magic u32 "PLWS" | 4 format u16 | 6 zero u16 | 8 incompatible features u32 | 12 compatible features u32
 //!  16 cluster id, 16 bytes                          32 shard u32 | 36 slot u32         40 nonce u64
 //!  48 number of the first frame (base) u64          56 copies through (0 = none) u64   64 size of the slot u64
-//!  72 epoch u32 | 76 turn u32 | 80 crc of frame base-1 u32 (0 = not known) | 84 zeros | 124 crc u32 of the 124 bytes before
+//!  72 epoch u32 | 76 turn u32 | 80 crc of frame base-1 u32 (0 = unknown) | 84 zeros | 124 crc u32 of bytes 0..124
 //! 128 zeros up to 4096, where the first frame begins
 //! ```
-//! Slots keep their names for ever and are used again in place: identity is here, not in the name. The *life* is new each time a
-//! slot is put to use (epoch, turn in the epoch, nonce), and every frame repeats it. Epoch 0 means: prepared, never used.
+//! Slots are reused in place and never renamed, so the header identifies their contents. Each use has a new *life*
+//! (epoch, turn, nonce), which every frame repeats. Epoch 0 marks a prepared slot that was never used.
 //!
-//! A header is written when every frame below its base is durable: so a header is itself a proof.
-//!
-//! Owns: the header's bytes. Must not know: how a slot is made (`preparation.rs`), which is used when.
+//! A header is written only once all frames below its base are durable, so the header proves their durability.
 
 use super::frame::{Life, PAGE};
 use bytes::Bytes;
@@ -28,16 +29,16 @@ const FEATURES_KNOWN: u32 = 0;
 const HEADER_BYTES: usize = 128;
 const CRC_AT: usize = 124;
 
-/// What stands in a slot's first page.
+/// The decoded slot header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotHeader {
     pub cluster_id: [u8; 16],
     pub shard: ShardId,
     pub slot: u32,
     pub life: Life,
-    /// Number of its first frame.
+    /// Number of the slot's first frame.
     pub base: Lsn,
-    /// Frames up to this one are copies from older slots; the slot counts only if they are all there. 0 = no copies.
+    /// The last frame copied from older slots, or 0. The slot is valid only if all copies are present.
     pub copies_through: Lsn,
     /// Checksum of the data frame before `base`, 0 if it was not known.
     pub previous_crc: u32,
@@ -45,21 +46,21 @@ pub struct SlotHeader {
     pub slot_bytes: u64,
 }
 
-/// What a first page turned out to be.
+/// The result of decoding a slot's first page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SlotPage {
     /// A header, and its checksum (the first frame repeats it).
     Header(SlotHeader, u32),
     /// Nothing was ever written.
     Blank,
-    /// Not a header.
+    /// A damaged header, with the reason.
     Bad(String),
-    /// A newer version's header: the feature that is not known.
+    /// A newer version's header, with the unknown feature.
     Newer(String),
 }
 
 impl SlotHeader {
-    /// The header alone: the rest of its page is zeros that preparing wrote and nobody changes.
+    /// Encodes the zero-padded header page and returns it with the header's checksum.
     pub fn encode(&self) -> (Bytes, u32) {
         let mut page = vec![0; PAGE_BYTES];
         page[0..4].copy_from_slice(&MAGIC);

@@ -1,21 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Reads a shard's slots and finds out what its log holds; changes nothing.
+//! Reads a shard's slots and determines the contents of its WAL, without changing anything.
 //!
-//! The rules (drawn in docs/internals/wal.md):
-//! - Slots are ordered by life. A slot holds the frames from its base up to where the next younger slot begins: what an older
-//!   slot has beyond that is superseded. A slot of copies does not count before it is known that they were synced: something was
-//!   written behind them, or a younger slot begins behind them. (Their own marks say only what was durable in older places, and
-//!   those places are the ones that a slot that counts sets free.) What shows it may itself have been lost with the power after an
-//!   open that failed, when the older places were in use again already: so where the log is not whole without them, copies that
-//!   are only seen count after all, and are copied once more before any place is set free.
-//! - A frame continues the log if it stands right behind the one before, in the same life and epoch, carries its checksum, and
+//! Owns: the rules below, which docs/internals/wal.md illustrates.
+//! Must not know: how the WAL resumes (`recovery.rs`), or what bodies mean.
+//!
+//! - Slots are ordered by life. A slot holds the frames from its base up to the next newer slot's base; its later
+//!   frames are superseded.
+//! - A slot of copies counts only once the copies are known to be synced: a frame or a newer slot follows them. Their
+//!   own marks describe only the old locations, which a counted slot frees.
+//! - A power loss after a failed open can erase that evidence when the old locations are already reused. If the WAL is
+//!   otherwise incomplete, unproven copies therefore count, and are copied again before any slot is freed.
+//! - A frame continues the WAL if it directly follows its predecessor in the same life, repeats that checksum, and has
 //!   the next number.
-//! - Proven durable is: what the durable mark of any good frame of the slot's life says, what lies below the base of any good slot
-//!   header, and what the checkpoint lies on (everything below `from`).
-//! - Where the log ends before what is proven, something has rotted: the survey fails with file and position. Where it ends at
-//!   or after that, whatever follows was never acknowledged: a torn end, cut.
-//!
-//! Owns: the above. Must not know: how the log goes on afterwards (`recovery.rs`), what bodies mean.
+//! - A frame is proven durable by a valid frame's durable mark, by a valid slot header's base, or by the checkpoint.
+//! - A WAL that ends before the proven frames is corrupt, and the survey fails with file and position. Anything after a
+//!   later end was never acknowledged, and is truncated as torn.
 
 use super::WalOpenError;
 use super::frame::{self, Frame, FrameFault, FrameKind, Life, PAGE, Place};
@@ -26,7 +25,7 @@ use model::planted::{Bug, planted};
 use model::{Corrupt, Lsn, ShardEpoch, ShardId};
 use std::collections::BTreeSet;
 
-/// A frame of the log, with where it stands.
+/// A recovered frame and its slot.
 #[derive(Clone, Debug)]
 pub struct Found {
     pub lsn: Lsn,
@@ -35,19 +34,19 @@ pub struct Found {
     pub slot: u32,
 }
 
-/// One slot as found.
+/// The state of one slot on disk.
 #[derive(Clone, Debug)]
 pub struct SlotFound {
     pub slot: u32,
     /// Size of the file, in whole pages.
     pub bytes: u64,
-    /// Of a lent slot it is not read: a start would wait for thousands of them.
+    /// `None` for a lent slot, because reading thousands of headers would delay startup.
     pub page: Option<SlotPage>,
-    /// The range of needed frames it holds: it must be kept until they are trimmed or copied.
+    /// The range of needed frames in the slot. The slot must be kept until they are trimmed or copied.
     pub holds: Option<(Lsn, Lsn)>,
 }
 
-/// What a log holds.
+/// The contents of a WAL.
 #[derive(Debug)]
 pub struct Survey {
     pub slots: Vec<SlotFound>,
@@ -56,14 +55,13 @@ pub struct Survey {
     pub end: Lsn,
     /// Everything up to here was proven durable.
     pub proven: Lsn,
-    /// From here on the frames may stand only in copies that were never synced: no used slot may be used again before they have been
-    /// copied once more.
+    /// Frames from here on may exist only as unsynced copies. No used slot may be reused until they are copied again.
     pub seen_from: Option<Lsn>,
     pub epoch_max: ShardEpoch,
     pub torn_at: Option<(FileName, u64)>,
 }
 
-/// What is asked of the log.
+/// The parameters of a survey.
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'a> {
     pub shard: ShardId,
@@ -71,11 +69,11 @@ pub struct Question<'a> {
     pub from: Lsn,
     /// An empty directory is a new log, not a lost one.
     pub may_be_new: bool,
-    /// Slots that are lent: all their frames lie below `from`, and a younger slot that is not lent has followed them.
+    /// The lent slots. All their frames are below `from`, and a newer, unlent slot follows them.
     pub lent: &'a BTreeSet<u32>,
 }
 
-/// A good frame in a slot.
+/// A valid frame in a slot.
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     pub at: u64,
@@ -97,30 +95,30 @@ impl Item {
     }
 }
 
-/// What is known of a slot's copies.
+/// The state of a slot's copied frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Copies {
-    /// Not all there.
+    /// Some copies are missing.
     Missing,
-    /// All there, but perhaps not on the disk.
+    /// All copies are readable but may be unsynced.
     Seen,
-    /// There are none, or they are on the disk.
+    /// The copies are synced, or there are none.
     Synced,
 }
 
-/// A slot whose header is good, or whose life was told by its first frame, with its frames.
+/// A slot's frames, with its life taken from the header or else from the first frame.
 struct Read {
     slot: u32,
     header: Option<(SlotHeader, u32)>,
     items: Vec<Item>,
-    /// A frame of this slot's life was begun where the good ones end.
+    /// Set if a torn frame of this life starts where the valid frames end.
     begun_at: Option<u64>,
-    /// Planted bug only: what an earlier life left behind the last frame.
+    /// For a planted bug only: stale bodies after the last frame.
     stale: Vec<Bytes>,
 }
 
 impl Read {
-    /// Frame `items[index]` continues the one before it (or the header).
+    /// True if `items[index]` continues its predecessor or the header.
     fn chained(&self, index: usize) -> bool {
         let Some(item) = self.items.get(index) else { return false };
         let (expected_at, expected_crc) =
@@ -132,14 +130,13 @@ impl Read {
         item.at == expected_at && item.frame.header.previous_crc == expected_crc
     }
 
-    /// Number of frames, from the slot's beginning, that are chained.
+    /// Length of the chained prefix of `items`.
     fn run(&self) -> usize {
         (0..self.items.len()).take_while(|index| self.chained(*index)).count()
     }
 
-    /// What is known of the copies that its header announces, as far as frames from `from` on are wanted: if all of them lie below it,
-    /// this slot or a younger one has served since, and what they look like now does not matter. Those that something written only after their sync stands behind,
-    /// or a younger slot relies on (the farthest begins at `younger_base`), were synced.
+    /// Classifies the copies that the header announces. Copies below `from` no longer matter and count as synced.
+    /// Others are synced if a later frame follows them, or if `younger_base`, the highest newer base, is beyond them.
     fn copies(&self, younger_base: Lsn, from: u64) -> Copies {
         let Some((header, _)) = self.header else { return Copies::Missing };
         if header.copies_through.0 < from {
@@ -153,13 +150,13 @@ impl Read {
         }
     }
 
-    /// Where frame `lsn` ought to stand.
+    /// The expected position of frame `lsn`.
     fn place_of(&self, lsn: Lsn) -> u64 {
         self.items.iter().take_while(|item| item.lsn() < lsn).last().map_or(PAGE, Item::end)
     }
 }
 
-/// Answers the question.
+/// Reads the WAL from `question.from` on. Falls back to unproven copies if the WAL is incomplete without them.
 pub fn survey(disk: &mut dyn Disk, question: Question<'_>) -> Result<Survey, WalOpenError> {
     let mut passed_over = false;
     match survey_slots(disk, question, Copies::Synced, &mut passed_over) {
@@ -168,7 +165,8 @@ pub fn survey(disk: &mut dyn Disk, question: Question<'_>) -> Result<Survey, Wal
     }
 }
 
-/// The same, where slots count whose copies are at least what `wanted` says. Tells in `passed_over` if one was only seen.
+/// One survey pass, counting the slots whose copies are at least `wanted`. Sets `passed_over` if any slot has unproven
+/// copies.
 fn survey_slots(
     disk: &mut dyn Disk,
     question: Question<'_>,
@@ -276,7 +274,7 @@ impl Evidence {
                 if copies == Copies::Seen {
                     self.seen_from = Some(header.base);
                 }
-                // All that it held may stand in a younger slot of copies by now.
+                // A newer slot of copies may have superseded this slot entirely.
                 if header.base.0 < limit {
                     self.covers.push((read, Lsn(limit)));
                     limit = header.base.0;
@@ -303,13 +301,14 @@ impl Evidence {
             let testifies = match &found.page {
                 Some(SlotPage::Bad(_) | SlotPage::Blank) => found.bytes > PAGE,
                 Some(SlotPage::Header(..)) => first_life(disk, question, found)?.is_some_and(|life| life > header_life),
-                // Whatever a lent slot could tell lies below `from`.
+                // All frames of a lent slot are below `from`.
                 Some(SlotPage::Newer(_)) | None => false,
             };
             if !testifies {
                 continue;
             }
-            // The first page behind the header always begins a frame, never a client's bytes: if it is good, its life is the slot's.
+            // The first page after the header always starts a frame and never holds client bytes, so it gives the
+            // slot's life.
             let first = first_life(disk, question, found)?;
             let all = read_slot(disk, question, found, None, &[], false)?;
             let life = all.items.first().filter(|item| item.at == PAGE).map(|item| item.frame.header.life).or(first);
@@ -343,7 +342,7 @@ impl Evidence {
             .filter(|read| read.header.is_some_and(|(header, _)| header.base <= lsn))
             .max_by_key(|read| read.header.map(|(header, _)| header.life));
         match owner {
-            // Of copies that are not all there, the first that is missing.
+            // For incomplete copies, report the first missing frame.
             Some(read) if self.excluded.iter().any(|other| other.slot == read.slot) => {
                 (read.slot, read.items[..read.run()].last().map_or(PAGE, Item::end))
             }
@@ -359,7 +358,7 @@ struct Walk {
     frames: Vec<Found>,
     /// The number of the last frame taken.
     end: u64,
-    /// The log is known to reach the place where the walk begins.
+    /// True once the WAL is known to reach `from`.
     anchored: bool,
     torn_at: Option<(FileName, u64)>,
     /// The checksum of frame `end`; 0 until a frame is taken.
@@ -409,7 +408,7 @@ impl Walk {
                 return Err(corrupt(question.shard, read.slot, 0, why));
             }
         }
-        // Frames before the first one wanted need not be good.
+        // Frames before `from` may be damaged.
         let begin = read.items.iter().position(|item| item.is_data() && item.lsn().0 == self.end + 1);
         let begin = begin.unwrap_or_else(|| {
             let before = read.items.iter().rposition(|item| item.lsn().0 == self.end);
@@ -426,8 +425,7 @@ impl Walk {
             let first_after_gap = index == begin && self.frames.is_empty() && index > 0 && item.lsn().0 == from;
             let expected = if item.is_data() { self.end + 1 } else { self.end };
             if !(first_after_gap || read.chained(index)) || item.lsn().0 != expected {
-                // What follows in the same life bears the number that is due: only a proof frame can have stood between, and
-                // that was synced before anything followed it.
+                // No number is missing, so the damaged frame was a proof, which is synced before any later write.
                 if item.is_data() && item.lsn().0 == self.end + 1 {
                     let why = "a frame that was durable is damaged (no record stood in it)".into();
                     return Err(corrupt(question.shard, read.slot, last_end, why));
@@ -454,17 +452,18 @@ impl Walk {
     }
 }
 
-/// Highest durable mark.
+/// The highest durable mark among the frames.
 fn mark(items: &[Item]) -> Lsn {
     items.iter().map(|item| item.frame.header.durable).max().unwrap_or(Lsn(0))
 }
 
-/// Lists the slots and reads the first pages of those that are not lent. `slots[n]` is slot n.
+/// Lists the slots and reads the headers of those that are not lent. `slots[n]` is slot n.
 pub(super) fn find_slots(disk: &mut dyn Disk, question: Question<'_>) -> Result<Vec<SlotFound>, WalOpenError> {
     let dir = DirName::Wal(question.shard);
     let files = list(disk, dir).map_err(|error| WalOpenError::Media(error.on(dir)))?;
     let mut slots = Vec::new();
-    // Behind a gap these are names whose making was cut off: no file has a byte before all names below it are durable (`preparation.rs`).
+    // Empty files after a gap come from an interrupted preparation: no file gets a byte before all lower names are
+    // durable (`preparation.rs`).
     let is_slot = |file: &FileName| matches!(file, FileName::WalSlot { .. });
     let filled = files.iter().rposition(|(file, bytes)| is_slot(file) && *bytes > 0);
     for (index, (file, bytes)) in files.into_iter().enumerate() {
@@ -521,7 +520,7 @@ pub(super) fn slot_bytes(disk: &mut dyn Disk, file: FileName, length: u64) -> Re
     read_all(disk, file, 0, length).map_err(|error| WalOpenError::Media(error.on(file)))
 }
 
-/// The good frames among a slot's bytes, of the given lives (of any, if none is given), in their places.
+/// Finds a slot's valid frames that belong to one of `lives`, or to any life if `lives` is empty.
 pub(super) fn scan(
     bytes: &[u8],
     question: Question<'_>,
@@ -540,12 +539,12 @@ pub(super) fn scan(
                 items.push(Item { at, frame, body });
                 at += frame.bytes();
             }
-            // Only what bears this life was written by a newer version; the rest may be anyone's bytes.
+            // Only a frame of this life proves a newer version; other bytes may come from a client.
             Err(FrameFault::Newer(feature)) if frame::claimed_life(rest).is_some_and(|life| lives.contains(&life)) => {
                 let name = FileName::WalSlot { shard: question.shard, slot }.to_string();
                 return Err(WalOpenError::Newer { name, feature });
             }
-            // A frame of another life is not skipped as a whole: its length is not to be trusted here.
+            // Advance by one page, because a stale frame's length cannot be trusted.
             _ => at += PAGE,
         }
     }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Recovery and the writer against a disk that loses power, rots, fails and fills up.
+//! Tests of recovery and writing under power loss, corruption, IO errors and a full disk.
 
 use super::frame::{self, FrameHeader, FrameKind, Life, PAGE, Place};
 use super::offline::{FrameState, SlotOf, inspect_slot, read_for_salvage, verify};
@@ -61,7 +61,7 @@ fn append(wal: &mut LocalWal<TestDisk>, lsn: u64, bytes: usize) {
     wal.submit(WalOp::Append { lsn: Lsn(lsn), body: body_of(lsn, bytes) });
 }
 
-/// Appends one flush of frames and sees them durable.
+/// Appends frames in one flush and checks that they become durable.
 fn flush(wal: &mut LocalWal<TestDisk>, lsns: std::ops::RangeInclusive<u64>, bytes: usize) {
     let last = *lsns.end();
     for lsn in lsns {
@@ -99,7 +99,7 @@ fn check(opened: &WalOpened, from: u64, to: u64, bytes: usize) {
     assert_eq!(opened.next, Lsn(to + 1));
 }
 
-/// Where frame `lsn` stands, in the youngest slot that has it: slot, position, bytes.
+/// Slot, position and size of frame `lsn` in the newest slot that holds it.
 fn place_of(disk: &TestDisk, lsn: u64) -> (u32, u64, u64) {
     let mut places = Vec::new();
     for name in disk.names() {
@@ -113,7 +113,7 @@ fn place_of(disk: &TestDisk, lsn: u64) -> (u32, u64, u64) {
     places.into_iter().max().map(|(_, place)| place).expect("the frame is in some slot")
 }
 
-/// A small generator: the same numbers for the same seed.
+/// A small seeded random generator.
 fn random(seed: u64) -> impl FnMut(u64) -> u64 {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     move |below| {
@@ -124,7 +124,7 @@ fn random(seed: u64) -> impl FnMut(u64) -> u64 {
     }
 }
 
-/// A log whose slots have been used several times over: stale frames stand behind the last one.
+/// A WAL with recycled slots, so that stale frames follow the last frame.
 fn recycled() -> (TestDisk, LocalWal<TestDisk>, u64) {
     let disk = TestDisk::new();
     let (mut wal, _) = open(&disk, 1);
@@ -207,7 +207,7 @@ fn a_flush_torn_in_any_order_is_cut_at_its_first_missing_frame() {
     }
 }
 
-/// A log over several slots and two lives, settled: everything in it is provable.
+/// A WAL that spans several slots and two epochs, with every frame proven durable.
 fn settled() -> (TestDisk, u64) {
     let disk = TestDisk::new();
     let (mut wal, _) = open(&disk, 1);
@@ -247,7 +247,7 @@ fn rot_in_any_durable_frame_is_told_with_its_place_and_never_shortens_the_log() 
             }
             tried += 1;
         }
-        // Zeros do not rot; they are never read.
+        // Damage in the padding is harmless, because padding is never read.
         let fine = disk.copy();
         let mut bytes = fine.bytes(file(slot)).unwrap();
         bytes[(at + head + 6000) as usize] ^= 1;
@@ -284,7 +284,7 @@ fn rot_in_a_slot_header_is_told_and_a_rotten_proof_too() {
             bytes[proof.at as usize + 33] ^= 4;
             rotten.set_bytes(file(slot), bytes);
             if proof.lsn == Lsn(last) || place_of(&disk, proof.lsn.0 + 1).0 != slot {
-                // The last thing needed in its slot: nothing tells of it, and it carried nothing.
+                // Nothing follows this proof in its slot, so the damage is undetectable and loses no data.
                 check(&open(&rotten, 1).1, 1, last, 6000);
             } else {
                 match refused(&rotten, 1) {
@@ -389,7 +389,7 @@ fn a_failed_write_or_sync_fails_what_is_in_flight_and_everything_after() {
         wal.advance();
         assert!(matches!(wal.poll_done(), Some(WalDone::Failed(MediaError::Io { .. }))));
         assert_eq!(wal.poll_done(), None);
-        // The page may read well by now and a second sync succeed: neither proves anything.
+        // The page may be readable and a second sync may succeed, but neither proves durability.
         disk.heal();
         let before = operations.load(Ordering::Relaxed);
         append(&mut wal, 5, 100);
@@ -427,7 +427,7 @@ fn no_space_for_a_fresh_slot_makes_appends_wait_and_poisons_nothing() {
     let figures = wal.figures();
     assert!(matches!(figures.preparing_failed, Some(MediaError::NoSpace { .. })));
     assert!(figures.waiting_for_slot && figures.staged_frames == 30 - durable);
-    // Room again, by a trim that frees nothing here, then by space.
+    // Make space available again.
     disk.room(None);
     while durable < 30 {
         assert!(wal.prepare_step() || wal.figures().staged_frames == 0);
@@ -470,7 +470,7 @@ fn on_a_full_disk_one_slot_is_kept_back_for_the_next_open() {
             assert!(last >= durable);
             check(&opened, 1, last, bytes);
         }
-        // With a trim it goes on.
+        // A trim lets the WAL continue.
         wal.submit(WalOp::Trim { below: Lsn(last) });
         flush(&mut wal, last + 1..=last + 1, bytes);
     }
@@ -559,7 +559,7 @@ fn an_open_that_is_cut_off_at_any_operation_loses_nothing() {
     }
 }
 
-/// Found by the simulator: a damaged copy that nobody wanted any more hid the frames behind it.
+/// Found by the simulator: a damaged, obsolete copy hid the frames after it.
 #[test]
 fn a_rotten_copy_below_the_checkpoint_hides_nothing() {
     let disk = TestDisk::new();
@@ -575,9 +575,9 @@ fn a_rotten_copy_below_the_checkpoint_hides_nothing() {
     check(&open(&disk, 3).1, 3, 3, 700);
 }
 
-/// Found by the simulator: the copies of an open that was killed before its sync were taken for durable, because their marks were true
-/// of the older place; that place was then set free and overwritten. Found later: what shows that copies were synced is lost with the
-/// power when the open that wrote it failed, though a second open had relied on it.
+/// Found by the simulator: unsynced copies from a killed open were taken as durable, so their originals were
+/// overwritten. A second finding: a power loss can erase a failed open's sync evidence after a later open has relied on
+/// it.
 #[test]
 fn copies_that_a_killed_open_never_synced_do_not_replace_older_ones() {
     for (first, bytes) in (1..30).flat_map(|first| [(first, 100), (first, 5000)]) {
@@ -633,7 +633,7 @@ fn slots_are_used_again_over_many_wraps() {
                 wal.submit(WalOp::Trim { below: Lsn(from) });
             }
         }
-        // The usual number, and one that was made when only the one kept back was left.
+        // The usual number, plus one created when only the spare slot was left.
         assert!(wal.figures().slots <= 5);
     }
 }
@@ -667,14 +667,14 @@ fn a_tail_of_many_full_slots_survives_restarts() {
         flush(&mut wal, last + 1..=last + 4, 10_000);
         last += 4;
     }
-    // Eight slots' worth with the bound at twelve: full ones stay where they are.
+    // Eight slots of data with a limit of twelve: full slots are not copied.
     assert!(disk.names().len() <= 13, "{} slots", disk.names().len());
 }
 
 #[test]
 fn what_a_client_publishes_is_never_taken_for_a_frame() {
-    // A client that knows cluster, slot and position, but not the nonce, sends bytes that look like a frame which proves that
-    // frames far ahead were durable, or like one of a newer version. Then its own frame is torn so that only those bytes survive.
+    // A client that knows everything but the nonce forges a frame with a high durable mark or a newer version. The
+    // enclosing frame is then torn, so that only the forgery survives.
     for newer in [false, true] {
         let disk = TestDisk::new();
         let (mut wal, _) = open(&disk, 1);
@@ -755,7 +755,7 @@ fn slots_can_be_prepared_elsewhere() {
     }
     assert_eq!((prepared, wal.figures().slots_free), (3, 3));
 
-    // Whoever prepares finds no space: it is told once there is no other slot, before frames wait.
+    // Background preparation runs out of space. The WAL reports that once no slot is free, before frames have to wait.
     wal.submit(WalOp::Lend { below: Lsn(1) });
     assert_eq!(wal.poll_done(), Some(WalDone::Lent { slots: Vec::new() }));
     let mut preparation = wal.take_preparation().expect("one to lend");
@@ -777,7 +777,7 @@ fn slots_can_be_prepared_elsewhere() {
     assert_eq!(wal.poll_done(), Some(WalDone::Room { is_there: true }));
 }
 
-/// The bodies of lent slots stand where it was said.
+/// Checks that lent slots hold each body at the reported position.
 fn check_lent(disk: &TestDisk, lent: &[LentSlot], bytes: usize) {
     for slot in lent {
         let stored = disk.bytes(file(slot.slot)).unwrap();
@@ -788,7 +788,7 @@ fn check_lent(disk: &TestDisk, lent: &[LentSlot], bytes: usize) {
     }
 }
 
-/// Slots that were lent one after the other, nothing else in the log any more: with the number of the last frame.
+/// A WAL that has lent `slots` slots and trimmed everything else. Also returns the last frame number.
 fn lent(disk: &TestDisk, slots: usize) -> (LocalWal<TestDisk>, Vec<LentSlot>, u64) {
     let (mut wal, _) = open(disk, 1);
     let (mut lent, mut last) = (Vec::new(), 0);
@@ -813,7 +813,7 @@ fn only_slots_that_are_written_for_good_and_end_in_time_are_lent() {
     let (mut wal, _) = open(&disk, 1);
     assert_eq!(wal.lend(Lsn(1)), []);
     prepare_all(&mut wal);
-    // The first slot of a log is smaller, the others take seven such frames.
+    // The first slot is smaller; each other slot holds seven of these frames.
     for lsn in 1..=20 {
         flush(&mut wal, lsn..=lsn, 5000);
     }
@@ -869,7 +869,7 @@ fn lent_slots_are_not_written_before_they_are_given_back() {
     assert_ne!(stored[first[0].frames[0].1 as usize..][..5000], body_of(1, 5000)[..]);
 }
 
-/// The youngest frame there is.
+/// The newest frame on the disk.
 fn last_of(disk: &TestDisk) -> u64 {
     let slots = disk.names().into_iter().filter_map(|name| disk.bytes(name));
     let frames = slots.flat_map(|bytes| inspect_slot(&bytes, None).frames);
@@ -938,7 +938,7 @@ fn a_slot_lent_by_a_checkpoint_after_which_the_log_was_not_trimmed_is_not_writte
     }
 }
 
-/// The next slot is begun, its header and first frame are not synced yet: if they are lost, the one before it says how far the log came.
+/// Until the next slot's first flush is synced, recovery needs the previous slot to find the WAL's end.
 #[test]
 fn a_slot_is_lent_only_when_the_one_behind_it_is_durable() {
     for seed in 0..40 {
@@ -989,7 +989,7 @@ fn a_start_reads_nothing_of_lent_slots_and_one_that_comes_back_is_looked_at() {
     let (wal, all, last) = lent(&disk, 9);
     drop(wal);
     let numbers: BTreeSet<u32> = all.iter().map(|slot| slot.slot).collect();
-    // One of them is longer than it says, as an attempt to make it larger leaves it; one has lost its header.
+    // One slot is longer than its header states, as after an interrupted resize. Another has lost its header.
     for (slot, change) in all.iter().zip(["longer", "headless"]) {
         let mut bytes = disk.bytes(file(slot.slot)).unwrap();
         match change {
@@ -1024,7 +1024,7 @@ fn a_start_reads_nothing_of_lent_slots_and_one_that_comes_back_is_looked_at() {
     }
 }
 
-/// After its segment is gone a slot counts as lent or not, as the checkpoint that is found says: it is free in either case.
+/// After its segment is deleted, a slot may or may not be listed as lent. It becomes reusable either way.
 #[test]
 fn a_slot_may_be_taken_for_lent_or_for_free_once_nobody_names_it() {
     for seed in 0..20 {
@@ -1054,7 +1054,7 @@ fn a_slot_may_be_taken_for_lent_or_for_free_once_nobody_names_it() {
     }
 }
 
-/// Their headers may have rotted: whoever has the slot looks at the blocks, not at them.
+/// A lent slot's headers may be corrupt, because a segment verifies only its blocks.
 #[test]
 fn what_is_damaged_in_a_lent_slot_is_nothing_to_the_log() {
     let disk = TestDisk::new();
@@ -1076,7 +1076,7 @@ fn what_is_damaged_in_a_lent_slot_is_nothing_to_the_log() {
     assert_eq!(wal.figures().slots_lent, 3);
 }
 
-/// Nothing can be made any more: the log goes on with what it has, as if nobody had asked.
+/// No slot can be created, so the WAL keeps its slots and lends none.
 #[test]
 fn on_a_full_disk_nothing_is_lent_that_the_log_would_miss() {
     let disk = TestDisk::new();
@@ -1117,7 +1117,7 @@ fn of_slots_that_come_back_no_more_are_kept_than_the_log_may_have() {
     disk.cut_power(|_| 0);
     let (mut wal, opened) = open(&disk, last);
     check(&opened, last, last, 5000);
-    // They are the first to be used when more are wanted.
+    // Shrunk slots are reused first when more slots are needed.
     prepare_all(&mut wal);
     for lsn in last + 1..last + 150 {
         flush(&mut wal, lsn..=lsn, 5000);
@@ -1149,7 +1149,7 @@ fn power_lost_at_any_operation_while_slots_come_back_loses_nothing() {
             wal.prepare_step();
         }
         disk.heal();
-        // What failed is done anew, and what follows may rely on it.
+        // The failed step is redone, so later frames can rely on it.
         prepare_all(&mut wal);
         let end = last + 40;
         for lsn in last + 1..=end {
@@ -1164,7 +1164,7 @@ fn power_lost_at_any_operation_while_slots_come_back_loses_nothing() {
     }
 }
 
-/// Of the names that were made together any may be missing then.
+/// Any of the names created together may be missing afterwards.
 #[test]
 fn power_lost_at_any_operation_while_slots_are_made_together_loses_nothing() {
     let options = || WalOptions { slot_count: 16, slot_count_max: 40, ..options() };
@@ -1251,7 +1251,7 @@ fn inspecting_tells_good_stale_torn_and_rotten_frames_apart() {
     rotten.set_bytes(file(slot), bytes.clone());
     assert!(states(&rotten, slot).contains(&(last + 1, FrameState::Rotten)));
 
-    // Without a header someone must say whose slot it is.
+    // Without a header, the caller must supply the slot's identity.
     bytes[16] ^= 1;
     let report = inspect_slot(&bytes, None);
     assert!(matches!(report.page, SlotPage::Bad(_)) && report.frames.is_empty());
@@ -1289,7 +1289,7 @@ fn salvage_returns_every_good_frame_and_names_each_lost_one() {
         rotten.set_bytes(file(slot), bytes);
         let salvaged = read_for_salvage(&mut rotten.clone(), question(1)).unwrap();
         let found: Vec<u64> = salvaged.frames.iter().map(|(lsn, _)| lsn.0).collect();
-        // Frames that were copied forward may still stand in their old place, too.
+        // Frames that were copied forward may also survive in their old slot.
         let expected: Vec<u64> = (1..=last).filter(|lsn| *lsn != lost).collect();
         if found.len() as u64 == last {
             assert!(salvaged.lost.is_empty());
@@ -1302,7 +1302,7 @@ fn salvage_returns_every_good_frame_and_names_each_lost_one() {
         assert_eq!((told.place.name.clone(), told.place.at), (file(slot).to_string(), at));
     }
 
-    // A rotten slot header costs nothing: frames tell their own life.
+    // A corrupt slot header loses nothing, because each frame carries its life.
     for slot in 0..4 {
         let rotten = disk.copy();
         let mut bytes = rotten.bytes(file(slot)).unwrap();
@@ -1314,7 +1314,7 @@ fn salvage_returns_every_good_frame_and_names_each_lost_one() {
         assert_eq!(salvaged.notes.len(), 1);
     }
 
-    // A whole slot gone.
+    // A whole slot is missing.
     let mut gone = disk.copy();
     crate::disk::run(&mut gone, DiskOp::Remove { file: file(0) }).unwrap();
     let salvaged = read_for_salvage(&mut gone, question(1)).unwrap();
@@ -1384,22 +1384,22 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// Number of a frame, position and bytes of its body.
+/// A frame's number, body position and body.
 type Placed = (u64, u64, Bytes);
 
-/// What a log must do, in a dozen lines: bodies by number, what was reported durable, what was trimmed.
+/// The reference model of a WAL: bodies by number, the durable mark and the trim point.
 #[derive(Default)]
 struct Plain {
     bodies: Vec<Bytes>,
     durable: u64,
     trimmed: u64,
     epoch: ShardEpoch,
-    /// Lent slots, with the bodies that must stand in them.
+    /// Lent slots with their expected bodies.
     lent: Vec<(u32, Vec<Placed>)>,
 }
 
 impl Plain {
-    /// What was lent counts if a checkpoint names it, and that lies behind all its frames: else the frames are the log.
+    /// Ends each loan that no checkpoint covers. Those slots belong to the WAL again after a restart.
     fn forget_unnamed(&mut self) {
         let ends = |bodies: &[Placed]| bodies.last().map_or(0, |(lsn, ..)| *lsn);
         self.lent.retain(|(_, bodies)| ends(bodies) <= self.trimmed);
@@ -1413,7 +1413,7 @@ impl Plain {
         let expected: Vec<(Lsn, Bytes)> =
             (self.trimmed + 1..=end).map(|lsn| (Lsn(lsn), self.bodies[lsn as usize - 1].clone())).collect();
         assert_eq!(opened.frames, expected);
-        // What was not returned never happened; what was, is durable.
+        // Frames that the open did not return are gone, and those that it returned are durable.
         self.bodies.truncate(end as usize);
         self.durable = end;
         self.epoch = opened.epoch;
@@ -1473,7 +1473,7 @@ proptest! {
                 Act::Append { frames, bytes } => {
                     for _ in 0..frames {
                         let lsn = plain.bodies.len() as u64 + 1;
-                        // Bodies of different lives differ, so that a stale one is seen.
+                        // Bodies differ between epochs, so that a stale frame is detected.
                         let body = body_of(lsn + u64::from(plain.epoch.0) * 1_000_000, bytes as usize);
                         plain.bodies.push(body.clone());
                         wal.submit(WalOp::Append { lsn: Lsn(lsn), body });

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The log going on: the next flush, the next slot, the next step of preparing one.
+//! The WAL's write path: flushing, switching slots and scheduling slot preparation.
 //!
-//! Owns: which operation comes next, and what its outcome means. Must not know: how the log was opened.
+//! Owns: the choice of the next disk operation, and handling its result.
+//! Must not know: how the WAL was opened.
 //!
-//! A flush goes to one slot. When the first staged frame does not fit behind the last one, the next flush begins a free slot: header
-//! and frames in one write, after everything before is durable. When no slot is free, one is prepared first; if that fails (no
-//! space), frames stay staged and nothing is lost: only a failed write or sync *of frames* poisons the log.
+//! A flush writes to one slot. If the next frame does not fit, the flush starts a free slot, writing header and frames
+//! together once all earlier frames are durable. If no slot is free, one is prepared first. A failed preparation leaves
+//! the frames staged; only a failed write or sync *of frames* poisons the WAL.
 //!
-//! One free slot is kept back, and a slot is filled only so far that an open can copy it whole behind its own header and proof: so the
-//! next open finds a slot, and sets another one free, also where the disk is full.
+//! One free slot is kept as a spare, and each slot leaves room for a proof frame. Recovery can therefore copy a whole
+//! slot and free the original, even on a full disk.
 
 use super::frame::{self, FrameHeader, FrameKind, Life, PAGE, Place};
 use super::preparation::{CUT_BYTES, How, SlotPreparation, There};
@@ -21,14 +22,13 @@ use model::crc::crc32c;
 use model::media::{MediaError, WalDone};
 use model::planted::{Bug, planted};
 
-/// A flush takes no further frame once it has this many bytes, so that a wait for it stays short, and what a restart must copy
-/// forward stays small.
+/// Size limit of a flush, which bounds its latency and the amount that recovery must copy.
 const FLUSH_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Bodies up to this are copied beside their headers; larger ones are written from where they are.
+/// Bodies up to this size are copied next to their headers. Larger bodies are written without a copy.
 const COPIED_BODY_BYTES_MAX: usize = 16 * 1024;
 
 impl<D: Disk> LocalWal<D> {
-    /// Takes what the disk has done and starts what can be started: the next flush if none is in flight.
+    /// Handles disk completions and starts the next flush if none is in flight.
     pub fn advance(&mut self) {
         loop {
             while let Some((tag, outcome)) = self.disk.poll_done() {
@@ -40,7 +40,7 @@ impl<D: Disk> LocalWal<D> {
         }
         let has_failed = matches!(self.preparing_failed, Some(MediaError::NoSpace { .. }));
         if self.failed.is_none() && (self.told_no_room || has_failed) {
-            // Told early: what is given meanwhile finds its room in the slot that was begun last.
+            // Report the shortage early, while frames already submitted still fit into the active slot.
             let is_there = self.free_slot(PAGE).is_some() && !self.waiting_for_slot();
             if is_there == self.told_no_room {
                 self.told_no_room = !is_there;
@@ -49,8 +49,8 @@ impl<D: Disk> LocalWal<D> {
         }
     }
 
-    /// Zero-fills up to 1 MiB of a slot that will be needed. True while there is more to prepare. Call it when the log is idle;
-    /// a call after a failure tries again.
+    /// Prepares up to 1 MiB of a slot and returns true if more work remains. Call it when the WAL is idle. A call after
+    /// a failure retries.
     pub fn prepare_step(&mut self) -> bool {
         self.preparing_failed = None;
         let mut synced = false;
@@ -71,7 +71,7 @@ impl<D: Disk> LocalWal<D> {
         }
     }
 
-    /// The next slot to prepare, to be done elsewhere with another handle on the same disk, then given back.
+    /// Hands out the next preparation, to run on another disk handle and return with `give_preparation`.
     pub fn take_preparation(&mut self) -> Option<SlotPreparation> {
         if self.failed.is_some() {
             return None;
@@ -88,12 +88,12 @@ impl<D: Disk> LocalWal<D> {
         Some(preparation)
     }
 
-    /// A preparation that is away cannot go on yet, whoever has it tries again. Poll afterwards: frames may wait for it.
+    /// Records an error of a handed-out preparation, which its runner will retry. Poll afterwards for a `Room` report.
     pub fn preparation_fails(&mut self, error: MediaError) {
         self.preparing_failed = Some(error);
     }
 
-    /// Takes a preparation back, ready or not. Frames may have waited for it: poll afterwards.
+    /// Takes back a preparation, finished or not. Poll afterwards, because frames may be waiting for the slot.
     pub fn give_preparation(&mut self, preparation: SlotPreparation) {
         if !matches!(self.preparing, Some(Preparing::Away { slot }) if slot == preparation.slot()) {
             return;
@@ -105,20 +105,20 @@ impl<D: Disk> LocalWal<D> {
         }
     }
 
-    /// Staged frames wait because no slot can take them.
+    /// True if staged frames wait because no slot can take them.
     pub(super) fn waiting_for_slot(&self) -> bool {
         let Some((_, body)) = self.staged.front() else { return false };
         let needed = frame::frame_bytes(body.len());
         self.flight.is_none() && !self.fits_active(needed) && self.free_slot(needed).is_none()
     }
 
-    /// A frame of this size fits behind the last one, and a proof after it.
+    /// True if a frame of this size and a proof fit into the active slot.
     fn fits_active(&self, needed: u64) -> bool {
         self.slots.get(self.active as usize).is_some_and(|slot| self.write_at + needed + PAGE <= slot.bytes)
     }
 
-    /// The first free slot with room for a header and a frame, if another one is left for the next open. (While the usual number is
-    /// still being prepared, frames do not wait for that.)
+    /// The first free slot that fits a header and the frame, provided that a spare remains for recovery. No spare is
+    /// required while the usual slots are still being prepared.
     fn free_slot(&self, needed: u64) -> Option<u32> {
         let is_free = |slot: &Slot, bytes: u64| slot.usage == Usage::Free && slot.bytes >= bytes;
         let (found, slot) = self.near().find(|(_, slot)| is_free(slot, PAGE + needed))?;
@@ -127,12 +127,12 @@ impl<D: Disk> LocalWal<D> {
         (is_kept || self.full_slots().count() < self.options.slot_count as usize).then_some(found)
     }
 
-    /// Those that the log has for itself, but for what was cut down.
+    /// The slots that are neither lent nor shrunk.
     pub(super) fn full_slots(&self) -> impl Iterator<Item = &Slot> {
         self.near().map(|(_, slot)| slot).filter(|slot| slot.bytes > CUT_BYTES)
     }
 
-    /// Starts one operation if one can be started.
+    /// Starts the next disk operation. Returns false if there is none.
     fn start_next(&mut self) -> bool {
         if self.failed.is_some() || self.flight.is_some() {
             return false;
@@ -152,7 +152,7 @@ impl<D: Disk> LocalWal<D> {
         self.preparing_failed.is_none() && self.start_preparing().is_some()
     }
 
-    /// Writes all staged frames that fit, behind the last one or into a fresh slot.
+    /// Writes all staged frames that fit into the active slot or the `fresh` one.
     fn start_flush(&mut self, fresh: Option<u32>) {
         let mut writer = FrameWriter::default();
         if let Some(slot) = fresh {
@@ -165,7 +165,7 @@ impl<D: Disk> LocalWal<D> {
         let mut through = self.durable;
         while let Some((lsn, body)) = self.staged.front() {
             let size = frame::frame_bytes(body.len());
-            // A slot that was made for one large frame has no page more.
+            // A slot sized for one large frame has no page left for a proof.
             let needed = if self.write_at == PAGE { size } else { size + PAGE };
             if self.write_at + needed > room || (frames > 0 && bytes + size > FLUSH_BYTES_MAX) {
                 break;
@@ -181,7 +181,7 @@ impl<D: Disk> LocalWal<D> {
         self.fly(at, writer.finish(), frames, bytes, through);
     }
 
-    /// Writes a frame that carries nothing but the durable mark.
+    /// Writes a proof frame, which carries only the durable mark.
     fn start_proof(&mut self) -> bool {
         self.settle = false;
         if self.marked >= self.durable {
@@ -190,7 +190,7 @@ impl<D: Disk> LocalWal<D> {
         let mut writer = FrameWriter::default();
         let mut at = self.write_at;
         if !self.fits_active(0) {
-            // A proof is worth a free slot, not the preparing of one.
+            // A proof may use a free slot, but does not justify preparing one.
             let Some(slot) = self.free_slot(PAGE) else { return false };
             at = 0;
             writer.parts.push(self.begin_slot(slot, self.durable.next(), Lsn(0), self.data_crc));
@@ -208,7 +208,7 @@ impl<D: Disk> LocalWal<D> {
         self.disk.submit(tag, DiskOp::WriteAt { file: self.slot_file(slot), at, parts });
     }
 
-    /// Makes `slot` the one written to: its header's page.
+    /// Makes `slot` the active slot and returns its header page.
     pub(super) fn begin_slot(&mut self, slot: u32, base: Lsn, copies_through: Lsn, previous_crc: u32) -> Bytes {
         if let Some(old) = self.slots.get_mut(self.active as usize)
             && old.usage == Usage::Active
@@ -217,8 +217,8 @@ impl<D: Disk> LocalWal<D> {
             old.usage = if last < self.trimmed_below { Usage::Free } else { Usage::Held { last } };
         }
         let turn = self.active_life.turn.saturating_add(1);
-        // An open that was cut off has left no trace of its epoch, perhaps, but some of its copies: another open of the same epoch
-        // must not take them for its own, even where the random bits are always the same (as in a test).
+        // An interrupted open may leave copies but no header, so the next open reuses its epoch. Mixing in these values
+        // keeps the lives distinct even with a fixed nonce, as in tests.
         let facts = [base.0, copies_through.0, u64::from(previous_crc), self.durable.0].map(u64::to_le_bytes);
         let nonce = self.options.nonce ^ u64::from(crc32c(facts.as_flattened()));
         self.active_life = Life { epoch: self.epoch, turn, nonce };
@@ -241,7 +241,7 @@ impl<D: Disk> LocalWal<D> {
         page
     }
 
-    /// Adds a frame to what is about to be written at `write_at`.
+    /// Adds a frame to the pending write at `write_at`.
     pub(super) fn put_frame(&mut self, writer: &mut FrameWriter, kind: FrameKind, lsn: Lsn, body: Bytes) {
         let header = FrameHeader {
             kind,
@@ -293,7 +293,7 @@ impl<D: Disk> LocalWal<D> {
     fn flight_took(&mut self, flight: Flight, outcome: Result<DiskDone, DiskError>) {
         let file = self.slot_file(flight.slot);
         if let Err(error) = outcome {
-            // Even for lack of space: what stands in the slot now is not known.
+            // Even `NoSpace` is fatal here, because the slot's contents are now unknown.
             let why = error.to_string();
             return self.fail(MediaError::Io { name: file.to_string(), why });
         }
@@ -315,7 +315,7 @@ impl<D: Disk> LocalWal<D> {
         }
     }
 
-    /// Starts the next step of preparing; `Some(true)` if it is a sync.
+    /// Starts the next preparation step. Returns `Some(true)` for a sync.
     fn start_preparing(&mut self) -> Option<bool> {
         if self.failed.is_some() {
             return None;
@@ -333,7 +333,7 @@ impl<D: Disk> LocalWal<D> {
         Some(is_sync)
     }
 
-    /// Whether, and which, slot ought to be prepared next.
+    /// Creates the next needed preparation, if any.
     fn next_preparation(&mut self) -> Option<SlotPreparation> {
         let wanted = self.wanted_preparation()?;
         let preparation = match wanted {
@@ -352,19 +352,22 @@ impl<D: Disk> LocalWal<D> {
         Some(preparation)
     }
 
-    /// Slots to have beyond the usual number.
+    /// Number of extra slots to keep for lending.
     fn to_lend(&self) -> u32 {
         if self.lends { self.options.slots_to_lend() } else { 0 }
     }
 
-    /// A slot large enough for the frame that waits, then those of the usual number and some to lend, then one more if trims lag. When there are far
-    /// too many, since lent ones came back: the last of them is cut down, until a slot is wanted again.
+    /// Chooses the next preparation, in order of priority:
+    /// 1. A slot large enough for the waiting frame.
+    /// 2. The usual slots and those for lending.
+    /// 3. One more slot if trims lag.
+    /// 4. Shrinking the last free slot, if returned slots have left far too many.
     fn wanted_preparation(&self) -> Option<Wanted> {
         let usual = self.options.slot_bytes;
         let there: u64 = self.full_slots().map(|slot| slot.bytes).sum();
         let count = self.full_slots().count() as u32;
         let unprepared = |slots_max: u32, bytes: u64| {
-            // Slots made when the tail was smaller count for what they hold, not as one each.
+            // Slots created for a smaller tail count by their size, not as one each.
             let room = count < slots_max || there + bytes <= u64::from(slots_max) * usual;
             if let Some((slot, blank)) = self.near().find(|(_, slot)| slot.usage == Usage::Blank) {
                 return Some(Wanted::Slot { slot, bytes, there: There::Blank(blank.bytes) });
@@ -376,7 +379,7 @@ impl<D: Disk> LocalWal<D> {
         };
         if self.waiting_for_slot() {
             let needed = PAGE + self.staged.front().map_or(0, |(_, body)| frame::frame_bytes(body.len()));
-            // A free slot that is too small for a frame of this size grows.
+            // Grow a free slot that is too small for this frame.
             let is_small = |slot: &Slot| slot.usage == Usage::Free && slot.bytes < needed;
             if let Some((number, slot)) = self.near().find(|(_, slot)| is_small(slot)) {
                 let there = There::Small(slot.bytes);
@@ -418,7 +421,7 @@ impl<D: Disk> LocalWal<D> {
         }
     }
 
-    /// A slot is ready, or several.
+    /// Registers the slots of a finished preparation.
     pub(super) fn prepared(&mut self, preparation: &SlotPreparation) {
         self.preparing = None;
         self.preparing_failed = None;
@@ -445,16 +448,16 @@ impl<D: Disk> LocalWal<D> {
     }
 }
 
-/// What is to be prepared.
+/// The next preparation job.
 #[derive(Clone, Copy, Debug)]
 enum Wanted {
-    /// Its number and size, and what there is of it already.
+    /// Prepare this slot at this size, from its existing state.
     Slot { slot: u32, bytes: u64, there: There },
-    /// A free slot too many.
+    /// Shrink a surplus slot.
     CutDown { slot: u32 },
 }
 
-/// Frames one behind the other, as pieces for one write.
+/// Collects consecutive frames as buffers for one vectored write.
 #[derive(Default)]
 pub(super) struct FrameWriter {
     pub(super) parts: Vec<Bytes>,

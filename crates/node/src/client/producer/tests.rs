@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The producer against a broker that numbers sequences as a real one does and fails where the test says.
+//! Tests the producer against a fake broker that checks sequence numbers and injects failures.
 
 use super::super::connection::Connection;
 use super::*;
@@ -16,13 +16,13 @@ use std::sync::{Arc, Mutex};
 
 const REQUEST_BYTES_MAX: u32 = 1 << 26;
 
-/// What happens to one produce request.
+/// The fake broker's handling of one produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Well,
-    /// Refused with this number.
+    /// Reject with this error code.
     Refused(i16),
-    /// The connection ends before it is looked at, or after it was done.
+    /// Disconnect before the append. `Unanswered` disconnects after the append.
     Unheard,
     Unanswered,
 }
@@ -36,20 +36,20 @@ struct Log {
     produce_requests: usize,
 }
 
-/// A topic `t` of one partition.
+/// A fake broker with one single-partition topic, `t`.
 struct Broker {
     address: String,
     log: Arc<Mutex<Log>>,
 }
 
 impl Broker {
-    /// `fates` are those of the first produce requests; later ones go well.
+    /// `fates` apply to the first produce requests. Later requests succeed.
     fn start(fates: Vec<Fate>, batch_bytes_max: usize) -> Broker {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let log = Arc::new(Mutex::new(Log::default()));
         let shared = log.clone();
-        // Ends with the process: it waits for a connection that does not come.
+        // The thread blocks in `accept` until the process exits.
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 serve(stream.unwrap(), &shared, &fates, batch_bytes_max);
@@ -84,7 +84,7 @@ fn serve(mut stream: TcpStream, log: &Mutex<Log>, fates: &[Fate], batch_bytes_ma
     }
 }
 
-/// False: the connection ends here.
+/// Returns `false` to close the connection.
 fn answer(
     request: &frame::Frame,
     writer: &mut Writer,
@@ -169,7 +169,7 @@ fn metadata() -> MetadataResponse {
     }
 }
 
-/// As a broker does: in sequence, or known, or refused.
+/// Appends a batch that is in sequence, acknowledges a duplicate and rejects a gap.
 fn append(log: &mut Log, bytes: &Bytes, batch_bytes_max: usize) -> (i16, i64) {
     let header = Header::read(bytes).unwrap();
     if bytes.len() > batch_bytes_max {
@@ -195,7 +195,7 @@ fn append(log: &mut Log, bytes: &Bytes, batch_bytes_max: usize) -> (i16, i64) {
 
 const WANTED: Wanted = Wanted { acks: -1, compression: Compression::None };
 
-/// Writes ten batches of ten records, each pushed by itself, and gives back what came of it.
+/// Writes ten batches of ten records, one request each.
 fn write_hundred(broker: &Broker) -> (Result<(), ProduceError>, Written) {
     let mut client = Client::connect(&broker.address, Duration::from_secs(60)).unwrap();
     let topic = client.topic("t").unwrap();
@@ -275,7 +275,7 @@ fn what_stands_before_a_line_that_makes_no_sense_is_written() {
 
 #[test]
 fn without_numbers_nothing_overtakes_what_has_to_be_repeated() {
-    // This broker takes what is not numbered as it comes.
+    // The broker appends unsequenced batches in arrival order.
     let broker = Broker::start(vec![Fate::Well, Fate::Refused(19)], usize::MAX);
     let mut client = Client::connect(&broker.address, Duration::from_secs(60)).unwrap();
     let topic = client.topic("t").unwrap();

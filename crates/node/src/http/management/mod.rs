@@ -45,7 +45,7 @@ struct Request<'a> {
 
 type Answer = Result<Response>;
 
-/// Answers a request below `/api/`.
+/// Handles a request under `/api/`.
 pub async fn serve(pages: &Pages, request: axum::extract::Request) -> Response {
     run(pages, request).await.unwrap_or_else(refusal)
 }

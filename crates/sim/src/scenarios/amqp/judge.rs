@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is known of every message, by what clients saw, and what must not happen to one.
+//! Checks AMQP delivery guarantees from client observations.
 //!
 //! ```text
-//! sent -> confirmed -> delivered (held by one client) -> given back, or acknowledged -> settled for good (the broker said so)
+//! sent -> confirmed -> delivered (held by one client) -> requeued, or acknowledged -> durably settled
 //! ```
-//! - What was confirmed is acknowledged by somebody, or is there at the end.
-//! - Who holds a message holds it alone, until it gives it back, goes, or the broker dies.
-//! - A message that anybody has seen comes again only as one that was delivered before.
-//! - What is settled for good never comes again; what is acknowledged, and known to have arrived, not as long as the broker lives.
-//! - The messages of one connection come to a consumer in their order, those that come again aside.
+//! - A confirmed message is acknowledged by a client or is still queued at the end.
+//! - One client holds a message until it requeues the message, disconnects, or the broker dies.
+//! - Every repeated delivery has the `redelivered` flag.
+//! - A durably settled message never returns. A message whose ack reached the broker returns only after a restart.
+//! - First deliveries from one publisher connection reach a consumer in publish order.
 //!
-//! Where the broker closes a connection, it gives what was held there to others before the client hears of it; and what it had sent there before may come later still. So
-//! what would be wrong between connections that live on is a *doubt*, which goes when one of them ends. None may be left.
+//! When the broker closes a connection, it redelivers held messages before that client notices, and older deliveries
+//! may still arrive there. An apparent violation is therefore recorded as a *doubt*, which is dropped if an involved
+//! connection ends. No doubt may remain at the end.
 
 use std::collections::BTreeMap;
 
@@ -20,27 +21,27 @@ pub type Link = u64;
 
 #[derive(Clone, Debug, Default)]
 struct Message {
-    /// Its publisher's connection.
+    /// The publisher's connection.
     from: Link,
     queue: u32,
     is_confirmed: bool,
     is_rejected: bool,
     was_seen: bool,
     holder: Option<Link>,
-    /// Once is enough: nobody knows whether it came again because that was lost on the way.
+    /// Never reset, because a later redelivery may only mean that the ack was lost.
     is_acknowledged: bool,
-    /// Its acknowledgement has arrived in this life of the broker.
+    /// The broker life in which the ack arrived.
     settled_in: Option<u64>,
     is_settled_for_good: bool,
 }
 
-/// See the module. Messages are numbers.
+/// The observed state of every message, indexed by message number.
 #[derive(Debug, Default)]
 pub struct Judge {
     messages: Vec<Message>,
-    /// The last that came first to a consumer, of each publisher's connection.
+    /// The latest first delivery per consumer, publisher and queue.
     last_new: BTreeMap<(Link, Link, u32), usize>,
-    /// What is wrong, unless one of these connections is at its end.
+    /// Violations that are excused if one of the two connections is closing.
     doubts: Vec<([Link; 2], String)>,
 }
 
@@ -56,7 +57,7 @@ impl Judge {
     }
 
     /// # Errors
-    /// In words, what should not be.
+    /// The delivery violates a guarantee.
     pub fn delivered(&mut self, to: Link, number: u64, redelivered: bool, life: u64) -> Result<(), String> {
         let at = number as usize;
         let Some(message) = self.messages.get_mut(at) else {
@@ -97,20 +98,20 @@ impl Judge {
         self.messages[message as usize].holder = None;
     }
 
-    /// What comes of it is not known yet.
+    /// Records an ack that may not have reached the broker yet.
     pub fn acknowledged(&mut self, message: u64) {
         let message = &mut self.messages[message as usize];
         (message.holder, message.is_acknowledged) = (None, true);
     }
 
-    /// The broker has answered something that came behind the acknowledgement.
+    /// Records that an ack arrived, as proved by the reply to a later method.
     pub fn settled(&mut self, message: u64, life: u64, for_good: bool) {
         let message = &mut self.messages[message as usize];
         message.settled_in = Some(life);
         message.is_settled_for_good |= for_good;
     }
 
-    /// A connection is no more: what it held is anybody's.
+    /// Releases the messages and doubts of a closed connection.
     pub fn gone(&mut self, link: Link) {
         for message in self.messages.iter_mut().filter(|message| message.holder == Some(link)) {
             message.holder = None;
@@ -118,20 +119,20 @@ impl Judge {
         self.doubts.retain(|(links, _)| !links.contains(&link));
     }
 
-    /// Something that is wrong, if nobody goes any more.
+    /// The first violation that stands unless another connection closes.
     pub fn doubt(&self) -> Option<&str> {
         self.doubts.first().map(|(_, why)| &**why)
     }
 
-    /// The broker has died: nobody holds anything.
+    /// Releases all messages after a broker crash.
     pub fn died(&mut self) {
         self.messages.iter_mut().for_each(|message| message.holder = None);
     }
 
-    /// Everything that is there was taken out and acknowledged.
+    /// The final check, after all queues were drained and acknowledged.
     ///
     /// # Errors
-    /// In words: something was lost.
+    /// A confirmed message is lost, or a doubt remains.
     pub fn end(&self) -> Result<(), String> {
         if let Some(doubt) = self.doubt() {
             return Err(doubt.to_owned());
@@ -142,7 +143,7 @@ impl Judge {
         }
     }
 
-    /// How many are neither confirmed nor refused.
+    /// Number of messages sent.
     pub fn count(&self) -> usize {
         self.messages.len()
     }

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AMQP clients on byte streams: the head's connections, queues in the kernel and the local medium under everything that can go wrong between a
-//! client and a disk.
+//! AMQP clients over simulated connections. Exercises the head, the kernel's queues and the local medium under network
+//! and disk faults.
 //!
-//! Owns: producers that want confirms, consumers that acknowledge, give back, or go with what they hold. Must not know: how frames are written
-//! (`actors/amqp.rs`), how they travel and are served (`service.rs`), how the head works.
+//! Owns: producers with confirms, and consumers that ack, requeue or disconnect with unacknowledged messages.
+//! Must not know: frame encoding (`actors/amqp.rs`), transport (`service.rs`), the head's internals.
 //!
-//! At the end: heal, let producers finish, die once more, let one consumer take out everything that is left, judge (`judge.rs`).
+//! The run ends by healing faults, letting producers finish and crashing once more. One consumer then drains all queues
+//! for the final check (`judge.rs`).
 
 mod judge;
 pub mod plan;
@@ -40,17 +41,17 @@ pub fn run(setup: &Setup) -> Outcome {
 #[derive(Debug)]
 enum Kind {
     Producer {
-        /// Numbers of this connection's publishes that are not decided, and the messages.
+        /// Unconfirmed messages by publish sequence number.
         open: BTreeMap<u64, u64>,
         last: u64,
     },
     Consumer {
         transactional: bool,
-        /// Deliveries that are held: by tag, the message and until when.
+        /// Unacknowledged deliveries by tag: the message and its settle time.
         held: BTreeMap<u64, (u64, u64)>,
-        /// Acknowledged, behind what was last asked.
+        /// Messages acknowledged since the last synchronous request.
         acked: Vec<u64>,
-        /// The same for each question that is not answered.
+        /// The acks that precede each pending synchronous request.
         asked: VecDeque<Vec<u64>>,
     },
 }
@@ -76,7 +77,7 @@ fn name(what: &str, queue: usize) -> ShortString {
     format!("{what}-{queue}").as_str().into()
 }
 
-/// Makes a queue, and whatever messages come by.
+/// Declares a queue and the exchange or queue that feeds it.
 fn declare(out: &mut BytesMut, number: usize, way: Way) {
     let queue = name("queue", number);
     let declare =
@@ -108,7 +109,7 @@ fn declare(out: &mut BytesMut, number: usize, way: Way) {
     amqp::say(out, QueueBind { queue, exchange, routing_key, nowait: true, arguments });
 }
 
-/// How a message for a queue is published, and its headers.
+/// The publish method and headers that route a message to a queue.
 fn address(number: usize, way: Way) -> (BasicPublish, Option<Table>) {
     let publish = BasicPublish::default();
     let by_exchange =
@@ -154,7 +155,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Comes in, and says at once what it is here for.
+    /// Connects and pipelines the handshake, declarations and subscriptions.
     fn connect(&mut self, client: usize) {
         let id = self.service.open(&self.world, client);
         let state = &mut self.clients[client];
@@ -198,7 +199,7 @@ impl<'a> Run<'a> {
         self.send(producer, out);
     }
 
-    /// Takes what arrived at a client.
+    /// Processes the bytes that arrived at a client.
     fn hear(&mut self, client: usize) -> Result<bool, String> {
         let Some(id) = self.clients[client].link else { return Ok(false) };
         let mut busy = false;
@@ -253,7 +254,7 @@ impl<'a> Run<'a> {
                 settled.iter().for_each(|message| self.judge.settled(*message, life, true));
                 Ok(())
             }
-            // The disk is full, or the log has failed: it comes again.
+            // The disk is full or the WAL failed. The client reconnects.
             (Heard::Method(Method::ConnectionClose(close)), _) if matches!(close.reply_code, 506 | 541) => {
                 self.world.sightings.saw("connection closed for want of resources");
                 self.cut(client);
@@ -270,7 +271,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Settles what was held for long enough.
+    /// Settles the deliveries whose processing time has passed.
     fn work(&mut self, client: usize) -> bool {
         let now_us = self.world.clock.us();
         let state = &mut self.clients[client];
@@ -283,11 +284,11 @@ impl<'a> Run<'a> {
         for delivery_tag in due {
             let Some((message, _)) = held.remove(&delivery_tag) else { continue };
             match state.rng.below(100) {
-                // Whoever is the last keeps nothing back.
+                // The final consumer never requeues.
                 0..15 if !state.stopped => {
                     amqp::say(&mut out, BasicNack { delivery_tag, multiple: false, requeue: true });
                     if *transactional {
-                        // Given back with the commit.
+                        // The requeue takes effect at the commit.
                         amqp::say(&mut out, TxCommit {});
                         asked.push_back(std::mem::take(acked));
                     }
@@ -344,7 +345,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    // The end.
+    // The final phase.
 
     fn finish(&mut self) -> Checked {
         self.world.heal();
@@ -375,7 +376,7 @@ impl<'a> Run<'a> {
         self.judge.end()
     }
 
-    /// Every publish is decided, and nothing is in doubt.
+    /// Waits until every publish is confirmed or nacked and no doubt remains.
     fn settle(&mut self) -> Checked {
         self.wait(5_000, SETTLE_US_MAX, |run| {
             let open = run.clients.iter().map(|client| match &client.kind {
@@ -413,7 +414,7 @@ impl Drive for Run<'_> {
         &mut self.world
     }
 
-    /// What clients saw is judged as it comes (`judge.rs`).
+    /// Returns an empty history, because `judge.rs` checks events as they occur.
     fn take_history(&mut self) -> History {
         History::default()
     }
@@ -466,7 +467,7 @@ impl Drive for Run<'_> {
     fn died(&mut self, death: Death) {
         self.service.died(self.world.clock.us(), death);
         self.judge.died();
-        // After a loss of power nobody is told; a client that waits for ever is no use to the run.
+        // A power loss sends no reset, so disconnect the clients explicitly.
         for client in 0..self.clients.len() {
             self.lost(client);
         }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The options and operations of a seed of the AMQP scenario. Storage options and faults are those of the kernel scenario.
+//! Generates the AMQP scenario's options and operations from a seed. Storage options and faults come from the kernel
+//! scenario.
 
 use crate::network::Manner;
 use crate::rng::Rng;
@@ -7,33 +8,33 @@ use crate::scenarios::drive;
 use crate::scenarios::kernel::plan as storage;
 use crate::scenarios::trouble::{Fault, Trouble, manners};
 
-/// What a seed chooses for the whole run.
+/// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub storage: storage::Options,
     pub producers: u32,
     pub consumers: u32,
-    /// A queue each: how messages come to it.
+    /// The route to each queue.
     pub ways: Vec<Way>,
-    /// Of the consumers, how many settle in transactions.
+    /// Percentage of consumers that settle in transactions.
     pub transactional_percent: u64,
     pub prefetch: u16,
-    /// A delivery is kept for up to two to the power of this, in microseconds.
+    /// A consumer holds a delivery for up to 2^`work_bits` microseconds.
     pub work_bits: u64,
     pub manners: Vec<Manner>,
     pub cut_percent: u64,
 }
 
-/// How messages come to a queue.
+/// The route by which messages reach a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// By its name.
+    /// Through the default exchange.
     Name,
-    /// By a binding.
+    /// Through a binding.
     Binding,
-    /// They expire in another queue first, whose dead letters it takes.
+    /// As dead letters, after expiring in another queue.
     Death { ttl_ms: u64 },
-    /// They are kept back first.
+    /// Through a delayed exchange.
     Delay { ms: u64 },
 }
 
@@ -42,15 +43,15 @@ pub type Planned = drive::Planned<Step>;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
-    /// So many messages of up to so many bytes each, in one go.
+    /// Publishes `count` messages with `bytes` of payload each, in one write.
     Publish { producer: u32, queue: u32, count: u32, bytes: u32 },
     /// The client's connection breaks.
     Cut { client: u32 },
-    /// What the process suffers.
+    /// Injects a fault.
     Trouble(Trouble),
 }
 
-/// Draws both.
+/// Generates the options and the plan for a seed.
 pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     let (storage, _) = storage::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 3);
@@ -82,7 +83,7 @@ fn draw_way(rng: &mut Rng) -> Way {
         0 => Way::Binding,
         1 => Way::Death { ttl_ms: rng.magnitude(7) },
         2 => {
-            // Hours take their time, simulated too.
+            // Delays of hours are slow even in simulation, so keep them rare.
             let bits = if rng.percent(10) { 25 } else { 16 };
             Way::Delay { ms: 1 + rng.magnitude(bits) }
         }

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Batches of records with keys, that say who they are: each has its number in a header, and its key, value and time follow from what was
-//! noted when it was sent. So whoever gets one, however often it was written anew, can tell whether it is as it was sent.
+//! Batches of keyed, self-identifying records. A header holds the record's number, which determines the expected key,
+//! value and timestamp. A reader can therefore verify a record after any number of rewrites.
 //!
-//! Owns: making and walking them. Must not know: who reads, and whether a record should still be there.
+//! Owns: building and verifying these batches.
+//! Must not know: readers, or whether a record should still exist.
 
 use crate::value;
 use bytes::Bytes;
@@ -10,22 +11,22 @@ use model::batch::{self, Batch, CRC_START, HEADER_BYTES, Header, NewRecord, Numb
 use model::compression::Compression;
 use model::crc;
 
-/// What was sent of one record.
+/// The description of one sent record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Content {
-    /// No other record has it; a client's grow.
+    /// Unique, and increasing per client.
     pub number: u64,
-    /// `None`: without a key.
+    /// `None` for a keyless record.
     pub key: Option<u64>,
-    /// `None`: a tombstone.
+    /// `None` for a tombstone.
     pub value_bytes: Option<u32>,
     pub timestamp_ms: i64,
 }
 
-/// One batch of them.
+/// Builds one batch.
 ///
 /// # Errors
-/// The compressing library's.
+/// Compression failed.
 pub fn build(contents: &[Content], numbering: Numbering, compression: Compression) -> std::io::Result<Batch> {
     let records: Vec<NewRecord> = contents.iter().map(record).collect();
     let plain = batch::build(&records, numbering);
@@ -43,7 +44,7 @@ fn record(content: &Content) -> NewRecord {
 
 const NAME: &str = "number";
 
-/// The key of that number: an empty one, short and long ones.
+/// Maps a number to an empty, short or long key.
 fn key(number: u64) -> Bytes {
     match number {
         0 => Bytes::new(),
@@ -52,7 +53,7 @@ fn key(number: u64) -> Bytes {
     }
 }
 
-/// What a reader is given of one batch.
+/// One batch as a reader received it.
 #[derive(Clone, Debug)]
 pub struct Got {
     pub header: Header,
@@ -60,10 +61,10 @@ pub struct Got {
     pub records: Vec<(u64, u64)>,
 }
 
-/// Walks whole batches, and compares each record with what was sent under its number.
+/// Decodes batches and compares each record with the original.
 ///
 /// # Errors
-/// What is wrong with them, in words.
+/// A batch is malformed, or a record differs.
 pub fn walk(piece: &Bytes, sent: impl Fn(u64) -> Option<Content>) -> Result<Vec<Got>, String> {
     let mut rest = piece.clone();
     let mut out = Vec::new();

@@ -1,20 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Was it right to leave a record out, and wrong to keep one?
+//! Checks that compaction removes only the records that it may, and eventually removes all that it must.
 //!
-//! Owns: what is known of each record (sent, acknowledged, seen, passed over by a read) and the promises of a compacted log.
-//! Must not know: how compaction works, when it runs. It believes only what clients sent, saw and were told.
+//! Owns: each record's state (sent, acknowledged, seen, skipped by a read), and the guarantees of a compacted log.
+//! Must not know: how or when compaction runs. Only client observations count.
 //!
-//! ```text
-//! one offset, one record, for ever; in a producer's order; exactly as it was sent; only at or after the offset asked for
-//! a record that a read passed over    has a later record of its key below that read's high watermark, both old enough;
-//!                                     or is a tombstone whose time is up; or has no key, in a topic that was ever compacted
-//! and once passed over                is not seen by any read that begins later (a restart brings nothing back)
-//! at the end, in a topic all of which is due, each key stands once, and no tombstone or record without a key is left; but for the
-//!                                     very last record of a partition, which stays whatever it is
-//! start and high watermark never go back; the start moves only where someone trimmed or the topic expires
-//! ```
-//! When nobody knows what became of a send (it was under way when the process died) and it was never seen either, it may be what
-//! a record of its key was left out for.
+//! - A record keeps its offset, content and producer order. Reads start at the requested offset.
+//! - A skipped record has a later record with the same key below that read's high watermark, and both exceed the
+//!   minimum lag. Expired tombstones may also be skipped, as may keyless records of a topic that was ever compacted.
+//! - A skipped record never appears in a later read, even after a restart.
+//! - A fully compacted topic holds each key once, without tombstones or keyless records. A partition's last record
+//!   always stays.
+//! - Start offset and high watermark never decrease. Only trims and retention move the start.
+//!
+//! A send with an unknown outcome may have superseded a record of its key, even if no client saw that send.
 
 use super::batches::{Content, Got};
 use super::plan::Keeps;
@@ -23,7 +21,7 @@ use model::batch::{Header, Numbering};
 use model::compression::Compression;
 use std::collections::BTreeMap;
 
-/// What became of a send.
+/// The outcome of a send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     Unknown,
@@ -35,7 +33,7 @@ pub enum Fate {
 struct Sent {
     content: Content,
     partition: PartitionId,
-    /// Wall clock when it was first handed over.
+    /// Wall-clock time of the first attempt.
     at_ms: u64,
     fate: Fate,
     numbering: Numbering,
@@ -43,21 +41,21 @@ struct Sent {
     offset: Option<u64>,
 }
 
-/// A read under way.
+/// A read in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked {
     pub partition: PartitionId,
     pub from: u64,
-    /// A later one has a larger number.
+    /// Logical time at which the read began.
     pub moment: u64,
     start_floor: u64,
     high_floor: u64,
 }
 
-/// The first time that a read passed over an offset.
+/// The first read that skipped an offset.
 #[derive(Clone, Copy, Debug)]
 struct Passed {
-    /// When it was answered.
+    /// Logical time of the response.
     moment: u64,
     high: u64,
     wall_ms: u64,
@@ -65,7 +63,7 @@ struct Passed {
 
 #[derive(Debug, Default)]
 struct Place {
-    /// What is known to stand, or to have stood, at an offset.
+    /// The record number observed at each offset.
     at: BTreeMap<u64, u64>,
     passed: BTreeMap<u64, Passed>,
     start_floor: u64,
@@ -74,7 +72,7 @@ struct Place {
     limits: Limits,
 }
 
-/// The most that the topic ever allowed.
+/// The most aggressive cleanup settings that the topic ever had.
 #[derive(Clone, Copy, Debug, Default)]
 struct Limits {
     compacted: bool,
@@ -83,7 +81,7 @@ struct Limits {
     tombstone_ms: u64,
 }
 
-/// See the module.
+/// The observed state of all records and partitions.
 #[derive(Debug, Default)]
 pub struct Judge {
     sent: BTreeMap<u64, Sent>,
@@ -95,12 +93,12 @@ pub struct Judge {
 pub type Checked = Result<(), String>;
 
 impl Judge {
-    /// What was seen that is worth counting, since it was asked last.
+    /// Takes the rare paths observed since the last call.
     pub fn take_sightings(&mut self) -> Vec<&'static str> {
         std::mem::take(&mut self.seen_rarely)
     }
 
-    /// The topic of the partition keeps this now, or may.
+    /// Records cleanup settings that may now apply to a partition.
     pub fn keeps(&mut self, partition: PartitionId, keeps: &Keeps) {
         let limits = &mut self.places.entry(partition).or_default().limits;
         limits.expires |= keeps.retention_ms.is_some() || keeps.retention_bytes.is_some();
@@ -112,7 +110,7 @@ impl Judge {
         }
     }
 
-    /// Handed over for the first time.
+    /// Records the first attempt of a send.
     pub fn sends(
         &mut self,
         partition: PartitionId,
@@ -128,7 +126,7 @@ impl Judge {
         }
     }
 
-    /// A batch was answered.
+    /// Records an acknowledged batch.
     pub fn acked(&mut self, partition: PartitionId, first: u64, count: u32, base: u64) -> Checked {
         for step in 0..u64::from(count) {
             self.stands(partition, base + step, first + step)?;
@@ -141,7 +139,7 @@ impl Judge {
         Ok(())
     }
 
-    /// Nothing of a batch was taken.
+    /// Records a rejected batch.
     pub fn refused(&mut self, first: u64, count: u32) -> Checked {
         for number in first..first + u64::from(count) {
             if let Some(sent) = self.sent.get_mut(&number) {
@@ -154,7 +152,7 @@ impl Judge {
         Ok(())
     }
 
-    /// What was sent under that number.
+    /// Looks up a sent record by number.
     pub fn content(&self, number: u64) -> Option<Content> {
         self.sent.get(&number).map(|sent| sent.content)
     }
@@ -179,7 +177,7 @@ impl Judge {
         }
     }
 
-    /// A read, or another question about the watermarks, begins.
+    /// Records the start of a read or watermark query.
     pub fn asks(&mut self, partition: PartitionId, from: u64) -> Asked {
         self.moment += 1;
         let place = self.places.entry(partition).or_default();
@@ -187,13 +185,13 @@ impl Judge {
         Asked { partition, from, moment: self.moment, start_floor, high_floor }
     }
 
-    /// Somebody asked to trim.
+    /// Records a trim request.
     pub fn trims(&mut self, partition: PartitionId, before: u64) {
         let place = self.places.entry(partition).or_default();
         place.trimmed_to = place.trimmed_to.max(before);
     }
 
-    /// Start and high watermark were told.
+    /// Checks a reported start offset and high watermark.
     pub fn marks(&mut self, asked: &Asked, start: u64, high: u64) -> Checked {
         let partition = asked.partition;
         let place = self.places.entry(partition).or_default();
@@ -214,10 +212,10 @@ impl Judge {
         Ok(())
     }
 
-    /// A read was answered. Returns where to read on.
+    /// Checks a read's result and returns the next offset to read.
     ///
     /// # Errors
-    /// What was wrong with it.
+    /// The result violates a guarantee.
     pub fn read(&mut self, asked: &Asked, got: &[Got], start: u64, high: u64, wall_ms: u64) -> Result<u64, String> {
         self.marks(asked, start, high)?;
         let Asked { partition, from, moment, .. } = *asked;
@@ -268,7 +266,7 @@ impl Judge {
         Ok(next)
     }
 
-    /// Whatever was written anew, who sent it and how it is compressed is told as before.
+    /// Checks that a rewritten batch keeps its producer fields and compression.
     fn as_sent(&mut self, header: &Header, number: u64) -> Checked {
         let Some(sent) = self.sent.get(&number) else { return Ok(()) };
         let Numbering { producer_id, producer_epoch, base_sequence } = sent.numbering;
@@ -289,14 +287,14 @@ impl Judge {
         Ok(())
     }
 
-    /// When everything was read: was all that was passed over rightly gone, and is a producer's order kept?
+    /// The final check of producer order and of every skipped record.
     ///
     /// # Errors
-    /// What was not.
+    /// The first violation.
     pub fn finish(&mut self) -> Checked {
         for (partition, place) in &self.places {
             self.order(*partition, place)?;
-            // The offsets of each key, and keys of records that nobody knows the end of.
+            // Collect each key's offsets, and the keys of sends with an unknown outcome.
             let mut of_key: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
             for (offset, number) in &place.at {
                 if let Some(key) = self.sent[number].content.key {
@@ -372,7 +370,7 @@ impl Judge {
         Ok(())
     }
 
-    /// The last read of a partition found these records, of a topic all of which has been due for long: what is there that should not be?
+    /// Finds a record that compaction should have removed. `found` is the final read of a fully compactable partition.
     pub fn left_over(&self, partition: PartitionId, found: &[(u64, u64)]) -> Option<String> {
         let mut last_of: BTreeMap<u64, u64> = BTreeMap::new();
         for (offset, number) in found {

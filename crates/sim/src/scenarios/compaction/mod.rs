@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Topics of which only the last record of each key is kept, beside others, on a failing disk.
+//! Compacted and ordinary topics on a faulty disk.
 //!
-//! Owns: carrying out a plan (`plan.rs`) with producers, readers, changed settings and trouble, straight into shards. What is right is
-//! known by `judge.rs`. Must not know: any wire, how or when compaction runs.
+//! Owns: running a plan (`plan.rs`) of producers, readers, setting changes and faults directly against the shards.
+//! `judge.rs` checks the results.
+//! Must not know: wire protocols, how or when compaction runs.
 //!
-//! A run: make topics, carry out the operations, die now and then; at the end heal the disk, repeat what is unanswered, perhaps make
-//! everything due, die once more, wait as long as the settings say, read everything, judge.
+//! A run creates topics and executes its operations, with random crashes. It then heals the disk, retries open
+//! requests, may force full compaction, and crashes once more. After the compaction deadline, it reads and checks
+//! everything.
 
 mod batches;
 mod judge;
@@ -72,7 +74,7 @@ struct Producer {
 struct KnownTopic {
     id: TopicId,
     acked: bool,
-    /// What it was, or may have been, told to keep, in this order.
+    /// All cleanup settings that may have applied, in order.
     keeps: Vec<Keeps>,
     partitions: Vec<Placement>,
 }
@@ -82,20 +84,20 @@ struct Run<'a> {
     options: &'a Options,
     judge: Judge,
     producers: Vec<Producer>,
-    /// By their place in the plan.
+    /// Indexed by the topic's number in the plan.
     topics: BTreeMap<u32, KnownTopic>,
     partitions: BTreeMap<PartitionId, (Placement, u32)>,
     asked: BTreeMap<Ticket, Asked>,
     answer: Option<Reply>,
     next_ticket: u64,
     next_op: Op,
-    /// Start and high as last told, for choosing where to read.
+    /// The last reported start and high watermark, for choosing read offsets.
     seen: BTreeMap<PartitionId, (u64, u64)>,
 }
 
-/// How long what is due may take to happen: many looks for it, one partition after another, on a disk that has been healed.
+/// Time allowed for due compactions to finish, one partition after another, on a healed disk.
 const SLACK_MS: u64 = 20_000;
-/// What everything is made due with at the end.
+/// The final settings, which make every record eligible for compaction.
 const LAST_ORDERS: Compaction =
     Compaction { lag_ms_min: 0, lag_ms_max: 100, tail_ms_max: 100, tombstone_ms: 100, dirty_permille_min: 500 };
 
@@ -151,7 +153,7 @@ impl<'a> Run<'a> {
     fn submit_batch(&mut self, producer: usize, partition: PartitionId, parcel: &PendingDelivery, asked: Asked) {
         let Some((placement, _)) = self.partitions.get(&partition).copied() else { return };
         let batch = parcel.batch.clone();
-        // Also where it has none: stored before anybody looked, they must be found and removed.
+        // Claim keys even for keyless records. Such records can predate compaction, which must remove them.
         let publish = Publish {
             partition,
             leader_epoch: None,
@@ -223,7 +225,7 @@ impl<'a> Run<'a> {
         self.ask(ADMIN, ShardId::META, Asked::Declare { id }, Command::DeclareTopic(declare));
     }
 
-    /// True when it was asked for.
+    /// Returns whether the request was sent.
     fn alter(&mut self, topic: u32, keeps: Keeps) -> bool {
         let Some(seen) = self.learn(topic) else { return false };
         for placement in seen.partitions.iter() {
@@ -245,7 +247,7 @@ impl<'a> Run<'a> {
         true
     }
 
-    /// A topic as the catalog shows it, its partitions noted.
+    /// Looks up a topic in the catalog and records its partitions.
     fn learn(&mut self, topic: u32) -> Option<Topic> {
         let id = self.topics.get(&topic)?.id;
         let shown = self.world.process().catalog().by_id(&ctx(ADMIN), id)?.clone();
@@ -327,7 +329,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    // Answers.
+    // Replies.
 
     fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
         let Some(asked) = self.asked.remove(&ticket) else {
@@ -402,7 +404,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Was the partition's topic never answered as made?
+    /// Whether the creation of the partition's topic was never acknowledged.
     fn not_made(&self, partition: PartitionId) -> bool {
         let topic = self.partitions.get(&partition).and_then(|(_, topic)| self.topics.get(topic));
         topic.is_none_or(|topic| !topic.acked)
@@ -477,7 +479,7 @@ impl<'a> Run<'a> {
         Ok((next, records.filter(|(offset, _)| *offset >= asked.from).collect()))
     }
 
-    // The end.
+    // The final phase.
 
     fn finish(&mut self) -> Checked {
         self.world.heal();
@@ -504,7 +506,7 @@ impl<'a> Run<'a> {
             let Some(shown) = self.learn(topic) else { continue };
             let compaction = shown.settings.compaction.filter(is_bounded);
             if let Some(Compaction { lag_ms_min, lag_ms_max, tail_ms_max, tombstone_ms, .. }) = compaction {
-                // Twice the time of tombstones: only once the first compaction is done does it begin.
+                // Allow twice the tombstone retention, which starts only after the first compaction.
                 let lag_ms = if lag_ms_max == i64::MAX as u64 { 0 } else { lag_ms_max };
                 wait_ms = wait_ms.max(lag_ms_min + lag_ms + tail_ms_max + 2 * tombstone_ms + SLACK_MS);
             }
@@ -520,7 +522,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Until everything is answered and nothing is under way.
+    /// Waits until all requests are answered and the process is idle.
     fn settle(&mut self) -> Checked {
         self.wait(1_000, SETTLE_US_MAX, |run| {
             let sent = run.producers.iter().all(|producer| producer.boxes.values().all(Outbox::is_empty));
@@ -529,7 +531,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a command and waits for its reply.
     fn direct(&mut self, placement: Placement, command: Command) -> Result<Reply, String> {
         self.answer = None;
         let what = format!("{command:?}");
@@ -537,7 +539,7 @@ impl<'a> Run<'a> {
         self.await_answer(&what, |run| run.answer.take())
     }
 
-    /// Reads a partition from its start to its end, and looks things up in it by time.
+    /// Reads a whole partition and checks timestamp lookups.
     fn drain(&mut self, placement: Placement) -> Checked {
         let partition = placement.partition;
         let mut from = self.seen.get(&partition).map_or(0, |seen| seen.0);
@@ -606,7 +608,7 @@ impl Drive for Run<'_> {
         &mut self.world
     }
 
-    /// The judge keeps what it needs, and no more.
+    /// Returns an empty history, because the judge keeps its own state.
     fn take_history(&mut self) -> History {
         for what in self.judge.take_sightings() {
             self.world.sightings.saw(what);
@@ -641,14 +643,14 @@ impl Drive for Run<'_> {
         for producer in &mut self.producers {
             producer.asking = false;
             for outbox in producer.boxes.values_mut() {
-                // What a plain producer had under way stays of unknown fate.
+                // The outcome of a plain producer's in-flight batches stays unknown.
                 outbox.disconnected();
             }
         }
     }
 }
 
-/// Is there a time after which everything is compacted, however little there is to do?
+/// Whether the settings guarantee eventual compaction, however low the dirty ratio is.
 fn is_bounded(compaction: &Compaction) -> bool {
     compaction.lag_ms_max < i64::MAX as u64 || compaction.dirty_permille_min == 0
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The options and operations that a seed of this scenario stands for.
+//! Generates the compaction scenario's options and operations from a seed.
 //!
-//! Owns: what is drawn, and from what. The disk, its faults and the sizes are drawn as for the kernel scenario; every number that an
-//! operation needs is drawn here, so that leaving one out changes nothing in the others.
+//! Owns: the random choices. Disk, faults and sizes come from the kernel scenario. All parameters are drawn up front,
+//! so dropping one operation leaves the others unchanged.
 
 use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
@@ -10,19 +10,19 @@ use crate::scenarios::drive;
 use crate::scenarios::trouble::Trouble;
 use kernel::command::Compaction;
 
-/// What a seed chooses for the whole run.
+/// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub around: Around,
-    /// So many keys: few are written over and over, many fill segments with what stays.
+    /// Number of keys. Few keys cause many overwrites; many keys fill segments with live records.
     pub keys: u64,
     pub tombstone_percent: u64,
     pub compressed_percent: u64,
-    /// The last thing that happens to each topic is that all of it becomes due.
+    /// Whether the run ends by forcing full compaction.
     pub last_orders: bool,
 }
 
-/// What a topic is told to keep.
+/// A topic's compaction and retention settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Keeps {
     pub compaction: Option<Compaction>,
@@ -33,7 +33,7 @@ pub struct Keeps {
 /// One operation of the plan.
 pub type Planned = drive::Planned<Step>;
 
-/// Numbers are taken modulo what there is.
+/// One operation. Indexes wrap around, so any value is valid.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Declare {
@@ -52,14 +52,14 @@ pub enum Step {
         partition: u32,
         records: u32,
         bytes: u32,
-        /// Keys and tombstones follow from it.
+        /// Seed for keys and tombstones.
         salt: u64,
-        /// The compression's number.
+        /// The compression codec's id.
         compression: u8,
-        /// The record of this number has no key.
+        /// Index of a keyless record.
         bare: Option<u32>,
     },
-    /// Sends an acknowledged batch once more.
+    /// Resends an acknowledged batch.
     Repeat {
         producer: u32,
         topic: u32,
@@ -77,18 +77,18 @@ pub enum Step {
         percent: u32,
     },
     Checkpoint,
-    /// What the process suffers.
+    /// Injects a fault.
     Trouble(Trouble),
 }
 
-/// Draws both.
+/// Generates the options and the plan for a seed.
 pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     let (mut around, _) = plan::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 4);
-    // Only what is spilled is compacted, and only what is looked at is found.
+    // Compaction needs spills and retention checks, so make both frequent.
     around.settings.tail_bytes_max = around.settings.tail_bytes_max.min(100 << 10);
     around.settings.retention_check_ms = rng.pick(&[5, 20, 200]);
-    // Ahead only: how old a record must be is told from the clock as it is when somebody reads.
+    // Jump forward only, because the judge computes record ages from the clock at read time.
     around.odds.jump_ms.0 = 0;
     around.payload_bits = rng.pick(&[5, 9, 12]);
     let options = Options {

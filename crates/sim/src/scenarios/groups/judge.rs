@@ -1,25 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Judges what groups do: who may own what, whose word still counts.
+//! Checks partition ownership and fencing in consumer groups.
 //!
-//! Owns: the rules about generations, members and assignments, as far as clients can know. Must not know: how anybody asks. Offsets
-//! are the business of `checker`.
+//! Owns: the client-visible rules for generations, members and assignments.
+//! Must not know: request encoding, offsets (`checker`).
 //!
-//! - A generation's assignments come from one leader's hand and are handed to whom they are for, so that a partition has one owner.
-//! - Only who was told a generation in an answer to a join gets an assignment in it.
-//! - A generation never goes back while its group exists. What a join was told lives as long as the process; what a sync was told
-//!   lives on.
-//! - Once a later generation was told to anyone, the word of an earlier one is refused; so is the word of whoever left or was
-//!   replaced.
+//! - All assignments of a generation come from one leader and reach their intended members, so each partition has one
+//!   owner.
+//! - Only a member that joined a generation receives an assignment in it.
+//! - The generation never decreases while the group exists. A generation reported by a sync survives a restart; a
+//!   generation reported only by a join may not.
+//! - Requests from an older generation are rejected once any member knows a newer generation. Departed and replaced
+//!   members are rejected too.
 //!
-//! A group that has neither members nor offsets may be forgotten, and begins again at any generation. Whether it has members nobody
-//! outside knows for certain; whether it has offsets is known: it is *anchored* from an acknowledged commit until somebody
-//! tries to have that forgotten. Rules that compare generations hold for anchored groups.
+//! The broker may drop a group without members and offsets, which then restarts at any generation. Clients cannot be
+//! sure about members, but they can about offsets. A group is *anchored* from an acknowledged commit until a client
+//! tries to delete that offset. Generations are compared only for anchored groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub type Checked = Result<(), String>;
 
-/// Who speaks: what a member was told.
+/// The identity and generation that a member presents.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Credentials {
     pub group: u32,
@@ -28,55 +29,55 @@ pub struct Credentials {
     pub instance: Option<String>,
 }
 
-/// What was certain when a question was asked.
+/// The facts known when a request was sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Before {
     epoch: Option<u64>,
     generation: i32,
-    /// Its word did not count any more.
+    /// The member was already fenced.
     gone: bool,
 }
 
-/// An assignment as it was handed out.
+/// An assignment as a member received it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handed {
     pub generation: i32,
-    /// The leader's sync that it came with.
+    /// The leader's sync operation that produced the assignment.
     pub op: u64,
-    /// The instance or member that it was made for.
+    /// The intended instance or member.
     pub whose: String,
     pub partitions: Vec<(u32, i32)>,
 }
 
 #[derive(Default)]
 struct Group {
-    /// Partitions with a commit that nobody tried to have forgotten.
+    /// Partitions with a commit that no client has tried to delete.
     anchors: BTreeSet<u64>,
-    /// Counts how often it was anchored anew.
+    /// Increments each time the group becomes anchored.
     epoch: u64,
-    /// The highest generation told to anyone in this life of the process, and the highest that outlives it.
+    /// The highest generation reported since the last restart. `stable` is the highest durable generation.
     told: i32,
     stable: i32,
-    /// Who joined which generation.
+    /// The members that joined each generation.
     joined: BTreeSet<(i32, String)>,
     /// Each generation's assignments.
     owners: BTreeMap<i32, Owners>,
-    /// Who left or was replaced, and in which generation; true: that is on media.
+    /// Departed or replaced members, with their generation and whether the removal is durable.
     gone: BTreeMap<String, (i32, bool)>,
     /// The instance that a member id belonged to.
     instances: BTreeMap<String, String>,
 }
 
-/// A generation's assignments, as far as they were handed out.
+/// The observed assignments of one generation.
 #[derive(Clone, Default)]
 struct Owners {
     epoch: u64,
-    /// The sync that they came with.
+    /// The sync operation that produced the assignments.
     op: u64,
     by_partition: BTreeMap<(u32, i32), String>,
 }
 
-/// See the module.
+/// The observed state of all groups.
 #[derive(Default)]
 pub struct Judge {
     groups: BTreeMap<u32, Group>,
@@ -87,7 +88,7 @@ impl Judge {
         self.groups.entry(group).or_default()
     }
 
-    /// What is certain now, for the answer to come.
+    /// Captures the current facts, for checking a later response.
     pub fn before(&self, who: &Credentials) -> Before {
         let Some(group) = self.groups.get(&who.group) else {
             return Before { epoch: None, generation: 0, gone: false };
@@ -96,12 +97,12 @@ impl Judge {
         Before { epoch, generation: group.told, gone: group.gone.contains_key(&who.member_id) }
     }
 
-    /// The group certainly exists.
+    /// Returns the anchor epoch if the group must exist.
     pub fn anchored(&self, group: u32) -> Option<u64> {
         self.groups.get(&group).filter(|group| !group.anchors.is_empty()).map(|group| group.epoch)
     }
 
-    /// Another member id had that instance, and was not known to be gone.
+    /// Whether another, possibly live member id has the same instance.
     pub fn held(&self, who: &Credentials) -> bool {
         self.groups.get(&who.group).is_some_and(|group| {
             group.instances.iter().any(|(id, instance)| {
@@ -110,10 +111,10 @@ impl Judge {
         })
     }
 
-    /// A join was answered.
+    /// Records a successful join.
     ///
     /// # Errors
-    /// In words: the generation went back.
+    /// The generation decreased.
     pub fn joined(&mut self, who: &Credentials, before: Before) -> Checked {
         let group = self.group(who.group);
         let anchored = !group.anchors.is_empty();
@@ -127,7 +128,8 @@ impl Judge {
         group.joined.insert((who.generation, who.member_id.clone()));
         group.gone.remove(&who.member_id);
         if let Some(instance) = &who.instance {
-            // Whoever had the instance before is replaced. In a stable generation that is on media before it is told.
+            // The instance's previous member is replaced. In a stable generation, the replacement is durable before the
+            // response.
             let stable = group.stable >= who.generation;
             for (id, of) in &group.instances {
                 if of == instance && *id != who.member_id && !group.gone.contains_key(id) {
@@ -139,10 +141,10 @@ impl Judge {
         Ok(())
     }
 
-    /// A sync was answered with an assignment. `handed`: it held one.
+    /// Records a successful sync and its assignment, if any.
     ///
     /// # Errors
-    /// In words: the partitions have two owners, or may have.
+    /// A partition has or may have two owners.
     pub fn synced(&mut self, who: &Credentials, before: Before, handed: Option<&Handed>) -> Checked {
         self.accepted(who, before, "a sync")?;
         let group = self.group(who.group);
@@ -159,8 +161,8 @@ impl Judge {
                 who.member_id, who.generation, handed.generation
             ));
         }
-        // A leader of an older version knows ids only; the id of a static member begins with its instance, and one that was made for
-        // it may have been lost on its way to it.
+        // An older leader knows only member ids, and a static member may never have received an earlier id. Such ids
+        // start with the instance name.
         let mine = |whose: &str| {
             let of_instance = |instance: &String| {
                 whose == instance || whose.strip_prefix(instance).is_some_and(|rest| rest.starts_with('-'))
@@ -197,10 +199,10 @@ impl Judge {
         Ok(())
     }
 
-    /// A member's word was taken.
+    /// Records that the broker accepted a member's request.
     ///
     /// # Errors
-    /// In words: it did not count any more.
+    /// The member should have been fenced.
     pub fn accepted(&mut self, who: &Credentials, before: Before, what: &str) -> Checked {
         let group = self.group(who.group);
         if before.gone && group.gone.contains_key(&who.member_id) {
@@ -218,12 +220,12 @@ impl Judge {
         Ok(())
     }
 
-    /// A member's farewell was answered.
+    /// Records an acknowledged leave.
     pub fn left(&mut self, who: &Credentials) {
         self.group(who.group).gone.insert(who.member_id.clone(), (who.generation, false));
     }
 
-    /// A commit was acknowledged that was sent when no forgetting was under way; -1: of nobody's generation.
+    /// Records an acknowledged commit that overlapped no offset deletion. Generation -1 means a non-member.
     pub fn committed(&mut self, group: u32, partition: u64, generation: i32) {
         let group = self.group(group);
         if group.anchors.is_empty() {
@@ -233,7 +235,7 @@ impl Judge {
         group.anchors.insert(partition);
     }
 
-    /// Somebody tries to have commits forgotten.
+    /// Records an attempt to delete offsets.
     pub fn forgetting(&mut self, group: Option<u32>, partition: u64, count: u64) {
         let until = partition.saturating_add(count);
         for (number, state) in &mut self.groups {
@@ -243,7 +245,7 @@ impl Judge {
         }
     }
 
-    /// The process died: what was not on media is as it was before.
+    /// Rolls back the facts that were not durable at a crash.
     pub fn restarted(&mut self) {
         for group in self.groups.values_mut() {
             group.told = group.stable;
@@ -265,7 +267,7 @@ mod tests {
         Handed { generation, op, whose: whose.into(), partitions: vec![(0, partition)] }
     }
 
-    /// Two members in generation 3, with something committed.
+    /// Two members in generation 3, with one commit.
     fn two() -> Judge {
         let mut judge = Judge::default();
         for member in ["a", "b"] {

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A member of a consumer group: joins, takes or makes assignments, says that it is alive, reads, commits, leaves.
+//! A simulated group member that joins, syncs, sends heartbeats, fetches, commits and leaves.
 //!
-//! Owns: what a member does next, and what each answer means to it. Must not know: other members, except as the leader is told.
+//! Owns: the member's state machine and its handling of each response.
+//! Must not know: other members, beyond the list that a leader receives.
 //!
-//! A leader assigns ranges, and writes into each assignment its group, generation, the number of its sync and whose it is: so
-//! whoever is handed one can tell whether it is the right one.
+//! A leader assigns ranges and tags each assignment with group, generation, sync operation and recipient. A member can
+//! therefore detect a misdelivered assignment.
 
 use super::judge::{Before, Checked, Credentials, Handed};
 use super::{Committing, Key, Note, Recalling, Run, Uuid, group_name, name_of, number, text, topic_of};
@@ -26,56 +27,56 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use std::collections::BTreeMap;
 
-/// Where a member is.
+/// A member's protocol state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Not in the group, or on its way back in.
+    /// Not in the group, and about to join.
     Out,
-    /// Its join is not answered.
+    /// A join is in flight.
     Joining,
-    /// It knows its generation, not its assignment.
+    /// The generation is known, but the assignment is not.
     Joined,
     Stable,
-    /// Not there.
+    /// Offline.
     Away,
 }
 
-/// What it owns of a partition.
+/// A member's state for one assigned partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Owned {
-    /// The life of the topic that it reads.
+    /// The id of the topic incarnation being read.
     life: Option<Uuid>,
-    /// Where it reads on; not known before the committed offset was asked for.
+    /// The next offset. `None` until the committed offset is fetched.
     position: Option<u64>,
 }
 
-/// See the module.
+/// The state of one member.
 pub struct Member {
     pub group: u32,
     pub instance: Option<String>,
     pub phase: Phase,
     pub commits: bool,
     pub rejoins: bool,
-    /// It leaves, and is away for so long.
+    /// If set, the member leaves and stays away for this long.
     pub leaves_for_us: Option<u64>,
     pub owned: BTreeMap<Key, Owned>,
-    /// The leader's sync that its assignment came with, and how many partitions were assigned in it.
+    /// The sync operation behind the current assignment, and the total number of partitions it assigned.
     pub handed: Option<(Op, u64)>,
     who: Credentials,
     away_until_us: u64,
-    /// When it does next what it does of itself.
+    /// Time of the next heartbeat.
     heartbeat_us: u64,
     fetch_us: u64,
     rejoin_us: u64,
     looked: bool,
     found: bool,
-    /// A connection broke before its join was answered. That one may come to the broker after the next, which it then fences.
+    /// A connection broke during a join. That join may arrive after the next join and fence it.
     lost_join: bool,
-    /// It leads: the others, by id and instance.
+    /// Set for a leader: the members by id and instance.
     followers: Option<Vec<(String, Option<String>)>>,
-    /// When it asked what was last answered well, in this generation.
+    /// Send time of the last successful request in this generation.
     contact_us: u64,
-    /// It did nothing that could cost it its membership since.
+    /// Since `contact_us`, the member did nothing that risks its membership.
     secure: bool,
     lives_then: u64,
 }
@@ -111,22 +112,22 @@ impl Member {
         self.who.generation
     }
 
-    /// It means to be in its group.
+    /// Whether the member intends to be in its group.
     pub fn present(&self) -> bool {
         self.phase != Phase::Away
     }
 
-    /// It is away, and back by then.
+    /// Whether the member is away and returns before `us`.
     pub fn comes_back_before(&self, us: u64) -> bool {
         self.phase == Phase::Away && self.away_until_us < us
     }
 
-    /// It certainly was a member from `since_us` until now.
+    /// Whether membership is certain from `since_us` until now.
     pub fn surely_there(&self, since_us: u64, now_us: u64, grace_us: u64) -> bool {
         self.phase == Phase::Stable && self.secure && self.contact_us <= since_us && now_us < self.contact_us + grace_us
     }
 
-    /// Its word, said since then, was taken.
+    /// Whether a request sent after `us` succeeded.
     pub fn answered_since(&self, us: u64) -> bool {
         self.phase == Phase::Stable && self.contact_us > us
     }
@@ -149,7 +150,7 @@ impl Member {
         self.fetch_us = 0;
     }
 
-    /// There is something to do now.
+    /// Whether an action is due.
     pub fn wants(&self, now_us: u64) -> bool {
         self.due_us().is_some_and(|due| due <= now_us)
     }
@@ -170,7 +171,7 @@ impl Member {
         self.owned.values().any(|owned| owned.position.is_none())
     }
 
-    /// It is out, and joins again after a while.
+    /// Drops out of the group and schedules a rejoin.
     fn fall_out(&mut self, keeps_id: bool, at_us: u64) {
         self.phase = Phase::Out;
         self.rejoin_us = at_us;
@@ -187,18 +188,18 @@ impl Member {
     }
 }
 
-/// The text that goes with a commit: which it is, and the epoch that was sent with it.
+/// Encodes a commit's operation and leader epoch as its metadata.
 pub fn commit_text(op: Op, leader_epoch: i32) -> String {
     format!("{op}:{leader_epoch}")
 }
 
-/// Reads it back.
+/// Decodes the output of `commit_text`.
 pub fn commit_of(text: &str) -> Option<(Op, i32)> {
     let (op, leader_epoch) = text.split_once(':')?;
     Some((op.parse().ok()?, leader_epoch.parse().ok()?))
 }
 
-/// The bytes of an assignment. `all`: how many partitions were assigned by the same sync.
+/// Encodes an assignment. `all` counts the partitions assigned by the same sync.
 pub fn assignment(handed: &Handed, group: u32, all: u64, rng: &mut Rng) -> Bytes {
     let mut topics: BTreeMap<u32, Vec<i32>> = BTreeMap::new();
     for (topic, index) in &handed.partitions {
@@ -218,8 +219,7 @@ pub fn assignment(handed: &Handed, group: u32, all: u64, rng: &mut Rng) -> Bytes
     bytes.freeze()
 }
 
-/// Reads an assignment: how many partitions were assigned with it, and what it says. `None`: it is not one that a leader made for
-/// this group.
+/// Decodes an assignment and its partition total. Returns `None` unless a leader of this group wrote it.
 pub fn read_assignment(group: u32, bytes: &Bytes) -> Option<(u64, Handed)> {
     let version = i16::from_be_bytes(*bytes.first_chunk()?);
     let mut bytes = bytes.slice(2..);
@@ -240,7 +240,7 @@ pub fn read_assignment(group: u32, bytes: &Bytes) -> Option<(u64, Handed)> {
 }
 
 impl Run<'_> {
-    /// Does what a member does next; true if it did anything.
+    /// Runs a member's next action. Returns whether the member made progress.
     pub(super) fn be_a_member(&mut self, client: usize) -> Result<bool, String> {
         let now_us = self.world.clock.us();
         if !self.speaks_groups() {
@@ -254,7 +254,7 @@ impl Run<'_> {
             }
             Phase::Joining => Ok(false),
             Phase::Out if member.leaves_for_us.is_some() => {
-                // It need not join to leave; whoever has its old id waits for it in vain, and not for ever.
+                // The member goes away without joining first. Its old id times out.
                 member.away_until_us = now_us.saturating_add(member.leaves_for_us.take().unwrap_or(0));
                 member.phase = Phase::Away;
                 Ok(true)
@@ -308,7 +308,7 @@ impl Run<'_> {
         }
     }
 
-    /// The member falls silent and comes back as somebody new, static ones under their instance's name.
+    /// The member goes silent and later returns with a new id. A static member keeps its instance name.
     pub(super) fn vanish(&mut self, client: usize, away_us: u64) {
         let now_us = self.world.clock.us();
         if let Some(id) = self.clients[client].link {
@@ -365,13 +365,13 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A life of a topic, for the history of what is read.
+    /// The history's partition number for one incarnation of a topic.
     fn reads_as(&self, life: Uuid, key: Key) -> Option<u64> {
         let life = self.topics.get(&key.0)?.lives.iter().position(|id| *id == life)?;
         Some((life as u64 + 1) * 1_000_000 + number(key))
     }
 
-    /// Every life of the topic may lose records from here on.
+    /// Records that every incarnation of the topic may lose records from now on.
     pub(super) fn loses(&mut self, topic: u32) {
         let now_us = self.world.clock.us();
         let known = self.topics.entry(topic).or_default();
@@ -456,7 +456,7 @@ impl Run<'_> {
         let Some(member) = self.member(client) else { return Ok(()) };
         match joined.error_code {
             0 => {}
-            // It is told its id first.
+            // MEMBER_ID_REQUIRED: rejoin with the assigned id.
             79 => {
                 if joined.member_id.is_empty() || member.instance.is_some() {
                     return Err(format!("JoinGroup answered {joined:?} to {:?}", member.who));
@@ -581,12 +581,12 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Often enough for the session, and to hear of a rebalance before it goes on without it.
+    /// An interval short enough for both the session timeout and the rebalance timeout.
     fn heartbeat_us(&self) -> u64 {
         self.grace_us() / 4
     }
 
-    /// How long a member takes before it joins again.
+    /// Draws the delay before a member rejoins.
     fn slow_us(&mut self, client: usize) -> u64 {
         let one_in = if self.calm { 0 } else { self.options.slow_one_in };
         let rebalance_us = self.options.rebalance_timeout_ms * 1000;
@@ -631,7 +631,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A member's word was refused.
+    /// Handles the rejection of a member's request.
     fn refused(
         &mut self,
         client: usize,
@@ -743,7 +743,7 @@ impl Run<'_> {
         self.commit(client, who, &offsets)
     }
 
-    /// Sends a commit in somebody's name (generation -1: in nobody's).
+    /// Sends a commit with these credentials. Generation -1 means a non-member.
     pub(super) fn commit(&mut self, client: usize, who: Credentials, offsets: &[(Key, u64)]) -> bool {
         let lowest = if who.instance.is_some() { 7 } else { 0 };
         let Some(version) = self.version::<OffsetCommitRequest>(client, lowest, 9) else { return false };
@@ -802,7 +802,7 @@ impl Run<'_> {
                 .find(|topic| topic.name == name_of(key.0))
                 .and_then(|topic| topic.partitions.iter().find(|one| one.partition_index == key.1))
                 .map(|one| one.error_code);
-            // From version 9 on a group that is gone is called so; before, its generation is called wrong.
+            // A missing group is GROUP_ID_NOT_FOUND from version 9 on, and ILLEGAL_GENERATION before.
             let code = if by_member && code == Some(69) { Some(22) } else { code };
             match code {
                 Some(0) => {
@@ -821,7 +821,7 @@ impl Run<'_> {
                         self.judge.committed(commit.who.group, number(key), commit.who.generation);
                     }
                 }
-                // Nobody knows.
+                // The outcome is unknown.
                 Some(7 | 15) => self.history.push(now_us, Event::CommitInfo { op }),
                 Some(code @ (3 | 14 | 16 | 22 | 25 | 27 | 56 | 82 | 100)) => {
                     self.history.push(now_us, Event::CommitFail { op });
@@ -848,7 +848,7 @@ impl Run<'_> {
         }
     }
 
-    /// A commit in nobody's name was taken: its group has no members.
+    /// Checks that the group was empty when it accepted a non-member's commit.
     fn alone(&mut self, who: &Credentials, asked_us: u64) -> Checked {
         let (now_us, grace_us) = (self.world.clock.us(), self.grace_us());
         let there = self
@@ -871,7 +871,7 @@ impl Run<'_> {
         self.recall(client, group, &keys, false);
     }
 
-    /// Asks what is committed, by name or all there is.
+    /// Fetches committed offsets, for `keys` or for all partitions.
     pub(super) fn recall(&mut self, client: usize, group: u32, keys: &[Key], all: bool) {
         let Some(version) = self.version::<OffsetFetchRequest>(client, if all { 2 } else { 1 }, 9) else { return };
         let now_us = self.world.clock.us();
@@ -959,7 +959,7 @@ impl Run<'_> {
                 Some((offset, leader_epoch, metadata, _)) => {
                     let (commit, sent) = commit_of(metadata)
                         .ok_or_else(|| format!("OffsetFetch answers metadata that nobody sent: {metadata:?}"))?;
-                    // Answers of older versions have no room for it.
+                    // Older response versions lack the leader epoch.
                     if *leader_epoch != sent && *leader_epoch != -1 {
                         return Err(format!("commit {commit} was sent with epoch {sent}, found is {leader_epoch}"));
                     }
@@ -1062,7 +1062,7 @@ impl Run<'_> {
                 3 | 5 | 6 | 56 | 74 | 75 | 100 | 103 => {
                     self.history.push(now_us, Event::ReadFail { op });
                     if answer.error_code == 100 {
-                        // The topic was deleted: go on with the life that it has now, from its start.
+                        // The topic was deleted. Continue at the start of its newest incarnation.
                         next = None;
                     }
                 }
@@ -1084,7 +1084,7 @@ impl Run<'_> {
     }
 }
 
-/// A sync of that member.
+/// Builds a SyncGroup request.
 pub fn sync_request(version: i16, who: &Credentials, assignments: Vec<SyncGroupRequestAssignment>) -> SyncGroupRequest {
     let mut request = SyncGroupRequest::default()
         .with_group_id(group_name(who.group))
@@ -1100,7 +1100,7 @@ pub fn sync_request(version: i16, who: &Credentials, assignments: Vec<SyncGroupR
     request
 }
 
-/// A heartbeat of that member.
+/// Builds a Heartbeat request.
 pub fn heartbeat_request(version: i16, who: &Credentials) -> HeartbeatRequest {
     let request = HeartbeatRequest::default()
         .with_group_id(group_name(who.group))
@@ -1118,7 +1118,7 @@ mod tests {
         let mut member = Member::new(0, None);
         (member.phase, member.contact_us) = (Phase::Stable, 1_000);
         assert!(member.answered_since(1_999 - 1_000));
-        // Its heartbeat went into a connection that the broker's loss of power had left half open.
+        // The heartbeat went into a connection that a power loss left half open.
         assert!(!member.answered_since(2_000 - 1_000));
     }
 

@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Groups of Kafka consumers on byte streams: the head's coordinator, its sessions, the kernel and the local medium under members
-//! that come, go, fall silent, come back and speak out of turn, and under everything that can go wrong below.
+//! Kafka consumer groups over simulated connections, under network and disk faults. Members join, leave, go silent,
+//! return and send stale requests.
 //!
-//! Owns: who the clients are, time, lives, the end. Members stand in `member.rs`, everybody else in `others.rs`, what is tried in
-//! `plan.rs`, what must hold of groups in `judge.rs`; committed offsets are judged by `checker`. Must not know: how requests are
-//! encoded (`actors/kafka.rs`) or travel (`service.rs`), how the coordinator works.
+//! Owns: the set of clients, timing, restarts, the final phase.
+//! Must not know: request encoding (`actors/kafka.rs`), transport (`service.rs`), the coordinator's internals.
 //!
-//! At the end: heal; every group must come to rest, with one generation and every partition owned once; die once more: every member
-//! that comes back in time goes on in its generation; read what is committed; leave, delete the groups, find nothing; judge.
+//! `member.rs` has the members, `others.rs` the other clients and `plan.rs` the workload. `judge.rs` checks groups;
+//! `checker` checks offsets.
+//!
+//! After faults heal, every group must stabilize with one generation and one owner per partition. After one more crash,
+//! members that return in time must keep their generation. The run then reads all offsets, deletes the groups and
+//! checks that nothing remains.
 
 mod judge;
 mod member;
@@ -41,10 +44,10 @@ pub fn run(setup: &Setup) -> Outcome {
     play(setup, &options, plan, Run::new(setup, &options), Run::play)
 }
 
-/// A partition as its name means it: topic and index.
+/// A partition identified by topic name and index, across incarnations.
 type Key = (u32, i32);
 
-/// A partition's number for whoever commits by name.
+/// The history's partition number for commits, which address topics by name.
 fn number(key: Key) -> u64 {
     u64::from(key.0) * PARTITIONS_MAX + key.1 as u64
 }
@@ -59,7 +62,7 @@ fn topic_of(name: &str) -> Option<u32> {
     name.strip_prefix("topic-")?.parse().ok()
 }
 
-/// Groups of members first, then those of clients without membership.
+/// Groups with members come first, then the groups of standalone committers.
 fn group_name(group: u32) -> GroupId {
     GroupId(text(&format!("group-{group}")))
 }
@@ -72,27 +75,27 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// A commit under way.
+/// A commit in flight.
 #[derive(Clone, Debug)]
 struct Committing {
     who: Credentials,
     before: Before,
-    /// When it was sent, in time and counted in forgettings.
+    /// The send time. `forgettings` is the deletion counter at that time.
     asked_us: u64,
     forgettings: u64,
     parts: Vec<(Key, Op)>,
 }
 
-/// A question about committed offsets under way.
+/// An offset fetch in flight.
 #[derive(Clone, Debug)]
 struct Recalling {
     group: u32,
     parts: Vec<(Key, Op)>,
-    /// What is left out is not committed.
+    /// The request covers all partitions, so an omitted partition has no offset.
     all: bool,
 }
 
-/// What a client noted with a request.
+/// The context of a request in flight.
 #[derive(Clone, Debug)]
 enum Note {
     Versions,
@@ -110,20 +113,20 @@ enum Note {
 
 enum Kind {
     Member(Member),
-    /// Makes topics, administers, produces, commits without membership: one task after another.
+    /// A non-member that runs administration, produce and commit tasks in sequence.
     Worker {
         tasks: VecDeque<Task>,
     },
 }
 
-/// A client and where it stands.
+/// One client and its connection.
 struct Client {
     kind: Kind,
-    /// In the history.
+    /// The client's id in the history.
     number: u32,
     link: Option<u64>,
     line: Line<Note>,
-    /// Nothing is done before this.
+    /// The client backs off until this time.
     not_before_us: u64,
     rng: Rng,
 }
@@ -131,10 +134,10 @@ struct Client {
 /// A topic as clients know it.
 #[derive(Clone, Debug, Default)]
 struct Known {
-    /// Every id that it had, the last one the newest seen.
+    /// The topic's ids in observed order, newest last.
     lives: Vec<Uuid>,
     partitions: i32,
-    /// Partitions of every life may lose records by themselves.
+    /// Whether any incarnation may lose records to retention or trims.
     loses: bool,
 }
 
@@ -145,32 +148,32 @@ struct Run<'a> {
     clients: Vec<Client>,
     service: Service<Kafka>,
     judge: Judge,
-    /// What the broker speaks, once known.
+    /// The broker's API versions, once known.
     spoken: BTreeMap<i16, (i16, i16)>,
     topics: BTreeMap<u32, Known>,
-    /// Forgettings sent and not answered; how many began or ended so far.
+    /// Offset deletions in flight. `forgettings` counts their starts and ends.
     forgetting: BTreeSet<Op>,
     forgettings: u64,
-    /// Committed for sure, where offsets lapse.
+    /// Acknowledged commits, tracked in runs where offsets expire.
     lapsing: BTreeSet<(u32, Key)>,
-    /// What members were told, a group.
+    /// Past member credentials by group, for stale requests.
     old_words: BTreeMap<u32, Vec<Credentials>>,
-    /// No more trouble from here on.
+    /// Faults have ended.
     calm: bool,
-    /// Groups are deleted for good: that is repeated until it is done.
+    /// The final group deletions have begun and retry until they succeed.
     parting: bool,
-    /// This group goes on in its generation: nobody has a reason to do otherwise.
+    /// Groups that have no reason to rebalance, with their expected generation.
     steady: BTreeMap<u32, i32>,
     life_began_us: u64,
 }
 
-/// Clients without membership, before the members: maker and administrator, looker, producer, then committers.
+/// Client indexes: administrator, observer, producer, standalone committers, then members.
 const ADMIN: usize = 0;
 const LOOKER: usize = 1;
 const PRODUCER: usize = 2;
 const FIRST_COMMITTER: usize = 3;
 
-/// An answer that takes longer than whatever it waits for, and this, will not come.
+/// Slack on top of a request's expected wait, before the request counts as stuck.
 const PATIENCE_US: u64 = 10_000_000;
 
 impl<'a> Run<'a> {
@@ -336,19 +339,19 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    // The clients' end.
+    // The client side.
 
-    /// No answer may take longer: a rebalance, of which a silent member may be part, and some patience with the disk.
+    /// Response deadline: a rebalance with a silent member, plus slack for the disk.
     fn limit_us(&self) -> u64 {
         2 * (self.options.session_timeout_ms + self.options.rebalance_timeout_ms) * 1000 + PATIENCE_US
     }
 
-    /// While less than this has passed since a member's word was taken, it is a member.
+    /// Membership is certain for this long after a successful request.
     fn grace_us(&self) -> u64 {
         self.options.session_timeout_ms.min(self.options.rebalance_timeout_ms) * 1000
     }
 
-    /// Nobody will tell.
+    /// Records that a request will get no response.
     fn unanswered(&mut self, client: usize, note: Note) {
         let now_us = self.world.clock.us();
         match note {
@@ -372,7 +375,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Sends a request in a version that both sides know. `None`: the broker does not speak it at all.
+    /// Picks a version that both sides support, if any exists.
     fn version<R: Request + Message>(&mut self, client: usize, lowest: i16, highest: i16) -> Option<i16> {
         let (min, max) = self.spoken.get(&R::KEY).copied()?;
         let min = min.max(R::VERSIONS.min).max(lowest);
@@ -392,7 +395,7 @@ impl<'a> Run<'a> {
         self.service.send(&self.world, id, bytes);
     }
 
-    // The end.
+    // The final phase.
 
     fn finish(&mut self) -> Checked {
         self.world.heal();
@@ -457,7 +460,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Everything is done and every group is at rest.
+    /// Waits until all tasks are done and all groups are stable.
     fn settle(&mut self) -> Checked {
         self.come_to_pass("groups come to rest", |run| run.no_tasks() && run.unrest().is_none())
     }
@@ -469,8 +472,8 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Why some group is not at rest: all its members in one generation and heard of late, every partition that its leader knew
-    /// with one owner.
+    /// Explains why a group is not stable. A stable group has one generation, recent heartbeats and one owner per
+    /// assigned partition.
     fn unrest(&self) -> Option<String> {
         let (now_us, grace_us) = (self.world.clock.us(), self.grace_us());
         for group in 0..self.options.members.len() as u32 {
@@ -486,7 +489,7 @@ impl<'a> Run<'a> {
                         first.generation()
                     ));
                 }
-                // One that waits on a connection that died in silence believes to be there, and may long have been given up.
+                // A member on a half-open connection may have been evicted without knowing.
                 if !member.answered_since(now_us.saturating_sub(grace_us)) {
                     return Some(format!("client {client} of group {group} has not been heard of for long"));
                 }
@@ -503,7 +506,7 @@ impl<'a> Run<'a> {
         None
     }
 
-    /// From here on members have no reason to change their generation. Where one has just vanished, its coming back is one.
+    /// Expects each group to keep its generation from now on, unless an absent member is about to return.
     fn hold_steady(&mut self) {
         let soon_us = self.world.clock.us() + 2 * self.options.session_timeout_ms * 1000;
         for group in 0..self.options.members.len() as u32 {

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Everybody who is no member: who makes, alters and deletes topics and groups, looks at them, produces, commits alone, and speaks
-//! out of turn with words that members were told a while ago.
+//! The non-member clients. They administer topics and groups, produce, commit standalone, and replay stale member
+//! credentials.
 //!
-//! Owns: their tasks, one request each, and what the answers may be. Must not know: what members do.
+//! Owns: their single-request tasks and the allowed responses.
+//! Must not know: the behaviour of members.
 
 use super::judge::{Before, Checked, Credentials, Handed};
 use super::member::{assignment, heartbeat_request, read_assignment, sync_request};
@@ -24,7 +25,7 @@ use kafka_protocol::messages::*;
 use model::batch::Numbering;
 use std::collections::BTreeSet;
 
-/// What is to be done, or was asked.
+/// A queued task or a request in flight.
 #[derive(Clone, Debug)]
 pub enum Task {
     Make {
@@ -74,25 +75,25 @@ pub enum Task {
         group: u32,
         key: Key,
     },
-    /// Asked: a forgetting, and for whom.
+    /// In flight: a task that deletes offsets.
     Forgetting {
         op: Op,
         what: Box<Task>,
         asked_us: u64,
     },
-    /// Asked: with old words.
+    /// In flight: a request with stale credentials.
     Spoken {
         who: Credentials,
         before: Before,
         use_for: Use,
     },
-    /// Asked: who certainly exists.
+    /// In flight: a listing, with the groups that must appear.
     Listing {
         there: Vec<(u32, u64)>,
     },
 }
 
-/// What may be tried again.
+/// Whether an error code is retriable.
 fn later(code: i16) -> bool {
     matches!(code, 5 | 6 | 7 | 14 | 15 | 16 | 19 | 41 | 56 | 89)
 }
@@ -118,7 +119,7 @@ impl Run<'_> {
         self.clients[client].not_before_us = now_us + pause_us;
     }
 
-    /// Somebody is about to ask that commits be forgotten.
+    /// Records the start of an offset deletion.
     fn forget(&mut self, group: Option<u32>, partition: u64, count: u64) -> Op {
         let op = self.history.next_op();
         self.history.push(self.world.clock.us(), Event::Forget { op, group, partition, count });
@@ -131,14 +132,14 @@ impl Run<'_> {
 
     fn forgotten(&mut self, event: Event, op: Op) {
         self.history.push(self.world.clock.us(), event);
-        // Where nobody was told, it may happen until the process dies.
+        // A deletion with an unknown outcome may take effect until the process dies.
         if !matches!(event, Event::ForgetInfo { .. }) {
             self.forgetting.remove(&op);
         }
         self.forgettings += 1;
     }
 
-    /// Sends the next task's request; a task that this broker does not speak is left out.
+    /// Sends the next task's request. Skips tasks whose API the broker lacks.
     pub(super) fn work(&mut self, client: usize) -> Result<bool, String> {
         let Some(task) = self.next_task(client) else { return Ok(false) };
         let now_us = self.world.clock.us();
@@ -152,7 +153,7 @@ impl Run<'_> {
                         .with_replication_factor(1),
                 ];
                 let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(10_000);
-                // What was committed for the name is another's: made anew, nothing is.
+                // A recreated topic must not inherit the offsets of its predecessor.
                 let op = self.forget(None, u64::from(topic) * PARTITIONS_MAX, PARTITIONS_MAX);
                 let note = Task::Forgetting { op, what: Box::new(task), asked_us: now_us };
                 self.ask(client, version, &request, Note::Task(note));
@@ -267,7 +268,7 @@ impl Run<'_> {
         Ok(true)
     }
 
-    /// Uses once more what some member of the group was told.
+    /// Sends a request with a member's earlier credentials.
     fn speak_out_of_turn(&mut self, client: usize, group: u32, back: u32, use_for: Use) {
         let words = self.old_words.get(&group).map_or(&[][..], |words| &words[..]);
         let Some(who) = words.len().checked_sub(1 + back as usize).map(|index| words[index].clone()) else { return };
@@ -285,7 +286,7 @@ impl Run<'_> {
                 self.ask(client, version, &heartbeat_request(version, &who), note);
             }
             Use::Sync => {
-                // As if it led: another assignment, which must not count.
+                // Pose as the leader, with an assignment that the broker must ignore.
                 let Some(version) = self.version::<SyncGroupRequest>(client, lowest, i16::MAX) else { return };
                 let op = self.history.next_op();
                 let whose = who.instance.clone().unwrap_or_else(|| who.member_id.clone());
@@ -301,7 +302,7 @@ impl Run<'_> {
     pub(super) fn task_unanswered(&mut self, client: usize, task: Task) {
         if let Task::Forgetting { op, what, .. } = task {
             self.forgotten(Event::ForgetInfo { op }, op);
-            // What the others live on is done until it is done, and so is what the end of a run asks.
+            // Retry topic changes, which other clients depend on, and all tasks of the final phase.
             if matches!(*what, Task::Make { .. } | Task::Remove { .. }) || self.calm {
                 self.again(client, *what, 10_000);
             }
@@ -429,7 +430,7 @@ impl Run<'_> {
             (Task::Make { .. }, 36) | (Task::Remove { .. } | Task::DeleteOffset { .. }, 3) => {}
             (Task::DeleteGroup { .. }, 69) | (Task::DeleteOffset { .. }, 69 | 86) => {}
             (Task::DeleteGroup { .. } | Task::DeleteOffset { .. }, 68) => {
-                // At the end members are leaving.
+                // In the final phase, members are still leaving.
                 if self.parting {
                     self.again(client, what, 50_000);
                 }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The options and operations of a seed of the groups scenario. Storage options and faults are those of the kernel scenario.
+//! Generates the groups scenario's options and operations from a seed. Storage options and faults come from the kernel
+//! scenario.
 
 use crate::network::Manner;
 use crate::rng::Rng;
@@ -7,7 +8,7 @@ use crate::scenarios::drive;
 use crate::scenarios::kernel::plan as storage;
 use crate::scenarios::trouble::{Fault, Trouble, manners};
 
-/// What a seed chooses for the whole run.
+/// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub storage: storage::Options,
@@ -20,21 +21,21 @@ pub struct Options {
     pub partitions: u32,
     pub session_timeout_ms: u64,
     pub rebalance_timeout_ms: u64,
-    /// A member that hears of a rebalance takes its time once in so many times.
+    /// Frequency with which a member is slow to rejoin after a rebalance starts.
     pub slow_one_in: u64,
     pub cut_percent: u64,
-    /// Of the cuts.
+    /// Percentage of cuts that leave the connection half open.
     pub half_open_percent: u64,
     pub deletes: bool,
     pub alters: bool,
-    /// Offsets lapse so soon.
+    /// A short offset retention, if set.
     pub lapse_ms: Option<u64>,
 }
 
 /// One operation of the plan.
 pub type Planned = drive::Planned<Step>;
 
-/// Numbers are taken modulo what there is.
+/// One operation. Indexes wrap around, so any value is valid.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Publish {
@@ -43,25 +44,25 @@ pub enum Step {
         records: u32,
         bytes: u32,
     },
-    /// A member commits where it is.
+    /// A member commits its position.
     Commit {
         member: u32,
     },
-    /// A client without membership commits for a group of its own.
+    /// A non-member commits for its own group.
     CommitAlone {
         committer: u32,
         topic: u32,
         partition: u32,
         offset: u64,
     },
-    /// The same for a group that has members.
+    /// A non-member commits for a group that has members.
     Intrude {
         group: u32,
         topic: u32,
         partition: u32,
         offset: u64,
     },
-    /// What some member was told a while ago is used once more.
+    /// A client reuses a member's earlier credentials.
     Stale {
         group: u32,
         back: u32,
@@ -71,16 +72,16 @@ pub enum Step {
         member: u32,
         away_ms: u64,
     },
-    /// The member is gone without a word.
+    /// The member disappears without leaving.
     Vanish {
         member: u32,
         away_ms: u64,
     },
-    /// The member joins anew without need.
+    /// The member rejoins without cause.
     Rejoin {
         member: u32,
     },
-    /// Another process takes the static member's place while it is there.
+    /// Another process replaces a live static member.
     Replace {
         member: u32,
     },
@@ -100,7 +101,7 @@ pub enum Step {
         topic: u32,
         partition: u32,
     },
-    /// Deleted, and made again.
+    /// Deletes and recreates a topic.
     Renew {
         topic: u32,
     },
@@ -120,11 +121,11 @@ pub enum Step {
         client: u32,
         half_open: bool,
     },
-    /// What the process suffers.
+    /// Injects a fault.
     Trouble(Trouble),
 }
 
-/// What old words are used for.
+/// The request that carries stale credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
     Commit,
@@ -132,7 +133,7 @@ pub enum Use {
     Sync,
 }
 
-/// Draws both.
+/// Generates the options and the plan for a seed.
 pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     let (mut storage, _) = storage::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 3);
@@ -144,7 +145,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     if let Some(lapse_ms) = lapse_ms {
         storage.settings.groups.offsets_retention_ms = lapse_ms;
         storage.settings.groups.offsets_check_ms = 100;
-        // Nobody could say when they do.
+        // Clock jumps would make the expiry time unpredictable.
         storage.odds.swarm.leave_out(Fault::ClockJump);
     }
     let options = Options {

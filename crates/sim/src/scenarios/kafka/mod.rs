@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Kafka clients on byte streams: the head's sessions, the kernel and the local medium under everything that can go wrong between
-//! a client and a disk.
+//! Kafka clients over simulated connections. Exercises the head, the kernel and the local medium under network and disk
+//! faults.
 //!
-//! Owns: clients (a topic maker, producers, consumers, strangers that send what is no request). Must not know: how requests are encoded (`actors/kafka.rs`), how they travel
-//! and are served (`service.rs`), how the head works.
+//! Owns: the clients: a topic creator, producers, consumers, and strangers that send garbage.
+//! Must not know: request encoding (`actors/kafka.rs`), transport (`service.rs`), the head's internals.
 //!
-//! At the end: heal, let producers finish and consumers catch up (one that does not is stuck), die once more, let a new consumer
-//! read everything, judge.
+//! After faults heal, producers must finish and consumers must catch up. After one more crash, a new consumer reads
+//! everything for the final check.
 
 pub mod plan;
 mod stranger;
@@ -51,7 +51,7 @@ pub fn run(setup: &Setup) -> Outcome {
     play(setup, &options, plan, Run::new(setup, &options), Run::play)
 }
 
-/// A partition: topic and index, made one number for the history.
+/// A partition by topic and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     topic: u32,
@@ -64,7 +64,7 @@ impl Key {
     }
 }
 
-/// What a client noted with a request.
+/// The context of a request in flight.
 #[derive(Clone, Debug)]
 enum Note {
     Versions,
@@ -93,16 +93,16 @@ enum Kind {
     },
 }
 
-/// A client and where it stands.
+/// One client and its connection.
 struct Client {
     kind: Kind,
-    /// In the history.
+    /// The client's id in the history.
     number: u32,
     link: Option<u64>,
     line: Line<Note>,
-    /// Since this connection: metadata came.
+    /// Whether metadata has arrived on this connection.
     introduced: bool,
-    /// Nothing is done before this.
+    /// The client backs off until this time.
     not_before_us: u64,
     rng: Rng,
     stopped: bool,
@@ -114,17 +114,17 @@ struct Run<'a> {
     history: History,
     clients: Vec<Client>,
     service: Service<Kafka>,
-    /// Topics as clients learnt them.
+    /// Topic ids that clients learned from metadata.
     topics: BTreeMap<u32, Uuid>,
     next_values: Vec<u64>,
-    /// Acknowledged up to here.
+    /// End of the acknowledged offsets in each partition.
     acked: BTreeMap<Key, u64>,
     made: bool,
     /// Connections of strangers, the newest last.
     strangers: VecDeque<u64>,
 }
 
-/// Of more strangers the first goes.
+/// Beyond this count, the oldest stranger disconnects.
 const STRANGERS_MAX: usize = 4;
 const STRANGER: usize = 999;
 
@@ -200,7 +200,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// They do not care for the answer.
+    /// Discards the responses to strangers.
     fn strangers_hear(&mut self, now_us: u64) -> bool {
         let mut busy = false;
         for id in &self.strangers {
@@ -219,7 +219,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    // The clients' end.
+    // The client side.
 
     fn send(&mut self, client: usize, bytes: Bytes) {
         if let Some(id) = self.clients[client].link {
@@ -244,7 +244,7 @@ impl<'a> Run<'a> {
             }
             out.push(state.line.ask(now_us, version, &request, Note::Versions));
         }
-        // From version 10 on topics have their ids.
+        // Topic ids need version 10.
         let version = version_of::<MetadataRequest>(&mut state.rng, 10);
         let request = MetadataRequest::default().with_topics(Some(topics)).with_allow_auto_topic_creation(false);
         out.push(state.line.ask(now_us, version, &request, Note::Metadata));
@@ -366,7 +366,7 @@ impl<'a> Run<'a> {
         if sent.is_empty() {
             return false;
         }
-        // Older versions do not know zstd.
+        // Older versions do not support zstd.
         let lowest = if zstd { 7 } else { 3 };
         let version = version_of::<ProduceRequest>(&mut state.rng, lowest);
         let data = data
@@ -380,7 +380,7 @@ impl<'a> Run<'a> {
                 }
             })
             .collect();
-        // A producer that repeats until it is answered cannot do without answers.
+        // An idempotent producer needs responses, so it never uses `acks=0`.
         let acks = match state.rng.below(10) {
             0 if !*numbered => 0,
             0..7 => -1,
@@ -440,7 +440,7 @@ impl<'a> Run<'a> {
             return true;
         }
         let version = version_of::<FetchRequest>(&mut state.rng, if *sessions { 7 } else { 4 });
-        // An incremental fetch names what has changed; its version must stay by ids or by names.
+        // A fetch session must not switch between topic names and topic ids.
         let version = if *sessions { version.max(13) } else { version };
         let (session_id, session_epoch) = if *sessions { session.unwrap_or((0, 0)) } else { (0, -1) };
         let incremental = session_epoch > 0;
@@ -554,7 +554,7 @@ impl<'a> Run<'a> {
                     let acked = self.acked.entry(key).or_default();
                     *acked = (*acked).max(end);
                 }
-                // Wait and repeat: not there for sure (3, 5, 6, 19, 56, 74, 75, 89, 100), or perhaps there (7).
+                // Retriable errors. After a timeout (7) the batch may be stored; after the other codes it is not.
                 code @ (3 | 5 | 6 | 7 | 19 | 56 | 74 | 75 | 89 | 100) => {
                     if *numbered {
                         outbox.again(op, now_us + 10_000);
@@ -613,7 +613,7 @@ impl<'a> Run<'a> {
         };
         match fetched.error_code {
             0 => {}
-            // Session lost: begin a new one.
+            // The fetch session is gone. Start a new session.
             70 | 71 => {
                 *session = None;
                 told.clear();
@@ -642,7 +642,7 @@ impl<'a> Run<'a> {
                 .find(|topic| topic.topic == name_of(key.topic) || (topic.topic.0.is_empty() && topic.topic_id == id))
                 .and_then(|topic| topic.partitions.iter().find(|answer| answer.partition_index == key.index));
             let Some(answer) = answer else {
-                // Nothing new in an incremental session.
+                // An incremental response omits unchanged partitions.
                 self.history.push(now_us, Event::ReadFail { op });
                 continue;
             };
@@ -661,7 +661,7 @@ impl<'a> Run<'a> {
                 1 => {
                     let (start, high) = (mark(answer.log_start_offset), mark(answer.high_watermark));
                     self.history.push(now_us, Event::ReadOutOfRange { op, start, high });
-                    // The start has moved on: ask for it.
+                    // The start offset has moved. Look it up again.
                     *located = false;
                     told.remove(&key);
                 }
@@ -676,7 +676,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    // The end.
+    // The final phase.
 
     fn finish(&mut self) -> Checked {
         self.world.heal();
@@ -867,7 +867,7 @@ impl Wired for Run<'_> {
         }
     }
 
-    /// Without numbers there is no order between two connections.
+    /// Only sequence numbers preserve order across connections.
     fn bears_lateness(&self, client: usize) -> bool {
         !matches!(self.clients[client].kind, Kind::Producer { numbered: false, .. })
     }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The options and operations of a seed of the Kafka scenario. Storage options and faults are those of the kernel scenario.
+//! Generates the Kafka scenario's options and operations from a seed. Storage options and faults come from the kernel
+//! scenario.
 
 use crate::network::Manner;
 use crate::rng::Rng;
@@ -7,7 +8,7 @@ use crate::scenarios::drive;
 use crate::scenarios::kernel::plan as storage;
 use crate::scenarios::trouble::{Fault, Trouble, manners};
 
-/// What a seed chooses for the whole run.
+/// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub storage: storage::Options,
@@ -19,7 +20,7 @@ pub struct Options {
     pub partitions: u32,
     pub manners: Vec<Manner>,
     pub cut_percent: u64,
-    /// Of the cuts.
+    /// Percentage of cuts that leave the connection half open.
     pub half_open_percent: u64,
     pub compressed_percent: u64,
 }
@@ -36,33 +37,33 @@ pub enum Step {
         records: u32,
         bytes: u32,
     },
-    /// The client's connection breaks: at both ends, or only at the client's (the server does not learn of it).
+    /// Breaks a client's connection. With `half_open`, the server does not notice.
     Cut {
         client: u32,
         half_open: bool,
     },
-    /// Somebody who does not know the protocol, or means harm, connects and sends something.
+    /// A broken or malicious peer connects and sends garbage.
     Babble {
         how: Babble,
         salt: u64,
     },
-    /// What the process suffers.
+    /// Injects a fault.
     Trouble(Trouble),
 }
 
-/// What comes from strangers.
+/// The kinds of garbage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Babble {
-    /// A request announces more than comes.
+    /// A request announces more bytes than it sends.
     Lie,
-    /// Some bits of a request are others.
+    /// A request has flipped bits.
     Flips,
-    /// A request ends too early.
+    /// A request is truncated.
     Stump,
     Noise,
 }
 
-/// Draws both.
+/// Generates the options and the plan for a seed.
 pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     let (storage, _) = storage::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 2);

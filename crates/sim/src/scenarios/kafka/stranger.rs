@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What somebody sends who does not know the protocol, or means harm.
+//! Generates the input of a broken or malicious peer.
 //!
-//! Owns: the bytes. Must not know: connections, what comes of it. The answer may be anything but the broker's end, and nobody else may
-//! notice. Only requests that change nothing are spoilt, and never their kind, so that nothing is changed by accident. A spoilt Metadata may ask
-//! for its topic to be made, so it names one that nobody else does.
+//! Owns: the bytes.
+//! Must not know: connections, outcomes.
+//!
+//! The broker may respond in any way, but must not crash or disturb other clients. Only read-only requests are
+//! corrupted, and never their API key, so no state changes by accident. A corrupted Metadata request may enable
+//! auto-creation, so it names an otherwise unused topic.
 
 use super::plan::Babble;
 use crate::actors::kafka::{Line, version_of};
@@ -15,12 +18,12 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-/// Length, kind and version stand before this in a request.
+/// Size of a request's length, API key and version.
 const HEAD_BYTES: usize = 8;
-/// The most that a stranger announces: what a broker may take.
+/// Largest announced length, equal to the broker's request limit.
 const ANNOUNCED_BYTES_MAX: u64 = 100 * 1024 * 1024;
 
-/// Something of that sort.
+/// Generates garbage of one kind.
 pub fn babble(how: Babble, salt: u64) -> Bytes {
     let mut rng = Rng::new(salt);
     let mut request = BytesMut::from(&request(&mut rng)[..]);

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Commands straight into shards: the fastest way to many crashes.
+//! Sends commands directly to the shards, which is the fastest way to test many crashes.
 //!
-//! Owns: carrying out a plan (`plan.rs`) with producers, readers and trouble; what must hold beyond the checker's rules (topics
-//! survive, watches fire, times are found, replies fit their commands). Must not know: any wire.
+//! Owns: running a plan (`plan.rs`) of producers, readers and faults. Extra checks cover topic survival, watches,
+//! timestamp lookups and reply types.
+//! Must not know: wire protocols.
 //!
-//! A run: make topics, carry out the operations, die now and then; at the end heal the disk, repeat what is unanswered, die once
-//! more, read everything, judge.
+//! A run creates topics and executes its operations, with random crashes. It then heals the disk, retries open
+//! requests, crashes once more, and reads and checks everything.
 
 pub mod plan;
 
@@ -74,15 +75,15 @@ enum Asked {
         id: TopicId,
         drops: Vec<Op>,
     },
-    /// The drain waits for it.
+    /// A synchronous request of the final phase.
     Direct,
 }
 
-/// A read as it was asked.
+/// A read in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ReadAsked {
     reader: usize,
-    /// The reader's at the time: one that left and came back gets no wake for it.
+    /// The reader's generation at the request. A reconnected reader gets no wakeup for this read.
     generation: u64,
     partition: PartitionId,
     op: Op,
@@ -106,7 +107,7 @@ struct Reader {
     positions: BTreeMap<PartitionId, u64>,
     /// Watches set and not fired.
     armed: BTreeSet<PartitionId>,
-    /// Partitions to be read because a watch fired, and when.
+    /// Reads scheduled by a fired watch, with their due times.
     woken: Vec<(u64, PartitionId)>,
 }
 
@@ -117,7 +118,7 @@ struct KnownTopic {
     delete_asked: bool,
     deleted: bool,
     expires: bool,
-    /// By this age alone.
+    /// The retention time, if no size limit applies.
     kept_ms: Option<u64>,
     partitions: Vec<Placement>,
 }
@@ -134,22 +135,22 @@ pub(super) struct Run<'a> {
     answer: Option<Reply>,
     next_ticket: u64,
     ids_given: BTreeSet<i64>,
-    /// First values of all sends and the time of the first record and between records, for finding by time.
+    /// First timestamp and step of each send, keyed by its first value, for timestamp lookups.
     times: BTreeMap<u64, (i64, i64)>,
-    /// Of acknowledged batches that only their age removes, by partition and base offset: the time of each record, while it is there.
+    /// Record timestamps of live, acknowledged batches under time-only retention, by partition and base offset.
     ages: BTreeMap<PartitionId, BTreeMap<u64, Vec<i64>>>,
-    /// How far trims by command may reach.
+    /// Upper bound of the explicit trims in each partition.
     trims: BTreeMap<PartitionId, u64>,
-    /// Highest marks any client saw, for choosing where to read.
+    /// The highest watermarks that any client saw, for choosing read offsets.
     seen: BTreeMap<PartitionId, (u64, u64)>,
     was_full: bool,
 }
 
-/// The longest age of a plan, and what a record's time may be ahead of the clock.
+/// The longest retention in a plan, plus the most that a timestamp may lead the clock.
 const KEPT_MS_MAX: u64 = 400 + 100;
-/// What a trim takes beyond the next look at retention: its frame on a slow disk, and a pass in slices.
+/// Time for a trim after the next retention check: an incremental pass, and a frame on a slow disk.
 const RETENTION_SLACK_MS: u64 = 2_000;
-/// What one flood brings: more than the 4 MiB that may wait for room in a small tail.
+/// Size of a flood, above the 4 MiB that may queue for space in a small tail.
 const FLOOD_BYTES: usize = 6 << 20;
 const FLOOD_BATCHES: usize = 48;
 
@@ -185,7 +186,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Producers and woken readers do what they can; true if anything was sent.
+    /// Runs producers and woken readers. Returns whether any command was sent.
     fn clients(&mut self) -> bool {
         let now_us = self.world.clock.us();
         let mut any = false;
@@ -267,7 +268,7 @@ impl<'a> Run<'a> {
                 self.publish(producer as usize, topic, partition, records, bytes as usize);
             }
             Step::Flood { producer, topic, partition } => {
-                // Whoever repeats in order sends only a few at once.
+                // An idempotent producer has too few batches in flight to flood.
                 let batches = if self.producers[producer as usize].numbered { 0 } else { FLOOD_BATCHES };
                 for _ in 0..batches {
                     self.publish(producer as usize, topic, partition, 16, FLOOD_BYTES / FLOOD_BATCHES / 16);
@@ -355,7 +356,7 @@ impl<'a> Run<'a> {
         Some(self.world.process().catalog().by_name(&ctx, &format!("topic-{topic}"))?.id)
     }
 
-    /// Notes a topic's partitions as the catalog shows them.
+    /// Records a topic's partitions from the catalog.
     fn learn(&mut self, id: TopicId) {
         let ctx = ctx(ADMIN);
         let at_us = self.world.clock.us();
@@ -441,7 +442,7 @@ impl<'a> Run<'a> {
             leader_epoch: (self.options.leader_epochs && parcel.op.is_multiple_of(2)).then_some(epoch),
             batch: parcel.batch.clone(),
             has_keys: false,
-            // What heads make is packed at the spill.
+            // A spill repacks batches that a head built, so cover both kinds.
             origin: if producer.is_multiple_of(2) { Origin::VERBATIM } else { Origin::of_head(2) },
             feeds_queues: true,
         };
@@ -477,7 +478,7 @@ impl<'a> Run<'a> {
         self.ask(holder, placement.shard, asked, Command::Read(read));
     }
 
-    // Answers.
+    // Replies.
 
     fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
         let Some(asked) = self.asked.remove(&ticket) else {
@@ -563,7 +564,7 @@ impl<'a> Run<'a> {
                         |op| Event::DropOk { op }
                     }
                     Err(DeleteError::LogFailed) => return Ok(()),
-                    // Gone already: an earlier request did it.
+                    // An earlier request already deleted the topic.
                     Err(DeleteError::NotFound) => |op| Event::DropOk { op },
                     Err(error) => return Err(format!("a topic cannot be deleted: {error:?}")),
                 };
@@ -591,7 +592,7 @@ impl<'a> Run<'a> {
         let Some(outbox) = self.producers[producer].boxes.get_mut(&partition) else { return Ok(()) };
         let Some(parcel) = outbox.parcel(op).cloned() else {
             if drop_asked {
-                // Given up when the partition was found to be gone.
+                // The send was abandoned when the partition disappeared.
                 return Ok(());
             }
             return Err(format!("op {op} was answered twice: {outcome:?}"));
@@ -620,7 +621,7 @@ impl<'a> Run<'a> {
                 return Ok(());
             }
             Err(PublishError::LogFailed) => {
-                // The process is about to end; `restart` decides what that means.
+                // The process is about to exit. The restart resolves this send.
                 return Ok(());
             }
             Err(PublishError::Overloaded { retry_after_ms }) => {
@@ -642,7 +643,7 @@ impl<'a> Run<'a> {
                 return Ok(());
             }
             Err(PublishError::NotFound) if drop_asked => {
-                // What was sent before may have been there.
+                // Earlier attempts may have been stored before the deletion.
                 let lost = self.producers[producer].boxes.remove(&partition).map(|mut outbox| outbox.drain());
                 for parcel in lost.unwrap_or_default() {
                     self.history.push(now_us, Event::SendInfo { op: parcel.op });
@@ -650,7 +651,7 @@ impl<'a> Run<'a> {
                 return Ok(());
             }
             Err(PublishError::NotFound) if !acked_topic => {
-                // Not placed yet.
+                // The partition is not placed yet.
                 if numbered {
                     outbox.again(op, now_us + 1_000);
                     return Ok(());
@@ -674,7 +675,7 @@ impl<'a> Run<'a> {
         self.topics.get(&self.partitions.get(&partition)?.1)?.kept_ms
     }
 
-    /// A partition was seen to begin at `start`: did everything that went have the age for it?
+    /// Checks that all records removed before `start` were old enough.
     fn check_start(&mut self, partition: PartitionId, start: u64) -> Checked {
         let Some(kept_ms) = self.kept_ms(partition) else { return Ok(()) };
         let wall_ms = self.world.latest_wall_ms();
@@ -694,7 +695,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// After the longest time that a record is kept, and a pass of retention, nothing is left of what only age removes.
+    /// Checks that time-based retention eventually removes every expired record.
     fn check_expired(&mut self) -> Checked {
         let aged: Vec<(PartitionId, Placement)> =
             self.partitions.iter().map(|(id, (placement, _))| (*id, *placement)).collect();
@@ -756,7 +757,7 @@ impl<'a> Run<'a> {
                 }
                 let position = self.readers[reader].positions.entry(partition).or_insert(next);
                 if at_position {
-                    // Answers to reads that overtook each other do not lead back.
+                    // Reordered replies must not move the position back.
                     *position = (*position).max(next);
                 }
                 let same = self.readers[reader].generation == generation;
@@ -825,7 +826,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    // The end.
+    // The final phase.
 
     fn finish(&mut self) -> Checked {
         self.world.heal();
@@ -840,7 +841,7 @@ impl<'a> Run<'a> {
         self.check_expired()
     }
 
-    /// Reads everything, and judges.
+    /// Reads every partition and checks the history.
     pub(super) fn drain_all(&mut self) -> Checked {
         let at_us = self.world.clock.us();
         self.history.push(at_us, Event::Drain);
@@ -853,7 +854,7 @@ impl<'a> Run<'a> {
         judge(&self.history, true, &mut self.world.sightings)
     }
 
-    /// Until everything is answered and nothing is under way.
+    /// Waits until all requests are answered and the process is idle.
     pub(super) fn settle(&mut self) -> Checked {
         self.wait(1_000, SETTLE_US_MAX, |run| {
             let sends: usize = run.producers.iter().flat_map(|producer| producer.boxes.values().map(Outbox::len)).sum();
@@ -868,7 +869,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// A reader that waits at the end waits for nothing that is there.
+    /// Checks that no reader still waits for records that already exist.
     fn check_watches(&mut self) -> Checked {
         for index in 0..self.readers.len() {
             let armed: Vec<PartitionId> = self.readers[index].armed.iter().copied().collect();
@@ -918,7 +919,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a command and waits for its reply.
     fn direct(&mut self, placement: Placement, command: Command) -> Result<Reply, String> {
         self.answer = None;
         let what = format!("{command:?}");
@@ -926,13 +927,13 @@ impl<'a> Run<'a> {
         self.await_answer(&what, |run| run.answer.take())
     }
 
-    /// Reads a partition from its start to its end, and looks things up in it by time.
+    /// Reads a whole partition and checks timestamp lookups.
     fn drain(&mut self, partition: PartitionId, placement: Placement) -> Checked {
         let (_, id) = self.partitions[&partition];
         let known = self.topics.get(&id).cloned();
         let there = self.world.process().catalog().by_id(&ctx(ADMIN), id).is_some();
         if !there && known.as_ref().is_none_or(|known| !known.deleted) {
-            // Being made or being removed when everything ended.
+            // The topic's creation or deletion was never acknowledged.
             return Ok(());
         }
         let look = self.history.next_op();
@@ -992,7 +993,7 @@ impl<'a> Run<'a> {
                     from = next;
                 }
                 Reply::Read(Err(ReadError::OutOfRange { start, .. })) if start.0 > from => {
-                    // Retention moved on.
+                    // Retention advanced the start offset.
                     self.history.push(at_us, Event::ReadFail { op });
                     times.clear();
                     from = start.0;
@@ -1002,7 +1003,7 @@ impl<'a> Run<'a> {
                     return Ok(());
                 }
                 Reply::Read(Err(ReadError::Corrupt(corrupt))) if self.world.damage_done => {
-                    // Named with file and place; what comes after it must be readable still.
+                    // The error must name the file, and later offsets must remain readable.
                     self.world.sightings.saw("damage answered to a reader");
                     self.history.push(at_us, Event::ReadCorrupt { op });
                     if corrupt.name.is_empty() {

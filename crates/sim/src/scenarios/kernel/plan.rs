@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The options and operations that a seed stands for.
+//! Generates the kernel scenario's options and operations from a seed.
 //!
-//! Owns: what is drawn, and from what. Every number that an operation needs is drawn here, so that leaving one out changes
-//! nothing in the others. Which faults are on in a run is drawn first (`trouble.rs`).
+//! Owns: the random choices. All parameters are drawn up front, so dropping one operation leaves the others unchanged.
+//! The enabled faults are drawn first (`trouble.rs`).
 
 use crate::disk::{Knobs, Tear};
 use crate::process::Settings;
@@ -12,7 +12,7 @@ use crate::scenarios::trouble::{Fault, Odds, Trouble};
 use crate::world::Death;
 use head_kafka::coordinator::GroupSettings;
 
-/// What a seed chooses for the whole run.
+/// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub settings: Settings,
@@ -40,7 +40,7 @@ pub struct Options {
 /// One operation of the plan.
 pub type Planned = drive::Planned<Step>;
 
-/// Numbers are taken modulo what there is.
+/// One operation. Indexes wrap around, so any value is valid.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Declare {
@@ -60,19 +60,19 @@ pub enum Step {
         records: u32,
         bytes: u32,
     },
-    /// Sends an acknowledged batch once more.
+    /// Resends an acknowledged batch.
     Repeat {
         producer: u32,
         topic: u32,
         partition: u32,
     },
-    /// More at once than may wait for room.
+    /// Sends more data at once than the shard may queue.
     Flood {
         producer: u32,
         topic: u32,
         partition: u32,
     },
-    /// The producer takes a new identity.
+    /// The producer gets a new producer id.
     Renew {
         producer: u32,
     },
@@ -95,12 +95,12 @@ pub enum Step {
         percent: u32,
         all: bool,
     },
-    /// The reader leaves and comes back as another.
+    /// The reader disconnects and returns as a new holder.
     Leave {
         reader: u32,
     },
     Checkpoint,
-    /// What the process suffers.
+    /// Injects a fault.
     Trouble(Trouble),
 }
 
@@ -115,7 +115,7 @@ pub enum From {
     Beyond(u64),
 }
 
-/// Draws both.
+/// Generates the options and the plan for a seed.
 pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     let (options, mut rng) = draw_options(seed, shard_count);
     let mut plan = Vec::with_capacity(options.operations as usize);
@@ -131,7 +131,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     (options, plan)
 }
 
-/// Draws the options, and gives the generator on: other scenarios take no more of this than these.
+/// Draws the options, which other scenarios reuse, and returns the generator for further draws.
 pub fn draw_options(seed: u64, shard_count: u32) -> (Options, Rng) {
     let mut rng = Rng::of(seed, 1);
     let odds = Odds::draw(&mut rng);
@@ -203,7 +203,7 @@ pub fn draw_options(seed: u64, shard_count: u32) -> (Options, Rng) {
     (options, rng)
 }
 
-/// So much is stored beside so small a tail, and deleted again, that on a full disk what is dead has to be copied out.
+/// Stores and deletes much data with a tiny tail, so a full disk forces merges to reclaim dead space.
 fn crowd(options: &mut Options) {
     options.settings.tail_bytes_max = 20 << 10;
     options.knobs.latency_us = 5;
@@ -212,7 +212,7 @@ fn crowd(options: &mut Options) {
     (options.deletes, options.trims) = (true, true);
 }
 
-/// In some runs slots are so small, and batches so large beside them, that the log lends often.
+/// Gives some runs small slots and large batches, so the WAL often lends slots.
 fn lending(rng: &mut Rng, options: &mut Options) {
     if !rng.percent(30) {
         return;
@@ -220,7 +220,7 @@ fn lending(rng: &mut Rng, options: &mut Options) {
     let settings = &mut options.settings;
     settings.slot_bytes = rng.pick(&[32 << 10, 32 << 10, 64 << 10]);
     settings.tail_bytes_max = settings.slot_bytes * rng.within(4..7);
-    // A frame takes most of a slot, so a full tail takes many.
+    // One frame fills most of a slot, so a full tail needs many slots.
     settings.slot_count_max = 4 * settings.tail_bytes_max.div_ceil(settings.slot_bytes) as u32;
     settings.lent_batch_bytes_min = rng.pick(&[100, 4_000]);
     (options.payload_bytes_min, options.records_bits) = (rng.pick(&[3_500, 7_000, 14_000]), 0);

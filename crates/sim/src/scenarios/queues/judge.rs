@@ -1,26 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What is right about queues, known from what their users said and were told.
+//! Checks queue guarantees from client requests and replies.
 //!
-//! Owns: the promises, each checked as soon as it can be. Must not know: what a shard looks like inside.
+//! Owns: the guarantees, each checked as early as possible.
+//! Must not know: shard internals.
 //!
-//! 1. Nobody gets what was not sent to the queue, or was refused; one record stands at one key, for ever.
-//! 2. A record that somebody holds is given to nobody else.
-//! 3. What was acknowledged is not given out again: in that life never, in a later one not if the acknowledgement was durable. It was, if
-//!    something that was asked later has been answered, and the answer waits for the log.
-//! 4. What was given out before comes as redelivered; what was not does not, unless somebody left or the process died since it was sent.
-//! 5. At the end every confirmed record is there that was not settled, in the order of its key.
-//! 6. A consumer holds no more than it may; of single active consumers the first gets everything.
-//! 7. A queue that was declared is there until somebody removes it, its owner leaves, or nobody has used it for too long.
+//! 1. A queue delivers only records that it accepted. A record's key never changes.
+//! 2. A leased record goes to no other client.
+//! 3. An acknowledged record is not redelivered before a restart, and never if the ack was durable. A durable reply to
+//!    a later request proves the ack durable.
+//! 4. Every repeated delivery is flagged as redelivered. A first delivery is flagged only after a disconnect or crash.
+//! 5. At the end, all confirmed and unsettled records remain, in key order.
+//! 6. A consumer never exceeds its prefetch limit. With single active consumer, the first consumer gets every record.
+//! 7. A declared queue exists until it is deleted, loses its owner or expires.
 
 use super::plan::{Kind, KindOfLife};
 use crate::scenarios::drive::Checked;
 use kernel::queue::{How, Lease};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A user of queues in one of its lives.
+/// Identifies one connection of a queue client.
 pub type Who = u64;
 
-/// A record in a queue: the queue's place in the plan, and the record's number.
+/// The queue's index in the plan, and the record's number.
 type Key = (u32, u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,12 +34,12 @@ struct End {
 struct Record {
     confirmed: bool,
     refused: bool,
-    /// Purged, in a queue that was deleted, or given to somebody who does not acknowledge and may have died.
+    /// The record may have been purged, deleted with its queue, or lost by a no-ack consumer.
     may_be_gone: bool,
     ended: Option<End>,
     held: Option<(Who, Lease)>,
     was_given: bool,
-    /// How often somebody had left when it was sent.
+    /// Number of disconnects before the record was sent.
     left_before: u64,
     place: Option<(u64, u64)>,
 }
@@ -46,18 +47,18 @@ struct Record {
 #[derive(Clone, Debug)]
 struct Known {
     kind: Kind,
-    /// It must be there.
+    /// The queue must exist.
     is_there: bool,
-    /// The number of what was asked when it was last removed: what was declared before does not count.
+    /// Ticket of the last removal. Earlier declarations are void.
     removed_at: u64,
-    /// And the number of what was asked when it was made: who asked before may have been told of another.
+    /// Latest ticket at creation. Earlier requests may refer to a previous queue.
     made_at: u64,
-    /// In this life somebody consumed who does not acknowledge: what was on its way is gone with the process.
+    /// A no-ack consumer has run since the last restart, so a crash may lose deliveries.
     loses: bool,
     owner: Option<Who>,
-    /// When it was used, by the number of what was asked.
+    /// Times of use, by ticket.
     uses: BTreeMap<u64, u64>,
-    /// In the order in which they were told that they are there, then those that are not yet.
+    /// Confirmed consumers in confirmation order, followed by pending consumers.
     consumers: Vec<Consumer>,
     numbers: BTreeMap<(u64, u64), u64>,
 }
@@ -67,31 +68,31 @@ struct Consumer {
     who: Who,
     number: u64,
     is_leaving: bool,
-    /// It was told that it is there.
+    /// The broker has confirmed the consumer.
     is_there: bool,
     records_max: Option<u32>,
 }
 
-/// What somebody was given.
+/// One observed delivery.
 #[derive(Clone, Copy, Debug)]
 pub struct Given {
     pub who: Who,
-    /// `None`: it was taken.
+    /// `None` for a get.
     pub consumer: Option<u64>,
     pub lease: Lease,
     pub number: u64,
     pub redelivered: bool,
     pub no_ack: bool,
-    /// Its user is not there any more.
+    /// The client has already disconnected.
     pub is_late: bool,
 }
 
-/// See the module.
+/// The observed state of all queues and records.
 #[derive(Default)]
 pub struct Judge {
     queues: Vec<Known>,
     records: BTreeMap<Key, Record>,
-    /// Everything that was said in one turn may be in one frame.
+    /// Commands of the same turn may share a frame.
     pub turn: u64,
     life: u64,
     left: u64,
@@ -121,7 +122,8 @@ impl Judge {
 
     // Queues.
 
-    /// The queue was declared, or found, as asked for under that number, and answered before more than `last_asked` was asked; when both was.
+    /// Records a successful declaration. `asked` is its ticket, and `last_asked` is the latest ticket when the reply
+    /// arrived.
     pub fn declared(
         &mut self,
         queue: u32,
@@ -140,19 +142,19 @@ impl Judge {
         self.may_be_another(queue, asked, answered_us);
         let known = &mut self.queues[queue as usize];
         if !existed || !known.is_there {
-            // Who declares may wait for room, and others do not wait for them.
+            // A declaration may wait for space while later requests overtake it.
             known.made_at = last_asked;
         }
         known.is_there = true;
         known.uses.insert(asked, asked_us);
-        // Nobody else is told that it is there.
+        // Only the owner can declare an exclusive queue successfully.
         if known.kind.life == KindOfLife::Owned {
             known.owner = Some(who);
         }
         Ok(())
     }
 
-    /// Somebody was told that there is no such queue. It may have gone while they waited for that.
+    /// Checks a "no such queue" reply. The queue may have expired while the request waited.
     pub fn must_not_be_missing(&mut self, queue: u32, asked: u64, answered_us: u64) -> Checked {
         let known = &self.queues[queue as usize];
         if !known.is_there || asked <= known.made_at {
@@ -172,13 +174,13 @@ impl Judge {
         Err(format!("queue {queue} was declared, and is not there"))
     }
 
-    /// Is it certain that the queue takes what is sent?
+    /// Whether the queue is certain to accept this send.
     pub fn takes(&self, queue: u32, asked: u64) -> bool {
         let known = &self.queues[queue as usize];
         known.is_there && known.made_at < asked && known.kind.unused_ms_max.is_none()
     }
 
-    /// Somebody whose answer was lost may have declared it anew, after the one before had gone.
+    /// Allows for a queue that expired and was redeclared by a request whose reply was lost.
     fn may_be_another(&mut self, queue: u32, asked: u64, at_us: u64) {
         let known = &self.queues[queue as usize];
         let used_us = known.uses.range(..asked).map(|(_, used_us)| *used_us).max().unwrap_or(0);
@@ -193,12 +195,12 @@ impl Judge {
         self.queues[queue as usize].uses.insert(asked, at_us);
     }
 
-    /// The queue is being removed: what is in it may be gone, with those that use it.
+    /// Records the start of a deletion, which may remove the queue's records and consumers.
     pub fn removed(&mut self, queue: u32, asked: u64) {
         self.forget(queue);
         let known = &mut self.queues[queue as usize];
         (known.is_there, known.owner, known.removed_at) = (false, None, asked);
-        // What is on its way to them still comes. They use the next queue of that name no more.
+        // Deliveries in flight still arrive. These consumers do not carry over to a new queue of the same name.
         known.consumers.iter_mut().for_each(|consumer| (consumer.is_leaving, consumer.is_there) = (true, false));
     }
 
@@ -208,7 +210,7 @@ impl Judge {
         }
     }
 
-    /// What nobody holds is being settled.
+    /// Records a purge, which may remove all unleased records.
     pub fn purged(&mut self, queue: u32) {
         for (_, record) in self.records.range_mut((queue, 0)..=(queue, u64::MAX)) {
             record.may_be_gone |= record.held.is_none();
@@ -219,7 +221,7 @@ impl Judge {
 
     pub fn sends(&mut self, queue: u32, first: u64, count: u32) {
         for number in first..first + u64::from(count) {
-            // Whoever waits for room when its queue goes may find the next one of that name.
+            // A send that waits for space may land in a recreated queue of the same name.
             let record = Record { left_before: self.left, ..Record::default() };
             self.records.insert((queue, number), record);
         }
@@ -241,7 +243,7 @@ impl Judge {
         Ok(())
     }
 
-    /// Something that was asked in that turn is durable: so is what was settled before.
+    /// A request from this turn is durable, so all settlements from earlier turns are durable too.
     pub fn durable(&mut self, asked_turn: u64) {
         while let Some((turn, key)) = self.ends.front().copied()
             && turn < asked_turn
@@ -322,7 +324,7 @@ impl Judge {
         Ok(())
     }
 
-    /// How many a consumer may hold, if that is said.
+    /// A consumer's prefetch limit, if any.
     pub fn records_max(&self, queue: u32, who: Who, number: u64) -> Option<u32> {
         let mut consumers = self.queues[queue as usize].consumers.iter();
         consumers.find(|consumer| (consumer.who, consumer.number) == (who, number))?.records_max
@@ -341,7 +343,7 @@ impl Judge {
         }
     }
 
-    /// Records were acknowledged as part of something that is done, and durable.
+    /// Records an ack from a committed, durable transaction.
     pub fn committed(&mut self, queue: u32, number: u64) {
         let life = self.life;
         if let Some(record) = self.records.get_mut(&(queue, number)) {
@@ -349,14 +351,14 @@ impl Judge {
         }
     }
 
-    /// Whether a record was acknowledged is not known.
+    /// Records an ack with an unknown outcome.
     pub fn may_be_settled(&mut self, queue: u32, number: u64) {
         if let Some(record) = self.records.get_mut(&(queue, number)) {
             record.may_be_gone = true;
         }
     }
 
-    // Users.
+    // Clients.
 
     pub fn consumes(&mut self, queue: u32, who: Who, number: u64, no_ack: bool, records_max: Option<u32>) {
         let consumer = Consumer { who, number, is_leaving: false, is_there: false, records_max };
@@ -365,13 +367,13 @@ impl Judge {
         known.consumers.push(consumer);
     }
 
-    /// The consumer is there.
+    /// Records that the broker confirmed a consumer.
     pub fn consuming(&mut self, who: Who, number: u64) {
         for known in &mut self.queues {
             let consumers = &mut known.consumers;
             let own = consumers.iter().position(|consumer| (consumer.who, consumer.number) == (who, number));
             if let Some(own) = own {
-                // One that was asked for before may have had to wait, and come later.
+                // An earlier consume request may have been delayed, so order by confirmation.
                 let consumer = consumers.remove(own);
                 let consumer = Consumer { is_there: !consumer.is_leaving, ..consumer };
                 let at = consumers.iter().rposition(|consumer| consumer.is_there).map_or(0, |last| last + 1);
@@ -380,7 +382,7 @@ impl Judge {
         }
     }
 
-    /// Its end was asked for. What is on its way to it still comes.
+    /// Records a cancel request. Deliveries in flight still arrive.
     pub fn cancels(&mut self, who: Who, number: u64) {
         let consumers = self.queues.iter_mut().flat_map(|known| &mut known.consumers);
         let mut own = consumers.filter(|consumer| (consumer.who, consumer.number) == (who, number));
@@ -399,7 +401,7 @@ impl Judge {
         }
     }
 
-    /// The user is gone. What it held goes back, and its queues go with it.
+    /// Records a disconnect, which requeues the client's records and deletes its exclusive queues.
     pub fn gone(&mut self, who: Who, asked: u64, at_us: u64) {
         self.left += 1;
         let mut holds = false;
@@ -414,7 +416,7 @@ impl Judge {
         }
         let mut owned = Vec::new();
         for (queue, known) in self.queues.iter_mut().enumerate() {
-            // One whose end was asked for may have gone long ago.
+            // A cancelled consumer may have ended long ago.
             let is_using = |consumer: &Consumer| consumer.who == who && consumer.is_there && !consumer.is_leaving;
             if known.consumers.iter().any(is_using) {
                 known.uses.insert(asked, at_us);
@@ -427,15 +429,15 @@ impl Judge {
         owned.iter().for_each(|queue| self.removed(*queue, asked));
     }
 
-    /// The process died, and was started again.
+    /// Records a crash and restart.
     pub fn restarted(&mut self, asked: u64, at_us: u64) {
         (self.life, self.left) = (self.life + 1, self.left + 1);
-        // What was not durable by then never will be.
+        // Settlements that were not durable at the crash never will be.
         self.ends.clear();
         for queue in 0..self.queues.len() as u32 {
             let known = &mut self.queues[queue as usize];
             let mut lost = std::mem::take(&mut known.loses);
-            // It may have gone before the process did, and another been declared: from now on its time runs anew.
+            // The queue may have expired and been redeclared before the crash. Its idle timer restarts now.
             if let Some(unused_ms_max) = known.kind.unused_ms_max {
                 let used_us = known.uses.values().copied().max().unwrap_or(0);
                 lost |= used_us + unused_ms_max * 1_000 <= at_us;
@@ -444,7 +446,7 @@ impl Judge {
             known.consumers.clear();
             known.uses.insert(asked, at_us);
             if known.kind.life != KindOfLife::Durable {
-                // Their ids begin anew.
+                // Ids of volatile queues restart after a crash.
                 known.numbers.clear();
                 self.removed(queue, asked);
                 self.records.retain(|(of, _), _| *of != queue);
@@ -461,14 +463,14 @@ impl Judge {
         }
     }
 
-    /// Somebody who does not acknowledge asked for a record, and will never hear of it.
+    /// Records a no-ack get whose reply was lost.
     pub fn may_have_lost_one(&mut self, queue: u32) {
         for (_, record) in self.records.range_mut((queue, 0)..=(queue, u64::MAX)) {
             record.may_be_gone = true;
         }
     }
 
-    /// The queue was emptied: nothing that must be in it was missing.
+    /// Checks that a drained queue delivered every record that it had to keep.
     pub fn finish(&self, queue: u32) -> Checked {
         for ((_, number), record) in self.records.range((queue, 0)..=(queue, u64::MAX)) {
             if record.confirmed && !record.may_be_gone && record.ended.is_none() {

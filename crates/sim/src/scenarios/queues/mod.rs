@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Queues and those that use them, on a failing disk.
+//! Queues and their clients on a faulty disk.
 //!
-//! Owns: carrying out a plan (`plan.rs`) with producers, consumers and trouble, straight into the shards. What is right is known by
-//! `judge.rs`. Must not know: any wire.
+//! Owns: running a plan (`plan.rs`) of producers, consumers and faults directly against the shards. `judge.rs` checks
+//! the results.
+//! Must not know: wire protocols.
 //!
-//! A run: declare queues, carry out the operations, die now and then; at the end heal the disk, let everybody leave, perhaps die once more, empty
-//! every queue, judge.
+//! A run declares queues and executes its operations, with random crashes. It then heals the disk, disconnects all
+//! clients, may crash once more, and drains and checks every queue.
 
 mod cells;
 mod judge;
@@ -50,7 +51,7 @@ pub fn run(setup: &Setup) -> Outcome {
     })
 }
 
-/// What was asked, when, and by whom in which life.
+/// A request in flight, with its sender and time.
 #[derive(Clone, Debug)]
 struct Asked {
     what: What,
@@ -66,20 +67,20 @@ enum What {
     },
     Delete,
     Purge,
-    /// `acked`: with it, all or nothing.
+    /// The records in `acked` are acknowledged atomically with the send.
     Send {
         queues: Vec<u32>,
         first: u64,
         count: u32,
         acked: Vec<Held>,
     },
-    /// To the topic's log.
+    /// An append to the topic's log.
     Write {
         queue: u32,
         first: u64,
         count: u32,
     },
-    /// The topic is made, whoever is first.
+    /// A topic declaration, which may race with others.
     Topic,
     Bind {
         queue: u32,
@@ -95,17 +96,17 @@ enum What {
         queue: u32,
         no_ack: bool,
     },
-    /// The end waits for it.
+    /// A synchronous request of the final phase.
     Direct,
 }
 
-/// Somebody who uses queues.
+/// A queue client.
 #[derive(Default)]
 struct User {
     lives: u64,
     consumers: Vec<u64>,
     next_number: u64,
-    /// What it has, in the order in which it came.
+    /// Leased records, in delivery order.
     held: Vec<Held>,
 }
 
@@ -132,20 +133,20 @@ struct Run<'a> {
     asked: BTreeMap<Ticket, Asked>,
     answer: Option<Reply>,
     next_ticket: u64,
-    /// Room that consumers have again.
+    /// Credit to return to consumers.
     room: Vec<(Who, Credit)>,
-    /// All that ever were: of which queue, and whether they do not acknowledge.
+    /// The queue and no-ack flag of every consumer so far.
     consumers: BTreeMap<(Who, u64), (u32, bool)>,
-    /// Under which number each queue was bound to the topic; `None`: it may not be.
+    /// The ticket that bound each queue to the topic. `None` if the binding is uncertain.
     bound: Vec<Option<u64>>,
 }
 
-/// What is written to this topic's log goes to the queue that is named by its key.
+/// Records appended to this topic go to the queue that their key names.
 const TOPIC: &str = "written";
 
-/// Lives of one user are so far apart.
+/// Stride between the holder ids of one client's connections.
 const USERS_MAX: u64 = 100;
-/// Who only sends, or ends a run.
+/// The holder for sends and for the final phase.
 const ADMIN: Who = 1_000_000;
 
 fn name(queue: u32) -> Arc<str> {
@@ -185,7 +186,7 @@ impl<'a> Run<'a> {
         USERS_MAX * (self.users[user as usize].lives + 1) + user
     }
 
-    /// The user, if this is still its life.
+    /// Returns the client if `who` is its current connection.
     fn user(&mut self, who: Who) -> Option<&mut User> {
         let user = self.users.get_mut((who % USERS_MAX) as usize).filter(|_| who < ADMIN)?;
         (who / USERS_MAX == user.lives + 1).then_some(user)
@@ -208,7 +209,7 @@ impl<'a> Run<'a> {
         ticket
     }
 
-    /// Says something that is not answered.
+    /// Sends a command that has no reply.
     fn tell(&mut self, who: Who, command: Command) {
         let ctx = self.ctx(who);
         self.world.process().submit(self.cell, &ctx, Ticket(0), command);
@@ -226,7 +227,7 @@ impl<'a> Run<'a> {
                 self.bind(who, queue);
             }
             Step::Delete { queue } => {
-                // Nobody but its owner may remove it.
+                // Only the owner may delete an exclusive queue.
                 if self.options.queues[queue as usize].life == KindOfLife::Owned {
                     return Ok(());
                 }
@@ -302,7 +303,7 @@ impl<'a> Run<'a> {
             Step::Commit { holder, queue, bytes } => {
                 let who = self.who(holder);
                 let (route, first) = self.route(0, &[queue], 1, bytes);
-                // It still has them until it is told that they are settled.
+                // The records stay leased until the reply confirms the settlement.
                 let acked = self.user(who).map(|user| std::mem::take(&mut user.held)).unwrap_or_default();
                 let settle = Settle { leases: acked.iter().map(|held| held.lease).collect(), how: How::Ack };
                 let what = What::Send { queues: vec![queue], first, count: 1, acked };
@@ -319,7 +320,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Binds a queue to the topic, which is made if it is not there: first as one that routes, so that its log is beside the queues.
+    /// Binds a queue to the topic. A missing topic is first declared as an exchange, which places its log on the
+    /// queues' shard.
     fn bind(&mut self, who: Who, queue: u32) {
         let admin = self.ctx(ADMIN);
         if self.world.process().catalog().by_name(&admin, TOPIC).is_none() {
@@ -370,7 +372,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// The next records of a producer, and the first one's number.
+    /// Builds a producer's next batch and returns it with the first record's number.
     fn batch(&mut self, producer: u32, queues: &[u32], count: u32, bytes: u32) -> (Batch, u64) {
         let next = &mut self.producers[producer as usize];
         let first = *next;
@@ -405,7 +407,7 @@ impl<'a> Run<'a> {
         Settle { leases: settled.iter().map(|held| held.lease).collect(), how }
     }
 
-    // Answers.
+    // Replies.
 
     fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
         let Some(asked) = self.asked.remove(&ticket) else {
@@ -417,7 +419,7 @@ impl<'a> Run<'a> {
             (What::Direct, reply) => self.answer = Some(reply),
             (What::Declare { queue }, Reply::Queue(outcome)) => match outcome {
                 Ok(declared) => {
-                    // Its owner may have left meanwhile, and the queue with it.
+                    // The owner may have disconnected meanwhile, which deletes the queue.
                     let is_owned = self.options.queues[queue as usize].life == KindOfLife::Owned;
                     if !is_owned || self.user(who).is_some() {
                         let tickets = (ticket.0, self.next_ticket - 1);
@@ -440,7 +442,7 @@ impl<'a> Run<'a> {
             (What::Write { queue, first, count }, Reply::Published(outcome)) => match outcome {
                 Ok(_) => {
                     let is_bound = self.bound[queue as usize].is_some_and(|bound| bound < ticket.0);
-                    // One in memory may have refused it, and nobody tells.
+                    // A volatile queue may drop the record silently.
                     if is_bound && self.is_logged(queue) && self.judge.takes(queue, ticket.0) {
                         self.judge.confirmed(queue, first, count);
                         self.world.sightings.saw("record from a log in a queue");
@@ -466,7 +468,8 @@ impl<'a> Run<'a> {
                         if routed.queues as usize == queues.len() {
                             queues.iter().for_each(|queue| self.judge.confirmed(*queue, first, count));
                         } else if routed.refused > 0 && queues.iter().any(|queue| !self.is_logged(*queue)) {
-                            // Memory is full, and the disk took nothing in time. Which of them did is not told.
+                            // A volatile queue ran out of memory before it could spill. The reply does not say which
+                            // queue.
                         } else if queues.iter().all(|queue| self.judge.takes(*queue, ticket.0)) {
                             return Err(format!("{queues:?} are there, and {} took record {first}", routed.queues));
                         }
@@ -474,9 +477,9 @@ impl<'a> Run<'a> {
                             self.judge.durable(turn);
                         }
                     }
-                    // The process is about to end, and nobody tells.
+                    // The process is about to exit, so the outcome is unknown.
                     Err(QueueError::LogFailed) => self.is_unknown(&acked),
-                    // Whoever had to wait for room may have left meanwhile, and has nothing to acknowledge any more.
+                    // The client may have disconnected while waiting for space, which voids its leases.
                     Err(error) if is_busy(&error) || (error == QueueError::NotForThis && !acked.is_empty()) => {
                         for queue in queues {
                             self.judge.refused(queue, first, count)?;
@@ -500,7 +503,7 @@ impl<'a> Run<'a> {
                     match error {
                         QueueError::NoQueue => self.judge.must_not_be_missing(queue, ticket.0, now_us)?,
                         QueueError::Locked | QueueError::LogFailed => {}
-                        // It waited behind a change, and its holder left.
+                        // The request waited behind a change, and its holder disconnected.
                         error if is_busy(&error) && self.user(who).is_none() => {}
                         error => return Err(format!("nobody may consume from queue {queue}: {error:?}")),
                     }
@@ -520,7 +523,7 @@ impl<'a> Run<'a> {
                     }
                 }
                 Err(QueueError::NoQueue) => self.judge.must_not_be_missing(queue, ticket.0, now_us)?,
-                // Whether it was given is not known.
+                // The record may or may not have been removed.
                 Err(QueueError::LogFailed) if no_ack => self.judge.may_have_lost_one(queue),
                 Err(QueueError::Locked | QueueError::LogFailed | QueueError::Unreadable) => {}
                 Err(error) if is_busy(&error) && self.user(who).is_none() => {}
@@ -567,7 +570,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    // The end.
+    // The final phase.
 
     fn finish(&mut self) -> Checked {
         self.world.heal();
@@ -590,7 +593,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Until everything is answered and nothing is under way.
+    /// Waits until all requests are answered and the process is idle.
     fn settle(&mut self) -> Checked {
         self.wait(1_000, SETTLE_US_MAX, |run| {
             let (open, idle) = (run.asked.len(), run.world.process().idle());
@@ -607,7 +610,7 @@ impl<'a> Run<'a> {
         self.await_answer(&what, |run| run.answer.take())
     }
 
-    /// Takes everything out of a queue.
+    /// Consumes a whole queue.
     fn drain(&mut self, queue: u32) -> Checked {
         let found =
             self.direct(Command::DeclareQueue(DeclareQueue { name: name(queue), settings: None, by_policy: false }))?;
@@ -639,7 +642,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// It may be otherwise in a moment, or the process is about to end.
+/// Whether an error is transient or precedes a process exit.
 fn is_busy(error: &QueueError) -> bool {
     matches!(error, QueueError::Overloaded { .. } | QueueError::StorageFull | QueueError::LogFailed)
 }
@@ -652,7 +655,7 @@ impl Drive for Run<'_> {
         &mut self.world
     }
 
-    /// The judge keeps what it needs, and no more.
+    /// Returns an empty history, because the judge keeps its own state.
     fn take_history(&mut self) -> History {
         for what in self.judge.take_sightings() {
             self.world.sightings.saw(what);

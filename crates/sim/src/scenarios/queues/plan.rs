@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The options and operations that a seed of this scenario stands for.
+//! Generates the queues scenario's options and operations from a seed.
 //!
-//! Owns: what is drawn, and from what. The disk, its faults and the sizes are drawn as for the kernel scenario; every number that an
-//! operation needs is drawn here, so that leaving one out changes nothing in the others.
+//! Owns: the random choices. Disk, faults and sizes come from the kernel scenario. All parameters are drawn up front,
+//! so dropping one operation leaves the others unchanged.
 
 use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
@@ -10,23 +10,23 @@ use crate::scenarios::drive;
 use crate::scenarios::trouble::Trouble;
 use kernel::queue::How;
 
-/// What a seed chooses for the whole run.
+/// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub around: Around,
-    /// Each queue is always declared alike.
+    /// The settings with which each queue is always declared.
     pub queues: Vec<Kind>,
     pub holders: u32,
     /// The plan runs in a second namespace, on shard 1.
     pub in_second_cell: bool,
 }
 
-/// What a queue is like.
+/// A queue's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kind {
     pub life: KindOfLife,
     pub single_active: bool,
-    /// It goes when nobody has used it for so long.
+    /// Idle time after which the queue expires.
     pub unused_ms_max: Option<u64>,
     pub counts_failures: bool,
 }
@@ -35,14 +35,14 @@ pub struct Kind {
 pub enum KindOfLife {
     Durable,
     Volatile,
-    /// It belongs to who declares it.
+    /// Exclusive to the declaring client.
     Owned,
 }
 
 /// One operation of the plan.
 pub type Planned = drive::Planned<Step>;
 
-/// Numbers are taken modulo what there is.
+/// One operation. Indexes wrap around, so any value is valid.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Declare {
@@ -58,12 +58,12 @@ pub enum Step {
     Send {
         producer: u32,
         queue: u32,
-        /// And to this one.
+        /// A second destination queue.
         also: Option<u32>,
         records: u32,
         bytes: u32,
     },
-    /// To a log from which it goes on to the queue.
+    /// Appends to a log that feeds the queue.
     Write {
         producer: u32,
         queue: u32,
@@ -76,10 +76,10 @@ pub enum Step {
         no_ack: bool,
         records_max: Option<u32>,
         room_bytes: u64,
-        /// It shares this many with the others of its holder that do.
+        /// A prefetch limit shared with the holder's other pooled consumers.
         pool: Option<u32>,
     },
-    /// The holder's consumer of that number ends.
+    /// Cancels one of the holder's consumers.
     Cancel {
         holder: u32,
         number: u32,
@@ -89,29 +89,29 @@ pub enum Step {
         queue: u32,
         no_ack: bool,
     },
-    /// A part of what the holder has: the first, or the last that it got.
+    /// Settles a share of the holder's oldest or newest records.
     Settle {
         holder: u32,
         percent: u32,
         newest: bool,
         how: How,
     },
-    /// A record is sent and everything that the holder has is acknowledged, all or nothing.
+    /// Sends a record and acknowledges all held records atomically.
     Commit {
         holder: u32,
         queue: u32,
         bytes: u32,
     },
-    /// The holder leaves, and comes back as another.
+    /// The client disconnects and returns as a new holder.
     Leave {
         holder: u32,
     },
     Checkpoint,
-    /// What the process suffers.
+    /// Injects a fault.
     Trouble(Trouble),
 }
 
-/// Draws both.
+/// Generates the options and the plan for a seed.
 pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     let (mut around, _) = plan::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 5);
@@ -119,7 +119,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     around.records_bits = rng.pick(&[0, 0, 2]);
     around.operations *= 2;
     around.settings.volatile_bytes_max = 16 << 10;
-    // Or hardly any would be large.
+    // With the default threshold, hardly any batch would count as large.
     around.settings.lent_batch_bytes_min = rng.pick(&[64, 64 << 10]);
     around.settings.shared_bytes_min = Rng::of(seed, 7).pick(&[1, 300, 2_000]);
     let kind = |rng: &mut Rng| Kind {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Checkpoints against a plain list of objects, against every flipped bit, and against the bytes of the first release.
+//! Checkpoint tests: round trips, every single-bit flip, and the version 1 fixtures.
 
 use super::*;
 use proptest::prelude::*;
@@ -71,7 +71,7 @@ proptest! {
     #[test]
     fn any_bytes_give_a_checkpoint_or_an_error(noise in proptest::collection::vec(any::<u8>(), 0..600), raw in 0..600u32) {
         let _ = (read(&noise, NAME), salvage(&noise, NAME));
-        // Checksums that fit, so that what lies behind them is reached: noise as the inflated bytes, and as the stored ones.
+        // Valid checksums let the noise reach the parsers: first as decompressed bytes, then as compressed bytes.
         for file in [
             with_block(&noise, &lz4_flex::block::compress(&noise), noise.len() as u32),
             with_block(&noise, &noise, raw),
@@ -81,7 +81,7 @@ proptest! {
     }
 }
 
-/// Bytes that lz4 cannot make vanish.
+/// Incompressible bytes.
 fn varied(seed: u8, bytes: usize) -> Vec<u8> {
     let mut word = u32::from(seed) + 1;
     (0..bytes)
@@ -92,7 +92,7 @@ fn varied(seed: u8, bytes: usize) -> Vec<u8> {
         .collect()
 }
 
-/// A checkpoint of one block of which only `stored` and `raw_bytes` matter, every checksum right.
+/// A one-block checkpoint with arbitrary contents and valid checksums.
 fn with_block(raw: &[u8], stored: &[u8], raw_bytes: u32) -> Vec<u8> {
     let head = FileHead::new(NAME, ShardEpoch(4));
     let mut writer = Writer::new(&base(), &head);
@@ -147,7 +147,7 @@ fn a_checkpoint_under_another_name_is_refused() {
     }
 }
 
-/// Four objects, each about a block long and lying over the border of two.
+/// Four objects, each about one block long and straddling a block boundary.
 fn four_blocks() -> (Vec<Object>, Vec<u8>, Vec<usize>) {
     let objects: Vec<Object> = (0..4).map(|key| object(key, b"k", Some(&varied(key, BLOCK_RAW_BYTES - 106)))).collect();
     let file = write(&base(), &objects);
@@ -175,7 +175,7 @@ fn blocks_cannot_stand_in_for_each_other() {
 fn what_is_good_of_a_damaged_checkpoint_is_saved() {
     let (objects, file, starts) = four_blocks();
     assert_eq!(salvage(&file, NAME), Remains { state: Some(base()), objects: objects.clone(), damage: vec![] });
-    // A block lost: its object, and the one that ends in it, or begins in it.
+    // Losing a block loses every object that overlaps it.
     for (block, kept) in [(0, [2, 3].as_slice()), (1, &[0, 3]), (2, &[0, 1]), (3, &[0, 1, 2])] {
         let mut rotten = file.clone();
         rotten[starts[block] + 9_000] ^= 1;
@@ -220,7 +220,7 @@ fn objects_out_of_order_are_never_written() {
     write(&base(), &[object(2, b"", None), object(1, b"", None)]);
 }
 
-/// Made by version 1. Never edited: a change of layout gets a version or a feature bit, and a fixture of its own.
+/// Written by version 1 and never edited. A layout change gets a new version or feature bit, and its own fixture.
 const FIXTURE_BASE: &[u8] = include_bytes!("../testdata/checkpoint_base.bin");
 const FIXTURE_DELTA: &[u8] = include_bytes!("../testdata/checkpoint_delta.bin");
 

@@ -1,25 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
-//! What can still be known of a segment whose head, footer or trailer is damaged.
+//! Recovers the index of a segment whose header, footer or trailer is damaged.
 //!
-//! Owns: undoing one flipped bit, making the block list again. Must not know: what becomes of the records.
+//! Owns: repairing a single flipped bit, and rebuilding the block list.
+//! Must not know: what happens to the records.
 //!
-//! The head repeats what the trailer says, so it is not needed. In trailer, table and sections every single bit is tried until the
-//! checksum is right; the pieces are kept short, so that chance will not do it. The block list can be made again from the batches
-//! themselves, each a block of its own, as long as the run list says whose they are and which offsets they have (and, where batches
-//! stand in slots, the places say where).
+//! The header only repeats the trailer, so salvage ignores it. In the trailer, table and sections, salvage flips each
+//! bit until the checksum matches. It tries only short pieces, which keeps chance matches rare.
+//!
+//! Salvage can rebuild the block list from the batches, one block per batch. That needs an intact run list and, for
+//! batches in WAL slots, an intact section 3.
 
 use super::*;
 use model::batch;
 use std::collections::VecDeque;
 
-/// A piece beyond this is not tried bit by bit: 8 * 4096 tries hit a 32-bit checksum by chance once in 130,000 times.
+/// Largest piece that is repaired bit by bit. With 8 * 4096 tries, a 32-bit checksum matches by chance once in 130,000.
 const TRIED_BYTES_MAX: usize = 4096;
 
-/// Gives bytes of a file, by position and length.
+/// Reads a file's bytes by position and length.
 pub type ReadAt<'a> = dyn FnMut(BlobName, u64, u64) -> Option<Bytes> + 'a;
 
-/// The index of the segment called `name`. `read` is asked for its bytes, and for those of slots. True: the records go on behind what
-/// it covers, and cannot be told any more.
+/// Recovers the index of the segment `name`; `read` supplies segment and slot bytes. The flag is true if the file holds
+/// more records that could not be attributed.
 pub fn salvage_index(
     name: BlobName,
     file_bytes: u64,
@@ -39,7 +41,7 @@ pub fn salvage_index(
     let table_from = (trailer.table_at - trailer.sections_at) as usize;
     let table = footer.get_mut(table_from..).ok_or_else(|| cut(trailer.table_at))?;
     mend(table, trailer.table_crc);
-    // Sections by what the table says, each by itself.
+    // Repair each section in the table separately.
     let mut rows = Vec::new();
     for row in footer[table_from..].chunks_exact(TABLE_ENTRY_BYTES) {
         let word = |from: usize| u32::from_le_bytes([row[from], row[from + 1], row[from + 2], row[from + 3]]);
@@ -59,7 +61,7 @@ pub fn salvage_index(
         whole => return whole.map(|index| (index, false)),
     };
     let good = |tag: u32| good_section(&trailer, &footer, table_from, tag);
-    // Without places, which batches stand elsewhere cannot be told.
+    // Without section 3, the batches in WAL slots cannot be found.
     let (Some(run_bytes), Some(places)) =
         (good(SECTION_RUNS), good(SECTION_PLACES).or((!trailer.has_slots).then_some(&[])))
     else {
@@ -68,7 +70,7 @@ pub fn salvage_index(
     walk(&trailer, run_bytes, places, file_bytes, read)
 }
 
-/// A section, if its checksum is right whatever else is not.
+/// Returns a section if its own checksum matches.
 fn good_section<'a>(trailer: &Trailer, footer: &'a [u8], table_from: usize, tag: u32) -> Option<&'a [u8]> {
     let row =
         footer.get(table_from..)?.chunks_exact(TABLE_ENTRY_BYTES).find(|row| row.starts_with(&tag.to_le_bytes()))?;
@@ -79,7 +81,7 @@ fn good_section<'a>(trailer: &Trailer, footer: &'a [u8], table_from: usize, tag:
     (crc::crc32c(bytes) == word(24)).then_some(bytes)
 }
 
-/// Makes blocks of the batches that stand in the data area and in slots.
+/// Rebuilds the block list from the batches in the data area and in slots.
 fn walk(
     trailer: &Trailer,
     mut run_bytes: &[u8],
@@ -103,7 +105,7 @@ fn walk(
         for _ in 0..if trailer.has_slots { run.block_count } else { 0 } {
             lent.extend(read_place(&mut places).ok_or_else(nonsense)?);
         }
-        // How many batches its blocks of the data area are is not known, only whether there are any.
+        // The run list reveals whether the run has batches in the data area, but not how many.
         let has_own = run.block_count as usize > lent.len();
         let mut run = Run { block_first: index.blocks.len() as u32, block_count: 0, ..run };
         let mut next = run.first_offset;
@@ -121,10 +123,10 @@ fn walk(
             let is_due = in_slot.as_ref().is_some_and(|(_, header, _)| header.base_offset == next);
             let own = Place::own(own_pos).filter(|_| has_own && !is_due);
             let own = own.and_then(|place| fitting(place, trailer.sections_at));
-            // Without gaps one of them is what comes next; with gaps it is the lower one.
+            // Without gaps, one candidate starts at `next`. With gaps, the lower candidate comes first.
             let found = [in_slot, own].into_iter().flatten().min_by_key(|(_, header, _)| header.base_offset);
             let Some((place, header, bytes)) = found else {
-                // Whose the rest is cannot be told without the block list.
+                // Without the block list, the remaining batches cannot be attributed to partitions.
                 run.last_offset = Offset(next.0.saturating_sub(1));
                 if run.block_count > 0 {
                     index.runs.push(run);
@@ -157,19 +159,19 @@ fn walk(
     Ok((index, is_cut || own_pos != trailer.sections_at))
 }
 
-/// The batch at `pos`, if its own checksum is right.
+/// The batch at `pos`, if its own checksum matches.
 fn next_batch(file: BlobName, pos: u64, end: u64, read: &mut ReadAt<'_>) -> Option<(Header, Bytes)> {
     let header = Header::read(&read(file, pos, batch::HEADER_BYTES as u64)?)?;
     let fits = header.bytes >= batch::HEADER_BYTES
         && pos.checked_add(header.bytes as u64).is_some_and(|batch_end| batch_end <= end)
         && header.last_offset_delta >= 0;
-    // Below the bound no sum of an offset and a count overflows.
+    // The bound keeps offset + count from overflowing.
     let bytes = read(file, pos, header.bytes as u64).filter(|_| fits && header.base_offset.0 <= i64::MAX as u64)?;
     let good = bytes.len() == header.bytes && crc::crc32c(&bytes[batch::CRC_START..]) == header.crc;
     good.then_some((header, bytes))
 }
 
-/// Undoes one flipped bit, if that is what is wrong.
+/// Repairs a single flipped bit, if that is the only damage.
 fn mend(bytes: &mut [u8], crc: u32) {
     if crc::crc32c(bytes) == crc || bytes.len() > TRIED_BYTES_MAX {
         return;

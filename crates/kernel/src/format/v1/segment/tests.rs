@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Segments against a plain list of batches, against every flipped bit, and against the bytes of the first release.
+//! Segment tests: round trips, every single-bit flip, and the version 1 fixtures.
 
 use super::*;
 use model::LeaderEpoch;
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 const NAME: BlobName = BlobName { shard: ShardId(3), kind: BlobKind::Segment, number: 77 };
 const EPOCH: ShardEpoch = ShardEpoch(9);
 
-/// What a batch is to a segment.
+/// A batch as a segment sees it.
 #[derive(Clone, Debug)]
 struct Piece {
     partition: u64,
@@ -29,7 +29,7 @@ fn write(pieces: &[Piece]) -> (Vec<u8>, SegmentIndex) {
     (parts.concat(), index)
 }
 
-/// What `spill::segment_index::load` does, on bytes in memory.
+/// The equivalent of `spill::segment_index::load` for bytes in memory.
 fn read(file: &[u8], name: BlobName) -> Result<SegmentIndex, FormatError> {
     let length = file.len() as u64;
     FileHead::decode_named(file, name)?;
@@ -108,7 +108,7 @@ proptest! {
                 at += u64::from(block.bytes);
             }
             prop_assert_eq!(at, begins + run.bytes);
-            // Whoever reads from the found block on comes to the batch that holds the offset.
+            // Reading from the returned block must reach the batch that holds the offset.
             for piece in &own {
                 for offset in [piece.base, piece.last] {
                     let found = index.blocks_from(run, Offset(offset));
@@ -131,7 +131,7 @@ proptest! {
         runs in 0..20u32,
         blocks in 0..20u32,
     ) {
-        // Checksums that fit, so that what lies behind them is reached.
+        // Valid checksums let the noise reach the parsers.
         let (first, second) = noise.split_at(noise.len() / 2);
         let file = with_sections(&[(SECTION_RUNS, 1, first), (SECTION_BLOCKS, 1, second)], runs, blocks, &[7; 500]);
         let _ = read(&file, NAME);
@@ -139,7 +139,7 @@ proptest! {
     }
 }
 
-/// A segment of the given sections, every checksum right.
+/// A segment with the given sections and valid checksums.
 fn with_sections(sections: &[(u32, u32, &[u8])], runs: u32, blocks: u32, data: &[u8]) -> Vec<u8> {
     let head = FileHead::new(NAME, EPOCH);
     let mut file = head.encode().to_vec();
@@ -198,7 +198,7 @@ fn every_flipped_bit_is_seen() {
     }
 }
 
-/// True batches, which a salvage looks into.
+/// Real batches, because salvage parses them.
 fn batches() -> Vec<Piece> {
     let piece = |(partition, base, count): (u64, u64, u64)| {
         let record = |at: u64| NewRecord {
@@ -233,7 +233,7 @@ fn one_flipped_bit_around_the_data_costs_nothing() {
         flipped[at] ^= 1 << (at % 8);
         assert_eq!(saved(&flipped), Ok((index.clone(), false)), "byte {at} bit {}", at % 8);
     }
-    // More than a bit of the block list: made again, a batch a block.
+    // Multi-bit damage in the block list: salvage rebuilds the list with one block per batch.
     let mut rotten = file.clone();
     let blocks_at = file.len() - HEAD_BYTES - 2 * TABLE_ENTRY_BYTES - 8;
     rotten[blocks_at..blocks_at + 8].fill(0xee);
@@ -247,11 +247,11 @@ fn one_flipped_bit_around_the_data_costs_nothing() {
             .collect::<Vec<_>>()
     };
     assert_eq!(bounds(&remade), bounds(&index));
-    // And a batch besides: what stands before it is saved.
+    // A batch is damaged too: salvage keeps the batches before it.
     rotten[index.blocks[2].pos() as usize + 70] ^= 1;
     let (remade, more) = saved(&rotten).unwrap();
     assert!(more && remade.blocks.len() < pieces.len(), "{remade:?}");
-    // The run list: nothing tells whose the batches are.
+    // Damage in the run list: the batches cannot be attributed to partitions.
     let mut rotten = file.clone();
     rotten[data_end..data_end + 4].fill(0xee);
     assert!(saved(&rotten).is_err());
@@ -349,7 +349,8 @@ fn a_partition_may_have_several_runs() {
     assert_eq!(runs, [(0, 8), (9, 23)]);
 }
 
-/// Two queues: one has the middle of a shared run, between records of its own, the other all of it, and what stands in another.
+/// Two queues. The first repeats the middle of a shared run between its own records. The second repeats two whole
+/// shared runs.
 fn write_shared() -> (Vec<u8>, SegmentIndex) {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     let push = |writer: &mut SegmentWriter, partition: PartitionId, piece: Piece| {
@@ -414,7 +415,7 @@ fn overlapping_batches_are_never_written() {
     write(&[piece(1, 0, 5, 0, 61), piece(1, 4, 1, 0, 61)]);
 }
 
-/// Made by version 1. Never edited: a change of layout gets a version or a feature bit, and a fixture of its own.
+/// Written by version 1 and never edited. A layout change gets a new version or feature bit, and its own fixture.
 const FIXTURE: &[u8] = include_bytes!("../testdata/segment.bin");
 
 #[test]
@@ -426,13 +427,13 @@ fn the_bytes_of_version_1_stay() {
     assert_eq!(file, FIXTURE);
 }
 
-/// Bytes between the batches of a slot, and before them, that are none of the segment's.
+/// Unrelated bytes between the batches of a slot.
 const BETWEEN: usize = 88;
 
-/// Two slots of the log by number.
+/// WAL slot contents by slot number.
 type Slots = std::collections::BTreeMap<u32, Vec<u8>>;
 
-/// Every third piece is written to the data area, the others stand in two slots: the last first, with other bytes around them.
+/// Writes every third piece to the data area. The others go into two slots, in reverse order, with filler between them.
 fn write_lent(pieces: &[Piece]) -> (Vec<u8>, Slots, SegmentIndex) {
     let mut slots = Slots::new();
     let mut places = vec![None; pieces.len()];
@@ -455,7 +456,7 @@ fn write_lent(pieces: &[Piece]) -> (Vec<u8>, Slots, SegmentIndex) {
     (parts.concat(), slots, index)
 }
 
-/// The bytes of a block, wherever it stands.
+/// A block's bytes, from the segment file or a slot.
 fn bytes_of<'a>(file: &'a [u8], slots: &'a Slots, block: &Block) -> &'a [u8] {
     let file = block.place.slot().map_or(file, |slot| &slots[&slot]);
     &file[block.pos() as usize..block.end() as usize]
@@ -485,7 +486,7 @@ proptest! {
                 stored.extend_from_slice(bytes);
             }
         }
-        // As if all of it stood in the data area.
+        // The result equals that of a segment without slots.
         let whole = pieces.iter().map(|piece| piece.bytes.as_ref()).collect::<Vec<_>>().concat();
         prop_assert!(stored == whole);
     }
@@ -607,11 +608,11 @@ fn one_flipped_bit_around_a_segment_with_slots_costs_nothing() {
         let sections = decode_sections(&trailer, &file[at as usize..(at + bytes) as usize]).unwrap();
         sections.iter().find(|(section, _)| section.tag == tag).unwrap().0.at as usize
     };
-    // More than a bit of the block list: made again from the places and the batches.
+    // Multi-bit damage in the block list: salvage rebuilds the list from section 3 and the batches.
     let mut rotten = file.clone();
     rotten[section(SECTION_BLOCKS) + 8..][..8].fill(0xee);
     assert_eq!(saved(&rotten), Ok((index, false)));
-    // Of the places: where the batches stand is not known any more.
+    // Multi-bit damage in section 3: the batches can no longer be located.
     let mut rotten = file.clone();
     rotten[section(SECTION_PLACES)..][..4].fill(0xee);
     assert!(saved(&rotten).is_err());
@@ -628,7 +629,7 @@ fn batches_over_one_another_are_never_referred_to() {
     writer.finish();
 }
 
-/// Made when slots came; never edited.
+/// The fixture for the slots feature; never edited.
 const SLOTS_FIXTURE: &[u8] = include_bytes!("../testdata/segment_slots.bin");
 
 #[test]
