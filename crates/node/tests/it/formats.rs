@@ -10,14 +10,14 @@ use kafka_protocol::messages::MetadataRequest;
 use model::batch::{NewRecord, build};
 use std::fs;
 
-fn declare_stream(client: &mut AmqpClient, name: &str) {
+pub fn declare_stream(client: &mut AmqpClient, name: &str) {
     let arguments = TableWriter::new().string("x-queue-type", "stream").table();
     let answer = client.ask(1, QueueDeclare { queue: name.into(), durable: true, arguments, ..Default::default() });
     assert!(matches!(answer, Method::QueueDeclareOk(_)), "{answer:?}");
 }
 
 /// Returns the exchange and the body of a stream's first message.
-fn first_of_stream(node: &Node, name: &str) -> (head_amqp::wire::ShortString, bytes::Bytes) {
+pub fn first_of_stream(node: &Node, name: &str) -> (head_amqp::wire::ShortString, bytes::Bytes) {
     let mut client = AmqpClient::connect(node.amqp());
     client.ask(1, BasicQos { prefetch_count: 1, ..BasicQos::default() });
     let arguments = TableWriter::new().string("x-stream-offset", "first").table();

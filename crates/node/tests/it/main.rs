@@ -12,6 +12,7 @@ mod cells;
 mod cli;
 mod client;
 mod formats;
+mod golden;
 mod groups;
 mod http;
 mod life;
