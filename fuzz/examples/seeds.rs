@@ -13,7 +13,7 @@ use head_kafka::wire::messages::{
 use head_kafka::wire::{ApiKey, Field, Format, Nullable, Text, Writer};
 use kernel::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use kernel::format::v1::segment::SegmentWriter;
-use media::local::wal::frame::{self, FrameHeader, FrameKind, Life, Place};
+use media::local::wal::frame::{self, FrameHeader, FrameKind, Life, FrameLocation};
 use media::local::wal::slot::SlotHeader;
 use model::batch::{self, NewRecord, Numbering};
 use model::media::{BlobKind, BlobName};
@@ -401,7 +401,7 @@ fn slot(body: &[u8]) -> Vec<u8> {
         durable: Lsn(0),
         previous_crc: page_crc,
     };
-    let (head, _) = frame::encode(&frame, Place { cluster_id: &cluster_id, slot, at: 4096 }, body);
+    let (head, _) = frame::encode(&frame, FrameLocation { cluster_id: &cluster_id, slot, at: 4096 }, body);
     file.extend_from_slice(&head);
     file.extend_from_slice(body);
     file.resize(16 * 1024, 0);

@@ -5,17 +5,17 @@
 use bytes::Bytes;
 use kernel::format::v1::entry::Entries;
 use libfuzzer_sys::fuzz_target;
-use media::local::wal::frame::{self, FrameHeader, FrameKind, Life, Place};
-use media::local::wal::offline::{SlotOf, inspect_slot};
+use media::local::wal::frame::{self, FrameHeader, FrameKind, Life, FrameLocation};
+use media::local::wal::offline::{SlotIdentity, inspect_slot};
 use model::{Lsn, ShardEpoch, ShardId};
 
 fuzz_target!(|data: &[u8]| {
-    let of = SlotOf { cluster_id: [7; 16], shard: ShardId(0), slot: 3 };
+    let of = SlotIdentity { cluster_id: [7; 16], shard: ShardId(0), slot: 3 };
     let _ = inspect_slot(data, Some(of));
     let _ = inspect_slot(data, None);
 
     // The input must round-trip as a frame body.
-    let place = Place { cluster_id: &of.cluster_id, slot: of.slot, at: 4096 };
+    let place = FrameLocation { cluster_id: &of.cluster_id, slot: of.slot, at: 4096 };
     let header = FrameHeader {
         kind: FrameKind::Data,
         shard: of.shard,

@@ -43,7 +43,7 @@ use kernel::auth::Principal;
 use kernel::catalog::Topic;
 use kernel::command::{self};
 use kernel::error::PublishError;
-use kernel::queue::{self, Atomic, Credit, How, Lease, QueueError, Routed, Settle};
+use kernel::queue::{self, Atomic, Credit, Lease, QueueError, Routed, Settle, SettleAction};
 use kernel::subscription::ConsumerId;
 use kernel::{Catalog, Command, Ctx, Reply};
 use logs::Logs;
@@ -229,7 +229,7 @@ impl Connection {
             Request::Publish(publish) => self.publish(now, catalog, *publish),
             Request::Settle { settlement, leases } => self.settle(leases, map::how(settlement)),
             Request::Recover { channel, leases } => {
-                self.settle(leases, How::Release);
+                self.settle(leases, SettleAction::Release);
                 self.session.handle_answer(now, channel, &BasicRecoverOk {}.into());
             }
             Request::Commit { channel, publishes, settled } => self.commit(now, channel, publishes, settled),
@@ -239,7 +239,7 @@ impl Connection {
                         self.ask(Command::Cancel { consumer }, Asked::Nothing);
                     }
                 }
-                self.settle(leases, How::Release);
+                self.settle(leases, SettleAction::Release);
                 if let Some((queue, _)) = self.names.remove(&channel).and_then(|names| names.reply_to) {
                     self.delete_reply_queue(&queue);
                 }
@@ -422,7 +422,7 @@ impl Connection {
         self.session.handle_published(ticket, Outcome::Rejected);
     }
 
-    fn settle(&mut self, mut leases: Vec<Lease>, how: How) {
+    fn settle(&mut self, mut leases: Vec<Lease>, how: SettleAction) {
         self.take_back(&mut leases);
         if !leases.is_empty() {
             self.tell(Command::Settle(Settle { leases, how }));
@@ -458,7 +458,7 @@ impl Connection {
 
     fn fail_commit(&mut self, now: Now, channel: ChannelKey, leases: Vec<Lease>, refusal: Refusal) {
         self.refuse(now, channel, TxCommit::ID, refusal);
-        self.settle(leases, How::Release);
+        self.settle(leases, SettleAction::Release);
     }
 
     // Replies from the kernel.
@@ -587,13 +587,13 @@ impl Connection {
         };
         let lease = taken.delivery.lease;
         let Some(delivery) = self.message(&taken.delivery) else {
-            self.settle(vec![lease], How::Reject);
+            self.settle(vec![lease], SettleAction::Reject);
             let refusal = Refusal::Internal { what: "a record cannot be read" };
             return self.refuse(now, channel, BasicGet::ID, refusal);
         };
         if !self.session.is_waiting(channel) {
             // The channel closed in the meantime.
-            return self.settle(vec![lease], How::Release);
+            return self.settle(vec![lease], SettleAction::Release);
         }
         self.count(now, BasicGet::ID, 1, 0);
         let left = u32::try_from(taken.ready).unwrap_or(u32::MAX);
@@ -606,7 +606,7 @@ impl Connection {
         let to = delivery.consumer.and_then(|consumer| self.consumers.take_room(consumer, delivery.room_bytes));
         let Some((channel, consumer)) = to else { return Some(lease) };
         let Some(message) = self.message(&delivery) else {
-            self.settle(vec![lease], How::Reject);
+            self.settle(vec![lease], SettleAction::Reject);
             return None;
         };
         (!self.session.handle_delivery(channel, consumer, message)).then_some(lease)

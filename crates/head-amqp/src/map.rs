@@ -18,8 +18,8 @@ use crate::wire::methods::ExchangeDeclare;
 use crate::wire::{RawField, ShortString, Table, TableWriter, Value};
 use bytes::{BufMut, Bytes, BytesMut};
 use kernel::Command;
-use kernel::queue::{DeclareRoutedTopic, How, Life, RoutedTopicSettings};
-use kernel::routing::{self, Asked, HashOf, Kind, Matching};
+use kernel::queue::{DeclareRoutedTopic, Lifetime, RoutedTopicSettings, SettleAction};
+use kernel::routing::{self, HashOf, HeaderConditions, Kind, Matching};
 use model::TopicId;
 use model::random::Random;
 use policy::Policies;
@@ -84,7 +84,7 @@ pub fn exchange_settings(declare: &ExchangeDeclare, policies: &Policies) -> Resu
         .table();
     Ok(RoutedTopicSettings {
         kind,
-        life: if declare.durable { Life::Durable } else { Life::Volatile },
+        life: if declare.durable { Lifetime::Durable } else { Lifetime::Volatile },
         auto_delete: declare.auto_delete,
         internal: declare.internal,
         alternate,
@@ -177,7 +177,7 @@ pub fn binding_arguments(arguments: &Table) -> Result<routing::Arguments, Refusa
         },
         Some(value) => return Err(Refusal::Match { value: value.type_name().into() }),
     };
-    let asked = Asked::of(matching, arguments.raw().map(|field| (field.name, routing_value(&field))));
+    let asked = HeaderConditions::of(matching, arguments.raw().map(|field| (field.name, routing_value(&field))));
     // Field order does not distinguish bindings.
     let mut fields: Vec<RawField<'_>> = arguments.raw().collect();
     fields.sort_by_key(|field| field.name);
@@ -239,11 +239,11 @@ fn number(field: &RawField<'_>) -> Option<Number> {
 }
 
 /// Maps a client's settlement to the kernel's.
-pub fn how(settlement: Settlement) -> How {
+pub fn how(settlement: Settlement) -> SettleAction {
     match settlement {
-        Settlement::Ack => How::Ack,
-        Settlement::Requeue => How::Release,
-        Settlement::Discard => How::Reject,
+        Settlement::Ack => SettleAction::Ack,
+        Settlement::Requeue => SettleAction::Release,
+        Settlement::Discard => SettleAction::Reject,
     }
 }
 

@@ -272,7 +272,7 @@ pub struct TopicSettings {
     pub stored: Arc<[(Arc<str>, Arc<str>)]>,
 }
 
-/// When and how a topic's partitions are compacted (`spill/compaction.rs`).
+/// When and how a topic's partitions are compacted (`journal/spill/compaction.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
     /// Records younger than this are never compacted away.

@@ -52,7 +52,7 @@ pub fn shard(shard: &Shard) -> Result<(), String> {
     let journal = shard.journal();
     let (state, tail, segments) = (journal.state(), journal.tail(), journal.segments());
     if journal.durable_lsn() >= tail.next() {
-        return Err("a frame is durable that was never closed".into());
+        return Err("an open frame is marked durable".into());
     }
     for found in state.partitions.iter() {
         partition(found).map_err(|why| format!("partition {}: {why}", found.id))?;
@@ -81,21 +81,21 @@ pub fn shard(shard: &Shard) -> Result<(), String> {
     let run_bytes: u64 = runs.collect::<BTreeMap<_, _>>().into_values().sum();
     let live_bytes: u64 = segments.usages().map(|(_, usage)| usage.live_bytes).sum();
     if live_bytes != segments.live_bytes() || run_bytes != live_bytes {
-        return Err(format!("{run_bytes} bytes of runs are there, {live_bytes} are counted"));
+        return Err(format!("the runs hold {run_bytes} bytes, the counter says {live_bytes}"));
     }
     let producers: usize = state.partitions.iter().map(|partition| partition.producers.len()).sum();
     if producers as u64 != state.producer_count {
-        return Err(format!("{producers} producers are there, {} are counted", state.producer_count));
+        return Err(format!("{producers} producers exist, the counter says {}", state.producer_count));
     }
     if state.producers_idle.len() != producers {
-        return Err(format!("{producers} producers are there, {} are indexed", state.producers_idle.len()));
+        return Err(format!("{producers} producers exist, {} are indexed", state.producers_idle.len()));
     }
     Ok(())
 }
 
 /// Checks a ledger (`subscription/lane.rs`): every record is in exactly one state, and all counts match.
 pub fn ledger(ledger: &Ledger) -> Result<(), String> {
-    ledger.holds()
+    ledger.check_invariants()
 }
 
 /// Checks that a partition has no gaps between its start and its end. Salvaged partitions may have gaps.

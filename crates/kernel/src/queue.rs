@@ -13,7 +13,7 @@
 
 use crate::origin::Origin;
 use crate::routing::{self, BindError, Kind};
-use crate::subscription::{self, ConsumerId, Handle, Why};
+use crate::subscription::{self, ConsumerId, Handle, SettleReason};
 use bytes::Bytes;
 use model::batch::Batch;
 use model::{HolderId, PartitionId, TopicId};
@@ -24,7 +24,7 @@ pub const VOLATILE_FROM: u64 = 1 << 63;
 
 /// The lifetime of an object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Life {
+pub enum Lifetime {
     /// Lives until deleted. The object and its records survive restarts.
     #[default]
     Durable,
@@ -45,7 +45,7 @@ pub struct RoutedTopic {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoutedTopicSettings {
     pub kind: Kind,
-    pub life: Life,
+    pub life: Lifetime,
     /// Delete the topic when its last outgoing binding is removed.
     pub auto_delete: bool,
     /// Accepts records only from other topics.
@@ -63,7 +63,7 @@ impl RoutedTopicSettings {
     pub fn plain(kind: Kind) -> RoutedTopicSettings {
         RoutedTopicSettings {
             kind,
-            life: Life::Durable,
+            life: Lifetime::Durable,
             auto_delete: false,
             internal: false,
             alternate: None,
@@ -84,14 +84,14 @@ pub struct Queue {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueSettings {
-    pub life: Life,
+    pub life: Lifetime,
     /// Delete the queue when its last consumer leaves.
     pub auto_delete: bool,
     /// Delete the queue after it has been unused for this long.
     pub unused_ms_max: Option<u64>,
     /// The highest record priority.
     pub priority_max: u8,
-    /// Only consumers get records: [`crate::Command::Take`] fails with [`QueueError::NotForThis`].
+    /// Only consumers get records: [`crate::Command::Take`] fails with [`QueueError::Unsupported`].
     pub consumers_only: bool,
     /// TTL, length limits and delivery rules.
     pub ledger: Arc<subscription::Settings>,
@@ -272,11 +272,11 @@ pub struct Lease {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settle {
     pub leases: Vec<Lease>,
-    pub how: How,
+    pub how: SettleAction,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum How {
+pub enum SettleAction {
     /// Removes the record as processed.
     Ack,
     /// Requeues the record at its original position.
@@ -309,14 +309,14 @@ pub struct Delivery {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deaths {
     /// The destination of the latest dead-lettering.
-    pub sent: Sent,
+    pub sent: DeadLetterRoute,
     /// One row per queue and reason, latest first.
     pub rows: Vec<Death>,
 }
 
 /// The topic and keys with which a dead letter was republished.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct DeadLetterRoute {
     pub topic: Arc<str>,
     pub keys: Vec<Bytes>,
 }
@@ -325,12 +325,12 @@ pub struct Sent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Death {
     pub queue: Arc<str>,
-    pub why: Why,
+    pub why: SettleReason,
     pub count: u64,
     /// Wall-clock time of the first occurrence.
     pub first_ms: u64,
     /// The route by which the record reached that queue. `None` for the original publish.
-    pub sent: Option<Sent>,
+    pub sent: Option<DeadLetterRoute>,
 }
 
 /// The result of a take.
@@ -379,7 +379,7 @@ pub enum QueueError {
     Locked,
     /// The object does not support the operation: a default, internal or kernel-owned topic, or a consumers-only queue.
     /// Also returned when an atomic group settles a lease that has ended.
-    NotForThis,
+    Unsupported,
     /// `if_unused` was set, but the object has consumers or bindings.
     InUse,
     /// `if_empty` was set, but the queue has records.

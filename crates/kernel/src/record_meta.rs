@@ -20,8 +20,8 @@
 
 use crate::format::v1::fields::{Fields, put_text};
 use crate::origin::Origin;
-use crate::queue::{Death, Deaths, Sent};
-use crate::subscription::Why;
+use crate::queue::{DeadLetterRoute, Death, Deaths};
+use crate::subscription::SettleReason;
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
 use model::varint::write_u64;
@@ -37,7 +37,7 @@ const ROWS_MAX: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordMeta {
     /// Wall-clock arrival time, if it differs from the record's timestamp.
-    pub came_ms: Option<u64>,
+    pub arrival_ms: Option<u64>,
     /// The deadline of the record's own TTL.
     pub expires_ms: Option<u64>,
     pub priority: u8,
@@ -45,12 +45,12 @@ pub struct RecordMeta {
     pub keys: Vec<Bytes>,
     pub deaths: Option<Arc<Deaths>>,
     /// Set while the record is delayed.
-    pub later: Option<Later>,
+    pub later: Option<DelayedRoute>,
 }
 
 /// The pending route of a delayed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Later {
+pub struct DelayedRoute {
     /// The earliest wall-clock time to route the record.
     pub due_ms: u64,
     pub topic: Arc<str>,
@@ -61,7 +61,7 @@ pub struct Later {
 /// The two metadata fields that are read whenever a record reaches the front of its queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
-    pub came_ms: Option<u64>,
+    pub arrival_ms: Option<u64>,
     pub expires_ms: Option<u64>,
 }
 
@@ -77,7 +77,7 @@ impl Times {
 }
 
 fn read_times(fields: &mut Fields<'_>) -> Times {
-    Times { came_ms: fields.varint().checked_sub(1), expires_ms: fields.varint().checked_sub(1) }
+    Times { arrival_ms: fields.varint().checked_sub(1), expires_ms: fields.varint().checked_sub(1) }
 }
 
 impl RecordMeta {
@@ -90,30 +90,30 @@ impl RecordMeta {
     pub fn read(record: &Record<'_>) -> RecordMeta {
         let Some(stored) = of(record) else { return RecordMeta::default() };
         let mut fields = Fields::of(stored);
-        let Times { came_ms, expires_ms } = read_times(&mut fields);
+        let Times { arrival_ms, expires_ms } = read_times(&mut fields);
         let (priority, keys) = (fields.u8(), read_keys(&mut fields));
         let later = (fields.u8() != 0).then(|| {
             let (due_ms, topic) = (fields.varint(), fields.text());
-            Later { due_ms, topic, ttl_ms: fields.varint().checked_sub(1) }
+            DelayedRoute { due_ms, topic, ttl_ms: fields.varint().checked_sub(1) }
         });
         let deaths = (!fields.failed() && !fields.is_empty()).then(|| Arc::new(read_deaths(&mut fields)));
         if fields.end().is_ok() {
-            RecordMeta { came_ms, expires_ms, priority, keys, deaths, later }
+            RecordMeta { arrival_ms, expires_ms, priority, keys, deaths, later }
         } else {
             RecordMeta::default()
         }
     }
 
     /// Copies the batch with this metadata on every record. `None` if the batch cannot be decoded.
-    pub fn put_on(&self, batch: &Batch) -> Option<Batch> {
+    pub fn attach_to(&self, batch: &Batch) -> Option<Batch> {
         let mut out = Vec::new();
-        for time in [self.came_ms, self.expires_ms] {
+        for time in [self.arrival_ms, self.expires_ms] {
             write_u64(&mut out, time.map_or(0, |ms| ms.saturating_add(1)));
         }
         out.push(self.priority);
         put_keys(&mut out, &self.keys);
         out.push(u8::from(self.later.is_some()));
-        if let Some(Later { due_ms, topic, ttl_ms }) = &self.later {
+        if let Some(DelayedRoute { due_ms, topic, ttl_ms }) = &self.later {
             write_u64(&mut out, *due_ms);
             put_text(&mut out, topic);
             write_u64(&mut out, ttl_ms.map_or(0, |ms| ms.saturating_add(1)));
@@ -125,7 +125,7 @@ impl RecordMeta {
     }
 
     /// Adds a dead-letter event to the history and clears the record's TTL.
-    pub fn dies(self, death: Death, sent: Sent) -> RecordMeta {
+    pub fn dead_lettered(self, death: Death, sent: DeadLetterRoute) -> RecordMeta {
         let now_ms = death.first_ms;
         let (before, mut rows) = match self.deaths {
             Some(deaths) => (Some(deaths.sent.clone()), deaths.rows.clone()),
@@ -138,15 +138,15 @@ impl RecordMeta {
         };
         rows.truncate(ROWS_MAX - 1);
         rows.insert(0, row);
-        RecordMeta { came_ms: Some(now_ms), expires_ms: None, deaths: Some(Arc::new(Deaths { sent, rows })), ..self }
+        RecordMeta { arrival_ms: Some(now_ms), expires_ms: None, deaths: Some(Arc::new(Deaths { sent, rows })), ..self }
     }
 
     /// True if dead-lettering to `queue` would form a cycle: the record died there before, and no consumer has rejected
     /// it since.
-    pub fn circles(&self, queue: &str) -> bool {
+    pub fn would_cycle(&self, queue: &str) -> bool {
         let rows = self.deaths.as_ref().map_or(&[][..], |deaths| &deaths.rows);
         let last_there = rows.iter().position(|row| *row.queue == *queue);
-        last_there.is_some_and(|at| rows[..=at].iter().all(|row| row.why != Why::Rejected))
+        last_there.is_some_and(|at| rows[..=at].iter().all(|row| row.why != SettleReason::Rejected))
     }
 }
 
@@ -168,14 +168,14 @@ fn with_header(batch: &Batch, stored: &[u8]) -> Option<Batch> {
 
 /// Strips a record's metadata and returns the dead-letter history and the remaining fields. `None` if there is no
 /// metadata.
-pub fn take_off(fields: &Bytes) -> Option<(Option<Arc<Deaths>>, Bytes)> {
+pub fn strip(fields: &Bytes) -> Option<(Option<Arc<Deaths>>, Bytes)> {
     let record = Record::of(fields, 0)?;
     of(&record)?;
     Some((RecordMeta::read(&record).deaths, record.without_first_header().into()))
 }
 
 /// Strips the metadata from a batch. Either all of its records have metadata or none has.
-pub fn take_off_all(batch: &Batch) -> Cow<'_, Batch> {
+pub fn strip_all(batch: &Batch) -> Cow<'_, Batch> {
     let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else { return Cow::Borrowed(batch) };
     let mut builder = Builder::default();
     for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
@@ -207,13 +207,13 @@ fn read_keys(fields: &mut Fields<'_>) -> Vec<Bytes> {
     keys
 }
 
-fn put_sent(out: &mut Vec<u8>, sent: &Sent) {
+fn put_sent(out: &mut Vec<u8>, sent: &DeadLetterRoute) {
     put_text(out, &sent.topic);
     put_keys(out, &sent.keys);
 }
 
-fn read_sent(fields: &mut Fields<'_>) -> Sent {
-    Sent { topic: fields.text(), keys: read_keys(fields) }
+fn read_sent(fields: &mut Fields<'_>) -> DeadLetterRoute {
+    DeadLetterRoute { topic: fields.text(), keys: read_keys(fields) }
 }
 
 fn put_deaths(out: &mut Vec<u8>, deaths: &Deaths) {
@@ -235,11 +235,11 @@ fn read_deaths(fields: &mut Fields<'_>) -> Deaths {
     let sent = read_sent(fields);
     let mut rows = Vec::new();
     for _ in 0..fields.count(5) {
-        let why = Why::from_number(fields.u8());
+        let why = SettleReason::from_number(fields.u8());
         fields.require(why.is_some());
         let (count, first_ms, queue) = (fields.varint(), fields.varint(), fields.text());
         let sent = (fields.u8() != 0).then(|| read_sent(fields));
-        rows.push(Death { queue, why: why.unwrap_or(Why::Rejected), count, first_ms, sent });
+        rows.push(Death { queue, why: why.unwrap_or(SettleReason::Rejected), count, first_ms, sent });
     }
     Deaths { sent, rows }
 }
@@ -250,91 +250,116 @@ mod tests {
     use model::batch::{HEADER_BYTES, NewRecord, Numbering, build};
     use proptest::prelude::*;
 
-    fn death(queue: &str, why: Why, first_ms: u64) -> Death {
+    fn death(queue: &str, why: SettleReason, first_ms: u64) -> Death {
         Death { queue: queue.into(), why, count: 1, first_ms, sent: None }
     }
 
-    fn sent(topic: &str) -> Sent {
-        Sent { topic: topic.into(), keys: vec!["a.b".into(), "c".into()] }
+    fn sent(topic: &str) -> DeadLetterRoute {
+        DeadLetterRoute { topic: topic.into(), keys: vec!["a.b".into(), "c".into()] }
     }
 
     #[test]
-    fn a_record_meta_goes_with_its_records_and_comes_off_without_a_trace() {
+    fn metadata_is_attached_and_stripped_without_a_trace() {
         let headers = vec![("colour".into(), Some("red".into())), ("nothing".into(), None)];
         let record = NewRecord { timestamp_ms: 7, key: Some("k".into()), value: Some("v".into()), headers };
         let later = NewRecord { timestamp_ms: 9, ..NewRecord::default() };
         let batch = build(&[record, later], Numbering::NONE);
-        let record_meta =
-            RecordMeta { came_ms: Some(3), priority: 7, keys: vec!["k".into(), "l".into()], ..RecordMeta::default() };
-        let record_meta = record_meta.dies(death("q", Why::Expired, 9), sent("dead"));
-        let later = Some(Later { due_ms: 1 << 40, topic: "later".into(), ttl_ms: Some(0) });
+        let record_meta = RecordMeta {
+            arrival_ms: Some(3),
+            priority: 7,
+            keys: vec!["k".into(), "l".into()],
+            ..RecordMeta::default()
+        };
+        let record_meta = record_meta.dead_lettered(death("q", SettleReason::Expired, 9), sent("dead"));
+        let later = Some(DelayedRoute { due_ms: 1 << 40, topic: "later".into(), ttl_ms: Some(0) });
         for record_meta in [RecordMeta { expires_ms: Some(5), later, ..RecordMeta::default() }, record_meta] {
-            let with = record_meta.put_on(&batch).expect("records");
+            let with = record_meta.attach_to(&batch).expect("records");
             assert_eq!(Batch::check(with.bytes().clone(), usize::MAX), Ok(with.clone()));
             let read = |batch: &Batch| -> Vec<(i64, Bytes)> {
                 let records = Records::of(&batch.bytes()[HEADER_BYTES..], batch.header());
                 let records = records.map(|record| record.expect("a record"));
                 records.map(|record| (record.timestamp_ms, Bytes::copy_from_slice(record.fields))).collect()
             };
-            assert_eq!(read(&take_off_all(&with)), read(&batch));
-            assert_eq!(take_off_all(&batch), Cow::Borrowed(&batch));
+            assert_eq!(read(&strip_all(&with)), read(&batch));
+            assert_eq!(strip_all(&batch), Cow::Borrowed(&batch));
             for ((with_ms, with), (ms, fields)) in read(&with).iter().zip(read(&batch)) {
                 let record = Record::of(with, 0).expect("a record");
                 assert_eq!(RecordMeta::read(&record), record_meta);
-                let times = Times { came_ms: record_meta.came_ms, expires_ms: record_meta.expires_ms };
+                let times = Times { arrival_ms: record_meta.arrival_ms, expires_ms: record_meta.expires_ms };
                 assert_eq!(Times::of(&record), Some(times));
-                assert_eq!((*with_ms, take_off(with)), (ms, Some((record_meta.deaths.clone(), fields.clone()))));
-                assert_eq!(take_off(&fields), None);
+                assert_eq!((*with_ms, strip(with)), (ms, Some((record_meta.deaths.clone(), fields.clone()))));
+                assert_eq!(strip(&fields), None);
             }
         }
     }
 
     #[test]
-    fn deaths_are_counted_by_queue_and_reason_and_the_last_stands_first() {
+    fn the_history_counts_by_queue_and_reason_latest_first() {
         let mut record_meta = RecordMeta::default();
-        let deaths = [("a", Why::Rejected, 1), ("b", Why::Expired, 2), ("a", Why::Expired, 3), ("a", Why::Rejected, 4)];
+        let deaths = [
+            ("a", SettleReason::Rejected, 1),
+            ("b", SettleReason::Expired, 2),
+            ("a", SettleReason::Expired, 3),
+            ("a", SettleReason::Rejected, 4),
+        ];
         for (queue, why, ms) in deaths {
-            record_meta = record_meta.dies(death(queue, why, ms), sent(queue));
+            record_meta = record_meta.dead_lettered(death(queue, why, ms), sent(queue));
         }
         let rows = &record_meta.deaths.as_ref().expect("deaths").rows;
         let told: Vec<_> = rows.iter().map(|row| (&*row.queue, row.why, row.count, row.first_ms)).collect();
-        assert_eq!(told, [("a", Why::Rejected, 2, 1), ("a", Why::Expired, 1, 3), ("b", Why::Expired, 1, 2)]);
+        assert_eq!(
+            told,
+            [
+                ("a", SettleReason::Rejected, 2, 1),
+                ("a", SettleReason::Expired, 1, 3),
+                ("b", SettleReason::Expired, 1, 2)
+            ]
+        );
         let came: Vec<_> = rows.iter().map(|row| row.sent.as_ref().map(|sent| &*sent.topic)).collect();
-        assert_eq!(came, [None, Some("b"), Some("a")], "how it had come there the first time");
+        assert_eq!(came, [None, Some("b"), Some("a")], "the route of the first arrival");
         let record_meta = (0..100).fold(record_meta, |record_meta, queue| {
-            record_meta.dies(death(&queue.to_string(), Why::Expired, 5), sent("x"))
+            record_meta.dead_lettered(death(&queue.to_string(), SettleReason::Expired, 5), sent("x"))
         });
         let rows = &record_meta.deaths.as_ref().expect("deaths").rows;
         assert_eq!((rows.len(), &*rows[0].queue), (ROWS_MAX, "99"));
     }
 
     #[test]
-    fn a_circle_is_one_that_nobody_rejects_in() {
-        let of = |deaths: &[(&str, Why)]| {
+    fn a_rejection_breaks_a_dead_letter_cycle() {
+        let of = |deaths: &[(&str, SettleReason)]| {
             deaths.iter().fold(RecordMeta::default(), |record_meta, (queue, why)| {
-                record_meta.dies(death(queue, *why, 1), sent("x"))
+                record_meta.dead_lettered(death(queue, *why, 1), sent("x"))
             })
         };
-        let expired = of(&[("a", Why::Dropped), ("b", Why::Expired)]);
-        assert!(expired.circles("a") && expired.circles("b") && !expired.circles("c"));
-        let rejected = of(&[("a", Why::Expired), ("b", Why::Rejected)]);
-        assert!(!rejected.circles("a") && !rejected.circles("b"));
-        assert!(of(&[("a", Why::Rejected), ("b", Why::Expired)]).circles("b"));
+        let expired = of(&[("a", SettleReason::Dropped), ("b", SettleReason::Expired)]);
+        assert!(expired.would_cycle("a") && expired.would_cycle("b") && !expired.would_cycle("c"));
+        let rejected = of(&[("a", SettleReason::Expired), ("b", SettleReason::Rejected)]);
+        assert!(!rejected.would_cycle("a") && !rejected.would_cycle("b"));
+        assert!(of(&[("a", SettleReason::Rejected), ("b", SettleReason::Expired)]).would_cycle("b"));
     }
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_record_meta_or_none(stored in any::<Vec<u8>>(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+        fn any_bytes_are_a_record_meta_or_none(
+            stored in any::<Vec<u8>>(),
+            at in any::<prop::sample::Index>(),
+            byte in any::<u8>(),
+        ) {
             let batch = build(&[NewRecord::default()], Numbering::NONE);
             let mut near = Vec::new();
-            let record_meta = RecordMeta::default().dies(death("q", Why::Failed, 1), sent("x")).dies(death("r", Why::Dropped, 1), sent("y"));
+            let record_meta = RecordMeta::default()
+                .dead_lettered(death("q", SettleReason::Failed, 1), sent("x"))
+                .dead_lettered(death("r", SettleReason::Dropped, 1), sent("y"));
             put_deaths(&mut near, record_meta.deaths.as_ref().expect("deaths"));
             let mut near = [&[0, 0, 0, 0, 0], &near[..]].concat();
             let at = at.index(near.len());
             near[at] = byte;
             for stored in [stored, near] {
                 let marked = with_header(&batch, &stored).expect("records");
-                let record = Records::of(&marked.bytes()[HEADER_BYTES..], marked.header()).next().expect("one").expect("a record");
+                let record = Records::of(&marked.bytes()[HEADER_BYTES..], marked.header())
+                    .next()
+                    .expect("one")
+                    .expect("a record");
                 let _ = RecordMeta::read(&record);
             }
         }

@@ -6,7 +6,8 @@
 //! Must not know: any protocol, clock, file or thread.
 //!
 //! ```text
-//! submit -> owner? -> admission -> dispatch -> producers | queues | peers | coordinators -> journal: log, reply after the frame
+//! submit -> owner? -> admission -> dispatch -> producers | queues | peers | coordinators
+//!        -> journal: log, reply after the frame
 //! finish -> parked commands, deliveries, catalog -> journal: close the frame, spill
 //! handle_wal(Durable) -> journal: watermarks move, watches fire, replies leave
 //! ```
@@ -31,7 +32,7 @@ use crate::command::{Command, Condition, Ctx};
 use crate::coordinator::Coordinator;
 use crate::effect::Effect;
 use crate::journal::{self, Alarm, Journal};
-use crate::log::read::Checked;
+use crate::log::read::VerifiedBlocks;
 use crate::log::scan::{Findings, Scanned};
 use crate::quota::{Parked, Refusal};
 use crate::reply::Reply;
@@ -80,7 +81,7 @@ impl Shard {
     /// Emits the first catalog and the startup messages to peers. Call once on every shard after all shards are open.
     pub fn hello(&mut self, _now: Now, shard_epochs: Arc<[ShardEpoch]>) {
         self.peers().greet(shard_epochs);
-        self.journal.look_after_reserve();
+        self.journal.maintain_reserve();
     }
 
     /// The shard's epoch, which grows with every start.
@@ -182,7 +183,7 @@ impl Shard {
     }
 
     /// Handles a finished block read.
-    pub fn handle_blocks(&mut self, now: Now, tag: BlobTag, got: Checked) {
+    pub fn handle_blocks(&mut self, now: Now, tag: BlobTag, got: VerifiedBlocks) {
         if let Some(io) = self.journal.blocks_done(now, tag, got) {
             self.queues().handle_io(now, io);
         }
@@ -230,7 +231,7 @@ impl Shard {
                 self.unpark(now);
             }
             self.journal.forget_surplus();
-            self.queues().give_out(now);
+            self.queues().dispatch(now);
         }
         self.peers().publish_catalog();
         self.journal.finish(now, self.gate.wants_room(&self.journal));

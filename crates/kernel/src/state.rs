@@ -32,7 +32,7 @@ use capture::Changes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::{Lsn, NamespaceId, PartitionId, ProducerId, TopicId};
-use queues::{Alike, QueueNames};
+use queues::{QueueNames, SettingsInterner};
 use routes::{RouteChange, Routes, RoutesChanged, RoutesWalk};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, Hasher};
@@ -127,7 +127,7 @@ pub struct State {
     // Volatile.
     /// Total size of the tail's batches, counting a shared batch once per partition.
     pub spread_bytes: u64,
-    pub queues_alike: Alike,
+    pub queue_settings: SettingsInterner,
     /// Maps a queue to the first partition of the topic with the same name, which also receives the queue's records.
     queue_logs: BTreeMap<PartitionId, PartitionId>,
     /// The placeholder topic of all queue partitions.
@@ -163,7 +163,7 @@ impl State {
             coordinators: coordinators.collect(),
             queue_names: QueueNames::default(),
             spread_bytes: 0,
-            queues_alike: Alike::default(),
+            queue_settings: SettingsInterner::default(),
             queue_logs: BTreeMap::new(),
             no_topic: queues::no_topic(),
             placement_lsn: Lsn(0),
@@ -213,9 +213,9 @@ impl State {
                     }
                     self.join(gone.namespace, &gone.name);
                 }
-                for (which, beside) in &mut self.coordinators {
-                    for key in beside.machine.forget_topic(*topic) {
-                        beside.last_lsn = lsn;
+                for (which, coordinator) in &mut self.coordinators {
+                    for key in coordinator.machine.forget_topic(*topic) {
+                        coordinator.last_lsn = lsn;
                         self.changes.note(*which, &key);
                     }
                 }
@@ -243,11 +243,11 @@ impl State {
                 }
             }
             Record::Note { which, note } => {
-                if let Some(beside) = self.coordinators.get_mut(which) {
-                    beside.last_lsn = lsn;
+                if let Some(coordinator) = self.coordinators.get_mut(which) {
+                    coordinator.last_lsn = lsn;
                     self.changes.note(*which, &note.key);
-                    beside.machine.apply(note);
-                    if let Some(access) = beside.machine.access() {
+                    coordinator.machine.apply(note);
+                    if let Some(access) = coordinator.machine.access() {
                         self.topics.set_access(lsn, access);
                     }
                 }
@@ -386,8 +386,7 @@ impl State {
             Record::Append(Append { partition: id, header, pos, .. }) => {
                 let damaged = |why: String| FormatError::damaged(u64::from(*pos), why);
                 let partition = self.partitions.get(*id);
-                let partition =
-                    partition.ok_or_else(|| damaged(format!("append to partition {id}, which is not here")))?;
+                let partition = partition.ok_or_else(|| damaged(format!("append to unknown partition {id}")))?;
                 let (base, next) = (header.base_offset, partition.next);
                 if base != next {
                     return Err(damaged(format!("append to partition {id} at offset {base}, where {next} comes next")));
@@ -400,7 +399,7 @@ impl State {
             }),
             Record::Note { which, .. } => self.check_coordinator(*which),
             Record::QueuePut { queue, .. } if queue.id.0 >= VOLATILE_FROM => {
-                Err(FormatError::damaged(0, format!("queue {} is not one that is logged", queue.id)))
+                Err(FormatError::damaged(0, format!("queue {} has a volatile id", queue.id)))
             }
             Record::QueueDelete(id) | Record::Outcome { queue: id, .. } => self.check_queue(*id),
             _ => Ok(()),
@@ -409,7 +408,7 @@ impl State {
 
     fn check_queue(&self, id: PartitionId) -> Result<(), FormatError> {
         let is_queue = self.partitions.get(id).is_some_and(|partition| partition.queue.is_some());
-        let why = || format!("something is decided about queue {id}, which is not here");
+        let why = || format!("outcome for unknown queue {id}");
         if is_queue { Ok(()) } else { Err(FormatError::damaged(0, why())) }
     }
 
@@ -436,9 +435,9 @@ impl State {
             Object::Spill { .. } | Object::Compacted(..) => {}
             Object::Note { which, key, value } => {
                 self.check_coordinator(which)?;
-                if let Some(beside) = self.coordinators.get_mut(&which) {
-                    beside.machine.apply(&Note { key: key.into(), value: Some(value.into()) });
-                    if let Some(access) = beside.machine.access() {
+                if let Some(coordinator) = self.coordinators.get_mut(&which) {
+                    coordinator.machine.apply(&Note { key: key.into(), value: Some(value.into()) });
+                    if let Some(access) = coordinator.machine.access() {
                         self.topics.set_access(Lsn(0), access);
                     }
                 }
@@ -476,7 +475,7 @@ impl State {
             (partition.start, partition.next) = (object.start, object.next);
             return self.load_queue(queue, partition);
         }
-        let not_there = || FormatError::damaged(0, format!("partition {id} of topic {topic}, which is not there"));
+        let not_there = || FormatError::damaged(0, format!("partition {id} belongs to unknown topic {topic}"));
         let topic = self.hosted.get_mut(&topic).ok_or_else(not_there)?;
         topic.partitions.insert(id);
         let mut partition = Partition::new(topic.hosted.clone(), object.row);
@@ -529,8 +528,8 @@ impl State {
             let (key, value) = capture::written_route(&survivor);
             take(key, value);
         });
-        for (which, beside) in &self.coordinators {
-            for (key, value) in capture::notes_of(&*beside.machine) {
+        for (which, coordinator) in &self.coordinators {
+            for (key, value) in capture::notes_of(&*coordinator.machine) {
                 take(object::key_note(*which, &key), value.to_vec());
             }
         }

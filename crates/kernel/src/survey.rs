@@ -6,7 +6,7 @@
 //! Must not know: how results are presented.
 
 use crate::queue::{BindTo, Queue, RoutedTopic};
-use crate::routing::Place;
+use crate::routing::BindingPosition;
 use crate::subscription::{ConsumerId, Depth};
 use bytes::Bytes;
 use model::{HolderId, PartitionId};
@@ -27,7 +27,7 @@ pub enum Survey {
     /// A page of routed topics in name order, after the given name. The last page is empty.
     Topics { behind: Option<Arc<str>> },
     /// A page of a topic's outgoing bindings, after the given position.
-    Bindings { topic: Arc<str>, behind: Option<Place> },
+    Bindings { topic: Arc<str>, behind: Option<BindingPosition> },
     /// The bindings to a queue or a topic.
     BindingsTo { destination: BindTo },
 }
@@ -42,7 +42,7 @@ pub struct Surveyed {
     pub topics: Vec<Arc<RoutedTopic>>,
     pub bindings: Vec<BindingFigures>,
     /// The cursor for the next page of bindings. `None` on the last page.
-    pub bindings_behind: Option<Place>,
+    pub bindings_behind: Option<BindingPosition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -194,7 +194,7 @@ impl fmt::Display for DiskError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             DiskError::NoSpace => f.write_str("no space left"),
-            DiskError::Exists => f.write_str("the file exists already"),
+            DiskError::Exists => f.write_str("the file already exists"),
             DiskError::Missing => f.write_str("the file does not exist"),
             DiskError::Io(why) => f.write_str(why),
         }

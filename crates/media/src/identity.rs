@@ -57,7 +57,7 @@ impl fmt::Display for IdentityError {
         match self {
             IdentityError::Corrupt(corrupt) => corrupt.fmt(f),
             IdentityError::Newer { name, feature } => {
-                write!(f, "{name} was written by a newer version: {feature} is not known to this one")
+                write!(f, "{name} was written by a newer version: {feature} is not supported")
             }
             IdentityError::Older { format } => write!(
                 f,
@@ -143,12 +143,12 @@ pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
         return Err(corrupt(bytes.len().min(BYTES), format!("the file must be {BYTES} bytes long")));
     };
     if head[0..4] != MAGIC {
-        return Err(corrupt(0, "its first bytes are not those of an identity file".into()));
+        return Err(corrupt(0, "invalid magic number for an identity file".into()));
     }
     let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
     let computed = crc32c(&head[..CRC_AT]);
     if word(CRC_AT) != computed {
-        return Err(corrupt(CRC_AT, format!("the checksum is {computed:08x}, written was {:08x}", word(CRC_AT))));
+        return Err(corrupt(CRC_AT, format!("the checksum is {computed:08x}, expected {:08x}", word(CRC_AT))));
     }
     let format = u16::from_le_bytes([head[4], head[5]]);
     if format < FORMAT {
@@ -167,7 +167,7 @@ pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
         state => return Err(corrupt(36, format!("state {state} is unknown"))),
     };
     if word(32) == 0 {
-        return Err(corrupt(32, "a directory has at least one shard".into()));
+        return Err(corrupt(32, "the shard count is zero".into()));
     }
     let mut cluster_id = [0; 16];
     cluster_id.copy_from_slice(&head[16..32]);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_with_its_place_and_a_newer_version_by_name() {
+    fn errors_name_the_damaged_position_or_the_newer_feature() {
         let good = encode(Identity { cluster_id: [3; 16], shard_count: 1, made: true }).to_vec();
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();

@@ -14,11 +14,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The storage that all handles share.
 #[derive(Clone, Default)]
 pub struct MemoryMedia {
-    kept: Arc<Mutex<Kept>>,
+    kept: Arc<Mutex<SharedStore>>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct SharedStore {
     logs: BTreeMap<ShardId, Log>,
     blobs: BTreeMap<BlobName, Bytes>,
 }
@@ -41,7 +41,7 @@ impl MemoryMedia {
         MemoryBlobs { media: self.clone(), begun: BTreeMap::new(), done: VecDeque::new() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, SharedStore> {
         // A panic cannot leave a partial entry, because every change is one insert or remove.
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -72,7 +72,7 @@ impl MemoryWal {
             // A new WAL starts at the requested frame.
             log.last = Lsn(from.0 - 1);
         } else if from < first || from > log.last.next() {
-            let why = format!("frame {from} was asked for, there are those from {first} to {}", log.last);
+            let why = format!("frame {from} was requested, but the WAL holds {first} to {}", log.last);
             return Err(MediaError::Corrupt(Corrupt { name: format!("wal/{:02}", shard.0), at: 0, why }));
         }
         log.epoch = ShardEpoch(log.epoch.max(epoch_min).0 + 1);
@@ -98,7 +98,7 @@ impl MemoryWal {
             return Err(MediaError::Closed);
         }
         if lsn != log.last.next() {
-            let why = format!("frame {lsn} was given where frame {} was due", log.last.next());
+            let why = format!("got frame {lsn}, expected frame {}", log.last.next());
             return Err(MediaError::Io { name: format!("wal/{:02}", self.shard.0), why });
         }
         log.last = lsn;
@@ -176,7 +176,7 @@ impl MemoryBlobs {
         let blob = kept.blobs.get(&name).ok_or_else(|| MediaError::Missing { name: name.to_string() })?;
         let end = at.saturating_add(u64::from(len));
         if end > blob.len() as u64 {
-            let why = format!("{len} bytes were asked for at {at}, the blob has {}", blob.len());
+            let why = format!("a read of {len} bytes at {at} exceeds the blob's {} bytes", blob.len());
             return Err(MediaError::Corrupt(Corrupt { name: name.to_string(), at: blob.len() as u64, why }));
         }
         Ok(blob.slice(at as usize..end as usize))
@@ -217,6 +217,6 @@ impl Blobs for MemoryBlobs {
     }
 
     fn wait_done(&mut self) -> (BlobTag, BlobDone) {
-        self.done.pop_front().expect("waited for an outcome though nothing was submitted")
+        self.done.pop_front().expect("wait_done was called with nothing submitted")
     }
 }

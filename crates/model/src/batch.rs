@@ -159,12 +159,12 @@ impl fmt::Display for BatchError {
             BatchError::TooLarge { bytes, bytes_max } => {
                 write!(f, "the batch has {bytes} bytes and the limit is {bytes_max}")
             }
-            BatchError::Magic(magic) => write!(f, "record format {magic} is not taken, only format 2"),
+            BatchError::Magic(magic) => write!(f, "record format {magic} is not supported, only format 2"),
             BatchError::Crc => f.write_str("the batch's checksum is wrong"),
             BatchError::Attributes(attributes) => write!(f, "batch attributes {attributes:#06x} are not allowed here"),
             BatchError::Count => f.write_str("the record count is wrong"),
-            BatchError::Sequence => f.write_str("the producer id, epoch and sequence do not go together"),
-            BatchError::Record => f.write_str("a record is not well formed"),
+            BatchError::Sequence => f.write_str("the producer id, epoch and sequence are inconsistent"),
+            BatchError::Record => f.write_str("a record is malformed"),
         }
     }
 }
@@ -684,7 +684,7 @@ fn write_nullable(out: &mut Vec<u8>, piece: Option<&[u8]>) {
 
 mod scan;
 
-pub use scan::{Glimpse, Keys, look_for_keys, scan};
+pub use scan::{Keys, RecordSummary, look_for_keys, scan};
 
 #[cfg(test)]
 mod tests;

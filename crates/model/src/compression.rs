@@ -227,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_compressed_is_inflated_again(plain in proptest::collection::vec(0..4u8, 0..100_000), number in 0..5u8) {
+        fn compression_round_trips(plain in proptest::collection::vec(0..4u8, 0..100_000), number in 0..5u8) {
             let compression = Compression::from_number(number).unwrap();
             let bytes = compress(compression, &plain).unwrap();
             prop_assert_eq!(inflate(compression, &bytes), Ok(plain));

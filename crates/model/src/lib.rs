@@ -6,8 +6,8 @@
 
 #[cfg(not(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64"))))]
 compile_error!(
-    "Polylog runs on Linux on x86_64 and aarch64 only: elsewhere a sync call may return before the bytes are on the disk, \
-     and an acknowledgement would be a lie."
+    "Polylog runs only on Linux on x86_64 and aarch64. On other systems, a sync call may return before the data \
+     is on disk, so acknowledged records could be lost."
 );
 
 pub mod base64;

@@ -119,7 +119,7 @@ impl BlobOp {
     /// The error result if this blob kind does not support the operation.
     pub fn refusal(&self) -> Option<BlobDone> {
         let refused = |name: &dyn fmt::Display| {
-            let why = "a file of the log can only be read as a blob".into();
+            let why = "a WAL slot is read-only as a blob".into();
             MediaError::Io { name: name.to_string(), why }
         };
         let is_slot = |name: &BlobName| name.kind == BlobKind::Slot;

@@ -68,7 +68,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(value in any::<i64>(), rest in any::<Vec<u8>>()) {
+        fn topics_and_bindings_round_trip(value in any::<i64>(), rest in any::<Vec<u8>>()) {
             let mut out = Vec::new();
             write_i64(&mut out, value);
             prop_assert_eq!(i64_bytes(value), out.len());

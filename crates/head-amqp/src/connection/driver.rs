@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use contract::login::{self, Question, Revocation, Verdict};
 use contract::view::{ClientView, ConsumerView};
 use contract::{Close, Event, Served, Stream, Submission};
-use kernel::queue::{How, Notice};
+use kernel::queue::{Notice, SettleAction};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{Now, PartitionId, Ticket};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl contract::Session for Connection {
             Event::Wake(watch) => self.log_grew(PartitionId(watch)),
             Event::Records(deliveries) => {
                 let unwanted = deliveries.into_iter().filter_map(|delivery| self.deliver(delivery)).collect();
-                self.settle(unwanted, How::Release);
+                self.settle(unwanted, SettleAction::Release);
             }
             Event::Notice(notice) => self.handle_notice(now, notice),
             Event::Certificate(name) => {

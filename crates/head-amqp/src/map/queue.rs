@@ -11,7 +11,7 @@ use crate::errors::{BadArgument, Compared, Object, QueueType, Refusal};
 use crate::wire::methods::QueueDeclare;
 use crate::wire::{ShortString, Table, TableWriter, Value};
 use kernel::command::TopicSettings;
-use kernel::queue::{DeadLetter, Life, QueueSettings};
+use kernel::queue::{DeadLetter, Lifetime, QueueSettings};
 use kernel::subscription::{self, Overflow};
 use model::HolderId;
 use model::limits::BATCH_BYTES_MAX;
@@ -245,9 +245,9 @@ pub fn settings(
         return Ok(Made::Log(log_settings(Kept::of(arguments), &applied)));
     }
     let life = match (is_durable, declare.exclusive) {
-        (true, _) => Life::Durable,
-        (false, true) => Life::Holder(holder),
-        (false, false) => Life::Volatile,
+        (true, _) => Lifetime::Durable,
+        (false, true) => Lifetime::Holder(holder),
+        (false, false) => Lifetime::Volatile,
     };
     made(&with_type(arguments, queue_type), queue_type, &applied, (life, declare.auto_delete)).map(Made::Queue)
 }
@@ -260,7 +260,7 @@ pub(super) fn made(
     declared: &Table,
     queue_type: QueueType,
     applied: &Applied<'_>,
-    (life, auto_delete): (Life, bool),
+    (life, auto_delete): (Lifetime, bool),
 ) -> Result<QueueSettings, Refusal> {
     let arguments = applied.arguments(declared);
     let number =
@@ -462,13 +462,13 @@ pub fn compare(
 ) -> Result<(), Refusal> {
     let object = || Box::new(queue.clone());
     let owner = match settings.life {
-        Life::Holder(owner) => Some(owner),
-        Life::Durable | Life::Volatile => None,
+        Lifetime::Holder(owner) => Some(owner),
+        Lifetime::Durable | Lifetime::Volatile => None,
     };
     if owner != declare.exclusive.then_some(holder) {
         return Err(Refusal::Locked { queue: object() });
     }
-    let is_durable = settings.life == Life::Durable;
+    let is_durable = settings.life == Lifetime::Durable;
     let flags = [
         ("durable", declare.durable && !declare.exclusive, is_durable),
         ("auto_delete", declare.auto_delete, settings.auto_delete),

@@ -29,7 +29,7 @@ use crate::session::{Content, Publish};
 use crate::wire::{Properties, RawField, ShortString, Table, TableWriter, Value, frame};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kernel::queue::{Attributes, Death, Deaths, Delivery, Route};
-use kernel::subscription::Why;
+use kernel::subscription::SettleReason;
 use model::batch::{self, Builder, Record};
 use model::{Now, Offset};
 use std::sync::Arc;
@@ -535,12 +535,17 @@ impl Additions<'_> {
 }
 
 /// The `reason` field of `x-death`.
-fn reason(why: Why) -> &'static str {
+fn reason(why: SettleReason) -> &'static str {
     match why {
-        Why::Expired => "expired",
-        Why::Dropped => "maxlen",
-        Why::Failed => "delivery_limit",
-        Why::Rejected | Why::Acked | Why::Purged | Why::Filtered | Why::Aborted | Why::Trimmed => "rejected",
+        SettleReason::Expired => "expired",
+        SettleReason::Dropped => "maxlen",
+        SettleReason::Failed => "delivery_limit",
+        SettleReason::Rejected
+        | SettleReason::Acked
+        | SettleReason::Purged
+        | SettleReason::Filtered
+        | SettleReason::Aborted
+        | SettleReason::Trimmed => "rejected",
     }
 }
 

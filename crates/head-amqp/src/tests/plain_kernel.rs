@@ -7,12 +7,13 @@ use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{DeclareTopic, LocateBy, TopicSettings};
 use kernel::queue::{
-    Atomic, AttributeValue, Bind, BindTo, Consume, Credit, Death, Deaths, DeclareQueue, DeclareRoutedTopic, Declared,
-    Delivery, How, Lease, Life, Notice, Queue, QueueError, Route, Routed, RoutedTopic, Sent, Settle, TakenRecord,
+    Atomic, AttributeValue, Bind, BindTo, Consume, Credit, DeadLetterRoute, Death, Deaths, DeclareQueue,
+    DeclareRoutedTopic, Declared, Delivery, Lease, Lifetime, Notice, Queue, QueueError, Route, Routed, RoutedTopic,
+    Settle, SettleAction, TakenRecord,
 };
 use kernel::reply::{self as command_reply, Located, Published, ReadReply};
 use kernel::routing::{BindError, Binding, Destination, Message, Router, Value};
-use kernel::subscription::{ConsumerId, Handle, Overflow, Why};
+use kernel::subscription::{ConsumerId, Handle, Overflow, SettleReason};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::batch::{self, Header, NewRecord, Numbering, Record, Records};
 use model::{HolderId, LeaderEpoch, NamespaceId, Now, Offset, PartitionId, ShardId, Ticket, TopicId};
@@ -27,7 +28,7 @@ struct Kept {
     redelivered: bool,
     failures: u32,
     deaths: Option<Arc<Deaths>>,
-    sent: Sent,
+    sent: DeadLetterRoute,
     dies_ms: Option<u64>,
 }
 
@@ -292,7 +293,7 @@ impl PlainKernel {
     fn line(&mut self, me: HolderId, name: &str) -> Result<&mut Line, QueueError> {
         let line = self.lines.get_mut(name).ok_or(QueueError::NoQueue)?;
         match line.queue.settings.life {
-            Life::Holder(owner) if owner != me => Err(QueueError::Locked),
+            Lifetime::Holder(owner) if owner != me => Err(QueueError::Locked),
             _ => Ok(line),
         }
     }
@@ -369,7 +370,7 @@ impl PlainKernel {
         match self.exchanges.get(&route.topic) {
             _ if route.topic.is_empty() => Ok(()),
             None => Err(QueueError::NoTopic),
-            Some(exchange) if exchange.settings.internal => Err(QueueError::NotForThis),
+            Some(exchange) if exchange.settings.internal => Err(QueueError::Unsupported),
             Some(_) => Ok(()),
         }
     }
@@ -388,7 +389,7 @@ impl PlainKernel {
                 redelivered: false,
                 failures: 0,
                 deaths: None,
-                sent: Sent { topic: route.topic.clone(), keys: route.keys.clone() },
+                sent: DeadLetterRoute { topic: route.topic.clone(), keys: route.keys.clone() },
                 dies_ms: route.ttl_ms.map(|ttl_ms| self.now_ms + ttl_ms),
             };
             let Routed { queues, refused } = self.put(&kept, route);
@@ -445,7 +446,7 @@ impl PlainKernel {
         let overflow = settings.ledger.overflow;
         if overflow != Overflow::DropHead && line.ready.len() as u64 >= records_max {
             if overflow == Overflow::RejectToDeadLetters {
-                self.bury(name, kept, Why::Dropped);
+                self.bury(name, kept, SettleReason::Dropped);
             }
             return false;
         }
@@ -455,13 +456,13 @@ impl PlainKernel {
         line.ready.insert((lane, key), kept);
         let dropped = if line.ready.len() as u64 > records_max { line.ready.pop_first() } else { None };
         if let Some((_, dropped)) = dropped {
-            self.bury(name, dropped, Why::Dropped);
+            self.bury(name, dropped, SettleReason::Dropped);
         }
         true
     }
 
     /// Dead-letters a message if the queue has a dead-letter exchange.
-    fn bury(&mut self, name: &Arc<str>, mut kept: Kept, why: Why) {
+    fn bury(&mut self, name: &Arc<str>, mut kept: Kept, why: SettleReason) {
         let Some(to) = self.lines.get(name).and_then(|line| line.queue.settings.dead_letter.clone()) else { return };
         let mut rows = kept.deaths.as_ref().map_or(Vec::new(), |deaths| deaths.rows.clone());
         let known = rows.iter().position(|row| row.queue == *name && row.why == why);
@@ -475,10 +476,10 @@ impl PlainKernel {
         row.count += 1;
         rows.insert(0, row);
         let keys = to.key.map_or_else(|| kept.sent.keys.clone(), |key| vec![Bytes::copy_from_slice(&key)]);
-        kept.sent = Sent { topic: to.topic, keys };
+        kept.sent = DeadLetterRoute { topic: to.topic, keys };
         kept.deaths = Some(Arc::new(Deaths { sent: kept.sent.clone(), rows }));
         (kept.dies_ms, kept.failures, kept.redelivered) = (None, 0, false);
-        let Sent { topic, keys } = kept.sent.clone();
+        let DeadLetterRoute { topic, keys } = kept.sent.clone();
         for name in self.destinations(&topic, &keys, None) {
             self.append(&name, kept.clone(), 0);
         }
@@ -523,7 +524,7 @@ impl PlainKernel {
     fn take(&mut self, me: HolderId, name: &str, no_ack: bool) -> Result<Option<Box<TakenRecord>>, QueueError> {
         let line = self.line(me, name)?;
         if line.queue.settings.consumers_only {
-            return Err(QueueError::NotForThis);
+            return Err(QueueError::Unsupported);
         }
         let Some((key, kept)) = line.ready.pop_first() else { return Ok(None) };
         let delivery = delivery(line.queue.id, None, key, &kept);
@@ -541,14 +542,14 @@ impl PlainKernel {
             assert_eq!(holder, me, "somebody else's");
             let name = line.queue.name.clone();
             match settle.how {
-                How::Ack => {}
-                How::Reject => self.bury(&name, kept, Why::Rejected),
-                How::Release => {
+                SettleAction::Ack => {}
+                SettleAction::Reject => self.bury(&name, kept, SettleReason::Rejected),
+                SettleAction::Release => {
                     let ledger = &line.queue.settings.ledger;
                     kept.failures += u32::from(ledger.counts_failures);
                     kept.redelivered = true;
                     if ledger.failures_max.is_some_and(|max| kept.failures > max) {
-                        self.bury(&name, kept, Why::Failed);
+                        self.bury(&name, kept, SettleReason::Failed);
                     } else {
                         line.ready.insert((lane, key), kept);
                     }
@@ -583,8 +584,8 @@ impl PlainKernel {
         });
         let leases = leases.collect();
         self.remove_consumers(|known| known.holder == me);
-        self.settle(me, &Settle { leases, how: How::Release });
-        let own = self.lines.values().filter(|line| line.queue.settings.life == Life::Holder(me));
+        self.settle(me, &Settle { leases, how: SettleAction::Release });
+        let own = self.lines.values().filter(|line| line.queue.settings.life == Lifetime::Holder(me));
         let own: Vec<Arc<str>> = own.map(|line| line.queue.name.clone()).collect();
         for name in &own {
             self.drop_queue(name);
@@ -617,7 +618,7 @@ impl PlainKernel {
                         break;
                     }
                     let kept = line.ready.remove(&key).expect("the head");
-                    self.bury(&name, kept, Why::Expired);
+                    self.bury(&name, kept, SettleReason::Expired);
                     continue;
                 };
                 let kept = line.ready.remove(&key).expect("the head");

@@ -28,7 +28,7 @@ impl Running for Taking {
                 Err(Refusal::StreamGet { queue: self.0.queue() })
             }
             // Only a quorum queue with a single active consumer forbids `basic.get`.
-            Err(QueueError::NotForThis) => Err(Refusal::GetFromSingleActive { queue: self.0.queue() }),
+            Err(QueueError::Unsupported) => Err(Refusal::GetFromSingleActive { queue: self.0.queue() }),
             Err(error) => Err(of_kernel(error, &self.0)),
         }
     }

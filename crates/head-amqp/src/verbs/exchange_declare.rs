@@ -7,7 +7,7 @@ use crate::errors::{About, Compared, Kind, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{ExchangeDeclare, ExchangeDeclareOk};
 use crate::wire::{ShortString, Value};
-use kernel::queue::{DeclareRoutedTopic, Life, QueueError, RoutedTopicSettings};
+use kernel::queue::{DeclareRoutedTopic, Lifetime, QueueError, RoutedTopicSettings};
 use kernel::{Command, Reply};
 use std::sync::Arc;
 
@@ -83,7 +83,7 @@ fn compare(settings: &RoutedTopicSettings, declare: &ExchangeDeclare, about: &Ab
         return differs("type", text(&declare.kind), text(&kind));
     }
     let flags = [
-        ("durable", declare.durable, settings.life == Life::Durable),
+        ("durable", declare.durable, settings.life == Lifetime::Durable),
         ("auto_delete", declare.auto_delete, settings.auto_delete),
         ("internal", declare.internal, settings.internal),
     ];

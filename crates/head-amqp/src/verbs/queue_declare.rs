@@ -11,7 +11,7 @@ use crate::map::{self, queue::Made};
 use crate::wire::methods::{QueueDeclare, QueueDeclareOk};
 use kernel::command::{DeclareTopic, TopicSettings};
 use kernel::error::DeclareError;
-use kernel::queue::{DeclareQueue, Life, QueueError};
+use kernel::queue::{DeclareQueue, Lifetime, QueueError};
 use kernel::{Command, Reply};
 use std::sync::Arc;
 
@@ -118,7 +118,7 @@ impl Running for Declaring {
         if declared.existed && !declare.passive {
             map::queue::compare(settings, &declare, &about.queue(), cx.who.holder)?;
         }
-        if let Life::Holder(owner) = settings.life
+        if let Lifetime::Holder(owner) = settings.life
             && owner != cx.who.holder
             && !is_reply_to
         {

@@ -23,13 +23,13 @@ pub struct Access {
     namespaces: RedBlackTreeMapSync<Arc<str>, Arc<Namespace>>,
     cells: Cells,
     users: RedBlackTreeMapSync<Arc<str>, Arc<Account>>,
-    grants: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<Granted>>,
+    grants: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<CompiledGrant>>,
     namespace_next: u64,
 }
 
 /// A grant and the rights compiled from it.
 #[derive(Debug)]
-pub struct Granted {
+pub struct CompiledGrant {
     pub grant: Grant,
     rights: Arc<Rights>,
 }
@@ -101,7 +101,7 @@ impl Access {
             (FactKey::Grant(namespace, user), Some(Fact::Grant(grant))) => {
                 // The registry validated the grant. A pattern that only a newer version accepts grants nothing.
                 let rights = Arc::new(rights(&user, &grant).unwrap_or_default());
-                self.grants.insert_mut((namespace, user), Arc::new(Granted { grant, rights }));
+                self.grants.insert_mut((namespace, user), Arc::new(CompiledGrant { grant, rights }));
             }
             (FactKey::NamespaceNext, Some(Fact::NamespaceNext(id))) => self.namespace_next = id,
             (FactKey::Namespace(name), None) => {

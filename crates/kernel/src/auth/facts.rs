@@ -245,7 +245,9 @@ mod tests {
         #[test]
         fn any_bytes_are_read_or_refused(bytes in any::<Vec<u8>>()) {
             FactKey::decode(&bytes);
-            for key in [FactKey::User("".into()), FactKey::Namespace("".into()), FactKey::Grant(NamespaceId(0), "".into())] {
+            for key in
+                [FactKey::User("".into()), FactKey::Namespace("".into()), FactKey::Grant(NamespaceId(0), "".into())]
+            {
                 Fact::decode(&key, &bytes);
             }
         }

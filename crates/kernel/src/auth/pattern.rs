@@ -54,7 +54,7 @@ impl Pattern {
             _ => {}
         }
         if text.len() > EXPRESSION_BYTES_MAX {
-            return Err(PatternError(format!("an expression has at most {EXPRESSION_BYTES_MAX} bytes")));
+            return Err(PatternError(format!("the expression exceeds {EXPRESSION_BYTES_MAX} bytes")));
         }
         match exception(text) {
             Some((not, then)) => {
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_match_anywhere_unless_they_are_tied_down() {
+    fn expressions_match_anywhere_unless_anchored() {
         let matches = |expression: &str, name: &str| Pattern::expression(expression).unwrap().matches(name.as_bytes());
         for (expression, name, is_match) in [
             ("", "q", false),
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_matched_in_bounded_time_and_memory_is_refused() {
+    fn unsupported_and_oversized_expressions_are_rejected() {
         let too_long = "a".repeat(EXPRESSION_BYTES_MAX + 1);
         for expression in ["(", "(?=a)", "^(?!a)b|c", "b(?!a)", "(a)\\1", "((a{1000}){1000}){1000}", &too_long] {
             assert!(Pattern::expression(expression).is_err(), "{expression:.20}");

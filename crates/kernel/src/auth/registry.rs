@@ -139,7 +139,7 @@ impl Registry {
             let fact = match fact {
                 Some(fact) => Some(after.checked(&key, before.as_ref(), fact)?),
                 None => {
-                    after.look_at_removal(&key)?;
+                    after.check_removal(&key)?;
                     None
                 }
             };
@@ -159,7 +159,7 @@ impl Registry {
             notes.push(after.note_of(key, fact));
         }
         match after.facts > FACTS_MAX && after.facts > self.facts {
-            true => Err(format!("there are {FACTS_MAX} users, namespaces and grants already")),
+            true => Err(format!("the limit of {FACTS_MAX} users, namespaces and grants is reached")),
             false => Ok((notes, outcomes)),
         }
     }
@@ -201,7 +201,7 @@ impl Registry {
                 grant.keys.sort_by(|one, other| one.topic.cmp(&other.topic));
                 access::rights(user, grant).map_err(|error| error.to_string())?;
             }
-            _ => return Err("a fact of another kind than its key".to_owned()),
+            _ => return Err("the value does not match the kind of its key".to_owned()),
         }
         match fact.encode().len() > FACT_BYTES_MAX {
             true => Err(format!("more than {FACT_BYTES_MAX} bytes in one user, namespace or grant")),
@@ -209,11 +209,11 @@ impl Registry {
         }
     }
 
-    fn look_at_removal(&self, key: &FactKey) -> Result<(), String> {
+    fn check_removal(&self, key: &FactKey) -> Result<(), String> {
         match key {
-            FactKey::NamespaceNext => Err("nobody's to change".to_owned()),
+            FactKey::NamespaceNext => Err("the namespace counter is read-only".to_owned()),
             FactKey::Namespace(name) if **name == *DEFAULT_NAMESPACE => {
-                Err(format!("{DEFAULT_NAMESPACE:?} cannot be removed: clients of other protocols are in it"))
+                Err(format!("{DEFAULT_NAMESPACE:?} cannot be removed: clients of other protocols use it"))
             }
             _ => Ok(()),
         }
@@ -240,8 +240,8 @@ impl Registry {
 
 fn check_name(name: &str) -> Result<(), String> {
     match name.len() {
-        0 => Err("a name is not empty".to_owned()),
-        bytes if bytes > NAME_BYTES_MAX => Err(format!("a name has at most {NAME_BYTES_MAX} bytes")),
+        0 => Err("the name must not be empty".to_owned()),
+        bytes if bytes > NAME_BYTES_MAX => Err(format!("the name exceeds {NAME_BYTES_MAX} bytes")),
         _ => Ok(()),
     }
 }
@@ -255,9 +255,9 @@ impl Coordinator for Registry {
         let may = decide(&ctx.principal, ctx.namespace, Resource::Node, Action::Alter) == Verdict::Allow;
         let decided = match read_ask(input) {
             _ if !may => Err("not allowed".to_owned()),
-            None => Err("not an ask".to_owned()),
+            None => Err("malformed request".to_owned()),
             Some((seen, _)) if seen.iter().any(|(key, fact)| self.access.fact(key) != *fact) => {
-                Err("it is not as it was seen any more".to_owned())
+                Err("a concurrent request changed the object".to_owned())
             }
             Some((_, changes)) => self.decide(changes),
         };
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn namespaces_get_numbers_that_are_never_used_again_also_not_after_a_restart() {
+    fn namespace_ids_are_never_reused_even_after_a_restart() {
         let mut registry = Registry::new(1);
         let made = change(&mut registry, &[namespace("/"), namespace("a"), namespace("b")]);
         assert_eq!(made, Ok(vec![Changed::Made; 3]));
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_may_come_in_where_something_is_granted_and_grants_go_with_it() {
+    fn a_grant_admits_a_user_and_is_removed_with_the_user() {
         let mut registry = Registry::new(1);
         let account = Account { credentials: vec!["secret".into()], ..Account::default() };
         let made = (user("ann"), Some(Fact::User(account)));
@@ -378,7 +378,7 @@ mod tests {
             Ok(vec![Changed::Removed, Changed::Missing])
         );
         change(&mut registry, &[made]).unwrap();
-        assert_eq!(registry.access.principal(NamespaceId(0), "ann"), None, "it is somebody else now");
+        assert_eq!(registry.access.principal(NamespaceId(0), "ann"), None, "a recreated user has no grants");
     }
 
     #[test]
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_that_is_none_grants_nothing_and_is_refused() {
+    fn an_invalid_expression_is_rejected() {
         let mut registry = Registry::new(1);
         change(&mut registry, &[namespace("/"), (user("ann"), Some(Fact::User(Account::default())))]).unwrap();
         assert!(change(&mut registry, &[grant(0, "ann", "(")]).unwrap_err().contains('('));

@@ -53,7 +53,7 @@ pub struct Rule {
 
 impl Rule {
     /// True if the rule applies to this resource and action.
-    fn speaks_of(&self, resource: Resource<'_>, action: Action) -> bool {
+    fn applies_to(&self, resource: Resource<'_>, action: Action) -> bool {
         let name = match (self.kinds, resource) {
             (Kinds::Topics | Kinds::TopicsAndQueues, Resource::Topic { name, .. })
             | (Kinds::Queues | Kinds::TopicsAndQueues, Resource::Queue { name, .. }) => name,
@@ -100,7 +100,7 @@ impl Rights {
             named => named,
         };
         let mut verdict = Verdict::Deny;
-        for rule in self.rules.iter().filter(|rule| rule.speaks_of(resource, action)) {
+        for rule in self.rules.iter().filter(|rule| rule.applies_to(resource, action)) {
             verdict = rule.verdict;
             if verdict == Verdict::Deny {
                 break;
@@ -139,11 +139,11 @@ mod tests {
     }
 
     #[test]
-    fn what_no_rule_allows_is_denied_and_one_that_denies_weighs_more() {
+    fn the_default_is_deny_and_deny_overrides_allow() {
         let queue = |name| Resource::Queue { namespace: HERE, name };
         let mut rights = Rights { rules: vec![allow("^mail", &[Action::Read, Action::Write])], ..Rights::default() };
         assert!(may(&rights, queue("mail.in"), Action::Read));
-        assert!(may(&rights, queue("mail.in"), Action::Describe), "who may read may look");
+        assert!(may(&rights, queue("mail.in"), Action::Describe), "read implies describe");
         assert!(!may(&rights, queue("mail.in"), Action::Delete));
         assert!(!may(&rights, queue("other"), Action::Read) && !may(&rights, queue("other"), Action::Describe));
         assert!(!may(&rights, Resource::Node, Action::Write));
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_topic_without_a_name_has_one_for_patterns() {
+    fn patterns_match_the_default_topic_by_an_alias() {
         let nameless = Resource::Topic { namespace: HERE, name: "" };
         let rights = |which| Rights {
             rules: vec![allow(which, &[Action::Write])],
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_open_until_a_rule_speaks_of_their_topic() {
+    fn keys_are_allowed_unless_their_topic_has_a_rule() {
         let key = |topic, key: &'static str| Resource::Key { namespace: HERE, topic, key: key.as_bytes() };
         let rule =
             KeyRule { topic: "events".into(), write: Pattern::expression("^my\\.").unwrap(), read: Pattern::Any };

@@ -76,7 +76,7 @@ pub fn decide_declare(
         return Err(DeclareError::Exists);
     }
     if declare.topic == TopicId::NONE {
-        return Err(DeclareError::Setting("the zero topic id names no topic"));
+        return Err(DeclareError::Setting("the topic id must not be zero"));
     }
     if declare.partition_count == 0 || declare.partition_count > PARTITIONS_PER_TOPIC_MAX {
         return Err(DeclareError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
@@ -153,7 +153,7 @@ pub fn decide_delete(topics: &Topics, ctx: &Ctx, id: TopicId) -> Result<Arc<Topi
 /// Refuses only names that break a URL or a terminal. Each head checks its own protocol's alphabet.
 fn check_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
-        return Err("a topic name is not empty");
+        return Err("the topic name must not be empty");
     }
     if name == "." || name == ".." {
         return Err("a topic name is not \".\" or \"..\"");
@@ -169,11 +169,11 @@ fn check_name(name: &str) -> Result<(), &'static str> {
 
 fn check_settings(settings: &TopicSettings) -> Result<(), &'static str> {
     if settings.batch_bytes_max as usize > BATCH_BYTES_MAX {
-        return Err("a batch has at most 16 MiB");
+        return Err("the batch size limit must not exceed 16 MiB");
     }
     let stored: usize = settings.stored.iter().map(|(name, value)| name.len() + value.len()).sum();
     if stored > STORED_BYTES_MAX {
-        return Err("a topic's settings have at most 64 KiB");
+        return Err("the topic's settings exceed 64 KiB");
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ impl Journal {
 
     /// Lets queues with equal settings share one allocation.
     pub(crate) fn intern_settings(&mut self, settings: Arc<QueueSettings>) -> Arc<QueueSettings> {
-        self.state.queues_alike.shared(settings)
+        self.state.queue_settings.shared(settings)
     }
 
     /// A coordinator that is about to decide. The caller logs the notes of the decision.
@@ -84,7 +84,7 @@ impl Journal {
     /// Removes the bindings to a deleted queue or partitioned topic, and cascades auto-deletes. Logs `records`, which
     /// are empty for a volatile queue, in the same frame.
     pub(crate) fn unbind_queue(&mut self, id: PartitionId, records: Vec<Record>) -> Lsn {
-        let along = self.state.routes.goes_along(Destination::Queue(id));
+        let along = self.state.routes.cascading_deletes(Destination::Queue(id));
         let along: Vec<RouteChange> = along.into_iter().map(RouteChange::Delete).collect();
         if records.is_empty() {
             self.state.queue_unbound(id);

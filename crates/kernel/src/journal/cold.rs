@@ -11,8 +11,8 @@
 use crate::command::Read;
 use crate::effect::Effect;
 use crate::error::{LocateError, ReadError};
-use crate::log::locate::{self, Time};
-use crate::log::read::{self, BlockRange, BlockRead, COLD_READ_BYTES_MAX, Checked};
+use crate::log::locate::{self, TimeSearch};
+use crate::log::read::{self, BlockRange, BlockRead, COLD_READ_BYTES_MAX, VerifiedBlocks};
 use crate::log::scan::ScanFor;
 use crate::reply::{ReadReply, Reply};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, MediaError};
 use model::planted::any_planted;
 
 use crate::journal::Journal;
-use crate::journal::read_ahead::{Ahead, Expected, Held};
+use crate::journal::read_ahead::{PrefetchState, Prefetched, ReadAhead};
 use crate::journal::searches::Search;
 use crate::journal::upkeep::Timer;
 use model::batch::Header;
@@ -38,10 +38,10 @@ const WAITING_MAX: usize = 100_000;
 
 /// The purpose of a fetch.
 #[derive(Debug)]
-pub(super) enum Ask {
+pub(super) enum FetchPurpose {
     Read(Read),
     Search {
-        time: Time,
+        time: TimeSearch,
         from: Offset,
     },
     /// A queue's ledger waits for the record at `key`.
@@ -52,7 +52,7 @@ pub(super) enum Ask {
 
 /// A scratch file that holds records of a volatile queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Away {
+pub(crate) struct ScratchFile {
     pub queue: PartitionId,
     /// The file's number.
     pub number: u64,
@@ -68,14 +68,14 @@ pub(crate) enum QueueIo {
     Blocks {
         range: BlockRange,
         key: u64,
-        checked: Checked,
+        checked: VerifiedBlocks,
     },
     ScratchPut {
         number: u64,
         is_written: bool,
     },
     ScratchGot {
-        away: Away,
+        away: ScratchFile,
         got: Result<Bytes, MediaError>,
     },
 }
@@ -99,7 +99,7 @@ pub(crate) struct Fetch {
     holder: HolderId,
     ticket: Ticket,
     range: BlockRange,
-    ask: Ask,
+    ask: FetchPurpose,
     /// The read is sequential, so the following blocks are prefetched.
     goes_on: bool,
     /// Size of the prefetch that serves this read, or 0.
@@ -143,7 +143,7 @@ pub(crate) enum BlobUse {
         number: u64,
     },
     /// Reads a scratch file.
-    ScratchGet(Away),
+    ScratchGet(ScratchFile),
     /// Allocates the disk reserve.
     Reserve,
     /// Releases the disk reserve for use.
@@ -159,7 +159,7 @@ pub(crate) struct Cold {
     fetch_bytes: u64,
     aheads: usize,
     waiting: VecDeque<Fetch>,
-    pub(super) ahead: Ahead,
+    pub(super) ahead: ReadAhead,
     /// The read-ahead expiry timer is armed.
     timer_set: bool,
 }
@@ -173,7 +173,7 @@ impl Cold {
             fetch_bytes: 0,
             aheads: 0,
             waiting: VecDeque::new(),
-            ahead: Ahead::new(read_ahead_bytes_max),
+            ahead: ReadAhead::new(read_ahead_bytes_max),
             timer_set: false,
         }
     }
@@ -211,7 +211,7 @@ impl Cold {
     pub(super) fn forget(&mut self, holder: HolderId) {
         self.waiting.retain(|fetch| fetch.holder != holder);
         for what in self.under_way.values_mut() {
-            if let BlobUse::Fetch(Fetch { holder: of, ask: Ask::Read(read), .. }) = what
+            if let BlobUse::Fetch(Fetch { holder: of, ask: FetchPurpose::Read(read), .. }) = what
                 && *of == holder
             {
                 read.watch = None;
@@ -258,27 +258,28 @@ impl Journal {
         let expected = self.cold.ahead.take((read.partition, read.from));
         let goes_on = expected.is_some();
         match expected {
-            Some(Expected::Here(held)) => {
+            Some(PrefetchState::Here(held)) => {
                 if let Some((range, before)) = held.range.from_first_of(&range) {
                     self.figures.read_ahead_hits += 1;
                     let (mut checked, ahead_bytes) = (held.checked, held.ahead_bytes);
                     checked.skip(before);
-                    let fetch = Fetch { holder, ticket, range, ask: Ask::Read(read), goes_on, ahead_bytes };
+                    let fetch = Fetch { holder, ticket, range, ask: FetchPurpose::Read(read), goes_on, ahead_bytes };
                     return self.fetched(now, fetch, checked);
                 }
             }
-            Some(Expected::UnderWay(operation, ahead_bytes)) => {
+            Some(PrefetchState::UnderWay(operation, ahead_bytes)) => {
                 if let Some(held) = self.cold.take_ahead(operation, &range) {
                     self.figures.read_ahead_hits += 1;
                     self.cold.began(&held);
-                    let fetch = Fetch { holder, ticket, range: held, ask: Ask::Read(read), goes_on, ahead_bytes };
+                    let fetch =
+                        Fetch { holder, ticket, range: held, ask: FetchPurpose::Read(read), goes_on, ahead_bytes };
                     self.cold.under_way.insert(operation, BlobUse::Fetch(fetch));
                     return;
                 }
             }
-            Some(Expected::Stopped) | None => {}
+            Some(PrefetchState::Stopped) | None => {}
         }
-        self.fetch(Fetch { holder, ticket, range, ask: Ask::Read(read), goes_on, ahead_bytes: 0 });
+        self.fetch(Fetch { holder, ticket, range, ask: FetchPurpose::Read(read), goes_on, ahead_bytes: 0 });
     }
 
     /// Reads a durable queue's records from segments, starting at `key`.
@@ -288,7 +289,7 @@ impl Journal {
         if self.cold.waiting.len() >= WAITING_MAX {
             return QueueRead::Overloaded;
         }
-        let (range, ask, ticket) = (range.one_piece(), Ask::Queue { key }, Ticket(0));
+        let (range, ask, ticket) = (range.one_piece(), FetchPurpose::Queue { key }, Ticket(0));
         self.fetch(Fetch { holder: NOBODY, ticket, range, ask, goes_on: false, ahead_bytes: 0 });
         QueueRead::Started
     }
@@ -304,7 +305,7 @@ impl Journal {
     }
 
     /// Reads a scratch file; [`QueueIo::ScratchGot`] follows.
-    pub(crate) fn get_scratch(&mut self, away: Away) {
+    pub(crate) fn get_scratch(&mut self, away: ScratchFile) {
         let get = BlobOp::Get { name: self.scratch_name(away.number), at: 0, len: away.bytes };
         self.start_blob(BlobUse::ScratchGet(away), get);
     }
@@ -346,15 +347,15 @@ impl Journal {
         let bytes = u64::from(range.bytes());
         let is_calm = self.cold.waiting.is_empty() && self.cold.fetches + self.cold.aheads < AHEAD_UNDER_WAY_MAX;
         if !is_calm || !self.cold.ahead.make_room(now, bytes) {
-            return self.expect(now, (id, from), Expected::Stopped);
+            return self.expect(now, (id, from), PrefetchState::Stopped);
         }
         let operation = self.cold.next_tag;
         self.cold.aheads += 1;
         self.start_read(BlobUse::Ahead { range: range.clone(), from }, range);
-        self.expect(now, (id, from), Expected::UnderWay(operation, bytes));
+        self.expect(now, (id, from), PrefetchState::UnderWay(operation, bytes));
     }
 
-    fn expect(&mut self, now: Now, place: (PartitionId, Offset), expected: Expected) {
+    fn expect(&mut self, now: Now, place: (PartitionId, Offset), expected: PrefetchState) {
         self.cold.ahead.put(now, place, expected);
         self.set_ahead_timer();
     }
@@ -375,18 +376,18 @@ impl Journal {
     }
 
     /// Buffers a finished prefetch that no reader has claimed yet.
-    fn ahead_done(&mut self, now: Now, operation: u64, range: BlockRange, from: Offset, checked: Checked) {
+    fn ahead_done(&mut self, now: Now, operation: u64, range: BlockRange, from: Offset, checked: VerifiedBlocks) {
         let place = (range.partition, from);
         if !self.cold.ahead.waits_for(place, operation) {
             return;
         }
         // Errors need no report here: the real read hits them again.
         let expected = if checked.pieces.is_empty() {
-            Expected::Stopped
+            PrefetchState::Stopped
         } else {
             self.figures.cold_read_bytes += checked.bytes() as u64;
             let ahead_bytes = u64::from(range.bytes());
-            Expected::Here(Held { range, checked, ahead_bytes })
+            PrefetchState::Here(Prefetched { range, checked, ahead_bytes })
         };
         self.expect(now, place, expected);
     }
@@ -415,7 +416,7 @@ impl Journal {
         None
     }
 
-    pub(crate) fn blocks_done(&mut self, now: Now, tag: BlobTag, checked: Checked) -> Option<QueueIo> {
+    pub(crate) fn blocks_done(&mut self, now: Now, tag: BlobTag, checked: VerifiedBlocks) -> Option<QueueIo> {
         match self.cold.under_way.remove(&tag.0) {
             Some(BlobUse::Fetch(fetch)) => {
                 self.cold.ended(&fetch.range);
@@ -425,7 +426,7 @@ impl Journal {
                     self.start_fetch(next);
                 }
                 self.figures.cold_read_bytes += checked.bytes() as u64;
-                if let Ask::Queue { key } = fetch.ask {
+                if let FetchPurpose::Queue { key } = fetch.ask {
                     let is_corrupt =
                         checked.pieces.is_empty() && matches!(checked.stopped, Some(MediaError::Corrupt(_)));
                     self.figures.corrupt_reads += u64::from(is_corrupt);
@@ -442,10 +443,10 @@ impl Journal {
         None
     }
 
-    fn fetched(&mut self, now: Now, fetch: Fetch, checked: Checked) {
+    fn fetched(&mut self, now: Now, fetch: Fetch, checked: VerifiedBlocks) {
         let id = fetch.range.partition;
         let Some(found) = self.state.partitions.get(id) else {
-            if let Ask::Search { .. } = fetch.ask {
+            if let FetchPurpose::Search { .. } = fetch.ask {
                 return self.end_search(fetch.search(), Err(LocateError::NotFound));
             }
             let reply = Reply::Read(Err(ReadError::NotFound));
@@ -455,14 +456,14 @@ impl Journal {
         // A fully trimmed segment is deleted, so report the trim instead of the missing file.
         if checked.pieces.is_empty() && fetch.range.end <= start {
             return match fetch.ask {
-                Ask::Read(_) => self.answer_fetch_error(&fetch, ReadError::OutOfRange { start, high }),
-                Ask::Search { ref time, .. } => self.search(fetch.search(), time.clone(), start),
-                Ask::Queue { .. } => {}
+                FetchPurpose::Read(_) => self.answer_fetch_error(&fetch, ReadError::OutOfRange { start, high }),
+                FetchPurpose::Search { ref time, .. } => self.search(fetch.search(), time.clone(), start),
+                FetchPurpose::Queue { .. } => {}
             };
         }
         // An error truncates the reply. It is reported only if no valid batch precedes it.
         match fetch.ask {
-            Ask::Read(ref read) => match read::trim_to(&checked.pieces, read.from, read.bytes_max as usize) {
+            FetchPurpose::Read(ref read) => match read::trim_to(&checked.pieces, read.from, read.bytes_max as usize) {
                 Err(corrupt) => self.answer_corrupt(&fetch, corrupt),
                 Ok((pieces, _)) if pieces.is_empty() => match checked.stopped {
                     Some(error) => self.answer_stopped(&fetch, error),
@@ -477,32 +478,32 @@ impl Journal {
                 Ok((pieces, next)) => {
                     let reply = read::reply(found, pieces);
                     self.answer_read(fetch.holder, fetch.ticket, read, reply, next);
-                    let held = Held { range: fetch.range, checked, ahead_bytes: fetch.ahead_bytes };
-                    self.goes_on_at(now, fetch.goes_on, next, held);
+                    let held = Prefetched { range: fetch.range, checked, ahead_bytes: fetch.ahead_bytes };
+                    self.prefetch_after(now, fetch.goes_on, next, held);
                 }
             },
-            Ask::Search { ref time, from } => match locate::batches(&checked.pieces, from) {
+            FetchPurpose::Search { ref time, from } => match locate::batches(&checked.pieces, from) {
                 Err(corrupt) => self.answer_corrupt(&fetch, corrupt),
                 Ok(batches) => {
                     let task = ScanFor::Time { batches, time: time.clone(), from };
                     self.look_for_time(fetch.search(), task, fetch.range.end, checked.stopped);
                 }
             },
-            Ask::Queue { .. } => {}
+            FetchPurpose::Queue { .. } => {}
         }
     }
 
     /// Prepares for a reader's next read at `next`: keeps the rest of the prefetch, or starts a new one.
-    fn goes_on_at(&mut self, now: Now, goes_on: bool, next: Offset, held: Held) {
+    fn prefetch_after(&mut self, now: Now, goes_on: bool, next: Offset, held: Prefetched) {
         let place = (held.range.partition, next);
         if !goes_on {
-            self.expect(now, place, Expected::Stopped);
+            self.expect(now, place, PrefetchState::Stopped);
         } else if held.ahead_bytes > 0
             && next < held.range.end
             && held.checked.stopped.is_none()
             && self.cold.ahead.make_room(now, held.ahead_bytes)
         {
-            self.expect(now, place, Expected::Here(held));
+            self.expect(now, place, PrefetchState::Here(held));
         } else {
             self.read_ahead(now, place.0, next);
         }
@@ -510,11 +511,16 @@ impl Journal {
 
     /// Continues a read after blocks that held no records at or beyond its offset, because of an offset gap.
     fn read_on(&mut self, fetch: Fetch) {
-        let Ask::Read(read) = fetch.ask else { return };
+        let FetchPurpose::Read(read) = fetch.ask else { return };
         let Some(partition) = self.state.partitions.get(read.partition) else { return };
         let from = fetch.range.end;
         if let Some(range) = read::blocks_from(partition, &self.segments, from, u64::from(read.bytes_max)) {
-            return self.fetch(Fetch { range, ask: Ask::Read(Read { from, ..read }), ahead_bytes: 0, ..fetch });
+            return self.fetch(Fetch {
+                range,
+                ask: FetchPurpose::Read(Read { from, ..read }),
+                ahead_bytes: 0,
+                ..fetch
+            });
         }
         let read = Read { from, ..read };
         let reply = read::from_tail(partition, &self.tail, &read);
@@ -522,13 +528,13 @@ impl Journal {
     }
 
     /// Continues a search by timestamp at `from`.
-    pub(super) fn search(&mut self, search: Search, mut time: Time, from: Offset) {
+    pub(super) fn search(&mut self, search: Search, mut time: TimeSearch, from: Offset) {
         let Some(found) = self.state.partitions.get(search.partition) else {
             return self.end_search(search, Err(LocateError::NotFound));
         };
         let start = found.visible_start;
         // The largest timestamp can be anywhere, so that search always considers the whole partition.
-        let from = if matches!(time, Time::Largest { .. }) { start } else { from.max(start) };
+        let from = if matches!(time, TimeSearch::Largest { .. }) { start } else { from.max(start) };
         match locate::step(found, &self.tail, &self.segments, &mut time, from) {
             locate::Step::Done(found) => self.answer_search(search, found),
             locate::Step::Batch(batch, header) => {
@@ -541,7 +547,7 @@ impl Journal {
                     holder,
                     ticket,
                     range,
-                    ask: Ask::Search { time, from },
+                    ask: FetchPurpose::Search { time, from },
                     goes_on: false,
                     ahead_bytes: 0,
                 });
@@ -587,12 +593,14 @@ impl Journal {
 
     fn answer_fetch_error(&mut self, fetch: &Fetch, error: ReadError) {
         match (&fetch.ask, error) {
-            (Ask::Queue { .. }, _) => debug_assert!(false, "queues learn of errors through QueueRead and QueueIo"),
-            (Ask::Read(_), error) => self.reply_now(fetch.holder, fetch.ticket, Reply::Read(Err(error))),
-            (Ask::Search { .. }, ReadError::Corrupt(corrupt)) => {
+            (FetchPurpose::Queue { .. }, _) => {
+                debug_assert!(false, "queues learn of errors through QueueRead and QueueIo")
+            }
+            (FetchPurpose::Read(_), error) => self.reply_now(fetch.holder, fetch.ticket, Reply::Read(Err(error))),
+            (FetchPurpose::Search { .. }, ReadError::Corrupt(corrupt)) => {
                 self.end_search(fetch.search(), Err(LocateError::Corrupt(corrupt)));
             }
-            (Ask::Search { .. }, _) => self.end_search(fetch.search(), Err(LocateError::Storage)),
+            (FetchPurpose::Search { .. }, _) => self.end_search(fetch.search(), Err(LocateError::Storage)),
         }
     }
 }

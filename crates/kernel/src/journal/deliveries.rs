@@ -48,9 +48,9 @@ impl PendingDelivery {
             self.with_meta.push(self.deliveries.len());
         }
         match place.fields {
-            Where::Here(bytes) => delivery.record = bytes,
+            RecordBytes::Here(bytes) => delivery.record = bytes,
             // The frame may have been closed since the record was found.
-            Where::Open(range) => match tail.frame(place.lsn) {
+            RecordBytes::Open(range) => match tail.frame(place.lsn) {
                 Some(body) => delivery.record = body.slice(range),
                 None => self.open.push((self.deliveries.len(), range)),
             },
@@ -63,7 +63,7 @@ impl PendingDelivery {
         let PendingDelivery { holder, take, mut deliveries, with_meta, .. } = self;
         for at in with_meta {
             let delivery = &mut deliveries[at];
-            if let Some((deaths, record)) = record_meta::take_off(&delivery.record) {
+            if let Some((deaths, record)) = record_meta::strip(&delivery.record) {
                 (delivery.deaths, delivery.record) = (deaths, record);
             }
         }
@@ -89,12 +89,12 @@ impl PendingDelivery {
 pub(super) struct PendingDeliveries(Vec<(Lsn, PendingDelivery)>);
 
 /// Scan limit of that lookup. Beyond it, one drain may send a holder several groups.
-const LOOKED_AT_MAX: usize = 16;
+const SCANNED_MAX: usize = 16;
 
 impl PendingDeliveries {
     fn of(&mut self, holder: HolderId, after: Lsn) -> &mut PendingDelivery {
         let PendingDeliveries(pending_deliveries) = self;
-        let mut known = pending_deliveries.iter().enumerate().rev().take(LOOKED_AT_MAX);
+        let mut known = pending_deliveries.iter().enumerate().rev().take(SCANNED_MAX);
         let known = known
             .find(|(_, (lsn, pending_delivery))| (*lsn, pending_delivery.holder) == (after, holder))
             .map(|(at, _)| at);
@@ -127,7 +127,7 @@ impl Deliveries {
 
 /// The location of a record's fields.
 #[derive(Clone, Debug)]
-pub(crate) enum Where {
+pub(crate) enum RecordBytes {
     Here(Bytes),
     /// A range in the body of the open frame.
     Open(Range<usize>),
@@ -136,7 +136,7 @@ pub(crate) enum Where {
 /// Where the record of a delivery is stored.
 #[derive(Debug)]
 pub(crate) struct RecordPlace {
-    pub fields: Where,
+    pub fields: RecordBytes,
     /// The frame that holds the record; 0 for a record in a segment or in a volatile queue.
     pub lsn: Lsn,
     /// The record carries a `RecordMeta`, which is removed before the consumer sees the record.

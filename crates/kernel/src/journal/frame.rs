@@ -8,9 +8,9 @@
 //! WAL's write buffer.
 
 use crate::effect::Effect;
-use crate::format::v1::entry::{self, Record, SharePlace};
+use crate::format::v1::entry::{self, Record, ShareTarget};
 use crate::journal::Journal;
-use crate::journal::release::{Closed, Touched};
+use crate::journal::release::{ClosedFrame, Touched};
 use crate::log::tail::frame_bytes;
 use crate::origin::Origin;
 use bytes::Bytes;
@@ -132,7 +132,7 @@ impl Journal {
     }
 
     /// Appends a batch to several queues, storing it once.
-    pub(crate) fn log_share(&mut self, now: Now, places: Vec<SharePlace>, origin: Origin, batch: &Batch) -> Lsn {
+    pub(crate) fn log_share(&mut self, now: Now, places: Vec<ShareTarget>, origin: Origin, batch: &Batch) -> Lsn {
         let count = places.len() as u64;
         self.make_room(entry::entry_bytes(batch.bytes().len() + places.len() * entry::SHARE_PLACE_BYTES));
         let lsn = self.tail.next();
@@ -206,7 +206,7 @@ impl Journal {
         for run in dropped.iter().flat_map(|partition| &partition.runs) {
             self.segments.release(run);
         }
-        self.release.closed(Closed { lsn, touched, dropped });
+        self.release.closed(ClosedFrame { lsn, touched, dropped });
         self.effects.push_back(Effect::Wal(WalOp::Append { lsn, body }));
     }
 }

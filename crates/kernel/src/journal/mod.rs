@@ -32,8 +32,8 @@ mod upkeep;
 mod watches;
 
 pub(crate) use borrowed::LoggedRecords;
-pub(crate) use cold::{Away, QueueIo, QueueRead};
-pub(crate) use deliveries::{RecordPlace, Where};
+pub(crate) use cold::{QueueIo, QueueRead, ScratchFile};
+pub(crate) use deliveries::{RecordBytes, RecordPlace};
 pub use open::Loaded;
 pub(crate) use open::open;
 pub(crate) use upkeep::Alarm;

@@ -227,7 +227,7 @@ fn attach_runs(
             }
             if partition.runs.last().is_some_and(|run| run.end > partition.next) {
                 let name = format!("checkpoint of frame {}", state.applied);
-                let why = format!("partition {id} ends at {}, a segment goes on", partition.next);
+                let why = format!("partition {id} ends at {}, but a segment has later offsets", partition.next);
                 return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
             }
         }
@@ -245,7 +245,7 @@ fn replay(shard: ShardId, state: &mut State, wal: WalOpened) -> Result<Tail, Ope
         }
         let name = format!("wal/{:02}, frame {lsn}", shard.0);
         if lsn != tail.next() {
-            let why = format!("frame {} should stand here", tail.next());
+            let why = format!("expected frame {}", tail.next());
             return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
         }
         let mut batches = 0;
@@ -266,7 +266,7 @@ fn replay(shard: ShardId, state: &mut State, wal: WalOpened) -> Result<Tail, Ope
     }
     if tail.next() != wal.next {
         let name = format!("wal/{:02}", shard.0);
-        let why = format!("the log goes on at frame {}, its frames end before {}", wal.next, tail.next());
+        let why = format!("the WAL resumes at frame {}, but its frames end before {}", wal.next, tail.next());
         return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
     }
     Ok(tail)
@@ -279,7 +279,7 @@ fn missed(config: &ShardConfig, checkpoints: &LoadedCheckpoints, number: u64) ->
         return OpenError::Corrupt(passed_over.corrupt.clone());
     }
     let name = BlobName { shard: config.shard, kind: BlobKind::Segment, number }.to_string();
-    let why = "a checkpoint names this segment, and it is not there".to_string();
+    let why = "a checkpoint names this segment, but the file is missing".to_string();
     OpenError::Corrupt(Corrupt { name, at: 0, why })
 }
 

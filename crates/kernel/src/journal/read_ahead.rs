@@ -15,7 +15,7 @@
 //! prefetch is skipped. Beyond `PLACES_MAX` positions the least recently used is evicted. Entries expire after
 //! `UNUSED_US_MAX`.
 
-use crate::log::read::{BlockRange, Checked};
+use crate::log::read::{BlockRange, VerifiedBlocks};
 use model::{Now, Offset, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,49 +27,49 @@ const KEPT_US: u64 = 1_000_000;
 const UNUSED_US_MAX: u64 = 10_000_000;
 
 /// The position at which a reader is expected.
-pub(super) type Place = (PartitionId, Offset);
+pub(super) type ReaderPosition = (PartitionId, Offset);
 
 /// The prefetch state of a position.
 #[derive(Debug)]
-pub(super) enum Expected {
+pub(super) enum PrefetchState {
     /// A read ended here, but nothing is prefetched.
     Stopped,
     /// A prefetch is in flight: its operation number and size.
     UnderWay(u64, u64),
-    Here(Held),
+    Here(Prefetched),
 }
 
 /// Prefetched blocks.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct Prefetched {
     pub range: BlockRange,
-    pub checked: Checked,
+    pub checked: VerifiedBlocks,
     /// Bytes charged to the budget: the whole prefetch, even if only a part remains.
     pub ahead_bytes: u64,
 }
 
-impl Expected {
+impl PrefetchState {
     fn bytes(&self) -> u64 {
         match self {
-            Expected::Stopped => 0,
-            Expected::UnderWay(_, bytes) => *bytes,
-            Expected::Here(held) => held.ahead_bytes,
+            PrefetchState::Stopped => 0,
+            PrefetchState::UnderWay(_, bytes) => *bytes,
+            PrefetchState::Here(held) => held.ahead_bytes,
         }
     }
 }
 
 /// The read-ahead cache.
 #[derive(Debug)]
-pub(super) struct Ahead {
-    places: BTreeMap<Place, (u64, Expected)>,
-    by_age: BTreeSet<(u64, Place)>,
+pub(super) struct ReadAhead {
+    places: BTreeMap<ReaderPosition, (u64, PrefetchState)>,
+    by_age: BTreeSet<(u64, ReaderPosition)>,
     bytes: u64,
     bytes_max: u64,
 }
 
-impl Ahead {
-    pub(super) fn new(bytes_max: u64) -> Ahead {
-        Ahead { places: BTreeMap::new(), by_age: BTreeSet::new(), bytes: 0, bytes_max }
+impl ReadAhead {
+    pub(super) fn new(bytes_max: u64) -> ReadAhead {
+        ReadAhead { places: BTreeMap::new(), by_age: BTreeSet::new(), bytes: 0, bytes_max }
     }
 
     /// Bytes buffered or in flight.
@@ -77,7 +77,7 @@ impl Ahead {
         self.bytes
     }
 
-    pub(super) fn put(&mut self, now: Now, place: Place, expected: Expected) {
+    pub(super) fn put(&mut self, now: Now, place: ReaderPosition, expected: PrefetchState) {
         self.take(place);
         if self.places.len() >= PLACES_MAX
             && let Some((_, oldest)) = self.by_age.first().copied()
@@ -89,7 +89,7 @@ impl Ahead {
         self.places.insert(place, (now.mono_us, expected));
     }
 
-    pub(super) fn take(&mut self, place: Place) -> Option<Expected> {
+    pub(super) fn take(&mut self, place: ReaderPosition) -> Option<PrefetchState> {
         let (since_us, expected) = self.places.remove(&place)?;
         self.by_age.remove(&(since_us, place));
         self.bytes -= expected.bytes();
@@ -97,8 +97,8 @@ impl Ahead {
     }
 
     /// True if this position still waits for `operation`.
-    pub(super) fn waits_for(&self, place: Place, operation: u64) -> bool {
-        matches!(self.places.get(&place), Some((_, Expected::UnderWay(of, _))) if *of == operation)
+    pub(super) fn waits_for(&self, place: ReaderPosition, operation: u64) -> bool {
+        matches!(self.places.get(&place), Some((_, PrefetchState::UnderWay(of, _))) if *of == operation)
     }
 
     /// Evicts old entries until `more` bytes fit. Returns false if they cannot fit.
@@ -129,7 +129,7 @@ impl Ahead {
 
     /// Drops a partition's positions below an offset.
     pub(super) fn forget_before(&mut self, partition: PartitionId, before: Offset) {
-        let places: Vec<Place> =
+        let places: Vec<ReaderPosition> =
             self.places.range((partition, Offset(0))..(partition, before)).map(|(place, _)| *place).collect();
         for place in places {
             self.take(place);
@@ -140,7 +140,7 @@ impl Ahead {
     pub(super) fn forget_held(&mut self, partition: PartitionId) {
         for (_, (_, expected)) in self.places.range_mut((partition, Offset(0))..=(partition, Offset(u64::MAX))) {
             self.bytes -= expected.bytes();
-            *expected = Expected::Stopped;
+            *expected = PrefetchState::Stopped;
         }
     }
 }
@@ -153,29 +153,29 @@ mod tests {
         Now { mono_us: ms * 1000, wall_ms: ms }
     }
 
-    fn place(offset: u64) -> Place {
+    fn place(offset: u64) -> ReaderPosition {
         (PartitionId(7), Offset(offset))
     }
 
-    fn here(ahead_bytes: u64) -> Expected {
+    fn here(ahead_bytes: u64) -> PrefetchState {
         let range =
             BlockRange { partition: PartitionId(7), segment: 1, blocks: Vec::new(), end: Offset(9), shift: None };
-        Expected::Here(Held { range, checked: Checked::default(), ahead_bytes })
+        PrefetchState::Here(Prefetched { range, checked: VerifiedBlocks::default(), ahead_bytes })
     }
 
-    fn counted(ahead: &Ahead) -> u64 {
+    fn counted(ahead: &ReadAhead) -> u64 {
         assert_eq!(ahead.places.len(), ahead.by_age.len());
         ahead.places.values().map(|(_, expected)| expected.bytes()).sum()
     }
 
     #[test]
-    fn at_the_budget_only_what_nobody_came_for_makes_room() {
-        let mut ahead = Ahead::new(100);
+    fn a_full_budget_evicts_only_old_entries() {
+        let mut ahead = ReadAhead::new(100);
         assert!(ahead.make_room(at(0), 60));
         ahead.put(at(0), place(1), here(60));
         assert!(!ahead.make_room(at(999), 60), "its reader is about to come");
         assert!(ahead.make_room(at(999), 40));
-        ahead.put(at(999), place(2), Expected::UnderWay(5, 40));
+        ahead.put(at(999), place(2), PrefetchState::UnderWay(5, 40));
         assert!(ahead.waits_for(place(2), 5) && !ahead.waits_for(place(2), 4) && !ahead.waits_for(place(1), 5));
         assert!(ahead.make_room(at(1_000), 60));
         assert!(ahead.take(place(1)).is_none() && ahead.take(place(2)).is_some());
@@ -184,20 +184,20 @@ mod tests {
     }
 
     #[test]
-    fn places_are_bounded_and_the_oldest_is_forgotten() {
-        let mut ahead = Ahead::new(100);
+    fn positions_are_bounded_and_the_oldest_is_evicted() {
+        let mut ahead = ReadAhead::new(100);
         for offset in 0..PLACES_MAX as u64 + 10 {
-            ahead.put(at(offset), place(offset), if offset == 3 { here(100) } else { Expected::Stopped });
+            ahead.put(at(offset), place(offset), if offset == 3 { here(100) } else { PrefetchState::Stopped });
         }
         assert_eq!((ahead.places.len(), ahead.bytes(), counted(&ahead)), (PLACES_MAX, 0, 0));
         assert!(ahead.take(place(9)).is_none() && ahead.take(place(10)).is_some());
-        ahead.put(at(5_000), place(11), Expected::Stopped);
+        ahead.put(at(5_000), place(11), PrefetchState::Stopped);
         assert_eq!(counted(&ahead), 0);
     }
 
     #[test]
-    fn what_is_not_used_goes() {
-        let mut ahead = Ahead::new(100);
+    fn unused_entries_expire() {
+        let mut ahead = ReadAhead::new(100);
         ahead.put(at(0), place(1), here(60));
         ahead.put(at(5_000), place(2), here(30));
         assert_eq!(ahead.expires_us(), Some(10_000_000));
@@ -208,8 +208,8 @@ mod tests {
     }
 
     #[test]
-    fn a_trim_forgets_places_and_a_merge_what_is_held() {
-        let mut ahead = Ahead::new(100);
+    fn a_trim_drops_positions_and_a_merge_drops_blocks() {
+        let mut ahead = ReadAhead::new(100);
         let other = (PartitionId(8), Offset(1));
         ahead.put(at(0), place(1), here(10));
         ahead.put(at(0), place(5), here(20));
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!((ahead.bytes(), counted(&ahead)), (60, 60));
         ahead.forget_held(PartitionId(7));
         assert_eq!((ahead.bytes(), counted(&ahead)), (40, 40));
-        assert!(matches!(ahead.take(place(5)), Some(Expected::Stopped)));
+        assert!(matches!(ahead.take(place(5)), Some(PrefetchState::Stopped)));
         assert!(ahead.take(place(1)).is_none() && ahead.take(other).is_some());
     }
 }

@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 
 /// A closed frame that is not durable yet.
 #[derive(Debug)]
-pub(super) struct Closed {
+pub(super) struct ClosedFrame {
     pub lsn: Lsn,
     pub touched: Vec<Touched>,
     /// Partitions that this frame drops.
@@ -37,7 +37,7 @@ pub(super) struct Touched {
 #[derive(Debug)]
 pub(super) struct Release {
     durable: Lsn,
-    closed: VecDeque<Closed>,
+    closed: VecDeque<ClosedFrame>,
     /// Sorted by frame, then by arrival.
     waiting: VecDeque<Waiting>,
 }
@@ -45,29 +45,29 @@ pub(super) struct Release {
 #[derive(Debug)]
 struct Waiting {
     after: Lsn,
-    what: What,
+    what: PendingEffect,
 }
 
 /// A pending effect. Publish replies are by far the most common, so they have compact variants.
 #[derive(Debug)]
-enum What {
+enum PendingEffect {
     Published { holder: HolderId, ticket: Ticket, published: Published },
     Routed { holder: HolderId, ticket: Ticket, routed: Routed },
     PendingDelivery(Box<PendingDelivery>),
     Other(Box<Effect>),
 }
 
-impl What {
+impl PendingEffect {
     fn effect(self) -> Effect {
         match self {
-            What::Published { holder, ticket, published } => {
+            PendingEffect::Published { holder, ticket, published } => {
                 Effect::Reply { holder, ticket, reply: Reply::Published(Ok(published)) }
             }
-            What::Routed { holder, ticket, routed } => {
+            PendingEffect::Routed { holder, ticket, routed } => {
                 Effect::Reply { holder, ticket, reply: Reply::Routed(Ok(routed)) }
             }
-            What::PendingDelivery(pending_delivery) => pending_delivery.effect(),
-            What::Other(effect) => *effect,
+            PendingEffect::PendingDelivery(pending_delivery) => pending_delivery.effect(),
+            PendingEffect::Other(effect) => *effect,
         }
     }
 }
@@ -90,7 +90,7 @@ impl Release {
         !self.closed.is_empty()
     }
 
-    pub(super) fn closed(&mut self, closed: Closed) {
+    pub(super) fn closed(&mut self, closed: ClosedFrame) {
         let last = self.closed.back().map_or(self.durable, |last| last.lsn);
         assert_eq!(closed.lsn, last.next(), "frame numbers are dense");
         self.closed.push_back(closed);
@@ -108,7 +108,7 @@ impl Journal {
         if after <= self.release.durable {
             self.effects.push_back(effect);
         } else {
-            self.wait(after, What::Other(Box::new(effect)));
+            self.wait(after, PendingEffect::Other(Box::new(effect)));
         }
     }
 
@@ -119,7 +119,7 @@ impl Journal {
         let waiting = &mut self.release.waiting;
         if after > self.release.durable && !self.failed && waiting.back().is_none_or(|last| last.after <= after) {
             // The common case: append without boxing.
-            waiting.push_back(Waiting { after, what: What::Published { holder, ticket, published } });
+            waiting.push_back(Waiting { after, what: PendingEffect::Published { holder, ticket, published } });
         } else {
             self.reply_after(after, holder, ticket, Reply::Published(Ok(published)));
         }
@@ -127,7 +127,7 @@ impl Journal {
 
     /// Answers a routed publish once frame `after` is durable.
     pub(crate) fn routed_after(&mut self, after: Lsn, holder: HolderId, ticket: Ticket, routed: Routed) {
-        let what = What::Routed { holder, ticket, routed };
+        let what = PendingEffect::Routed { holder, ticket, routed };
         if after <= self.release.durable { self.let_out(after, what) } else { self.wait(after, what) }
     }
 
@@ -138,26 +138,26 @@ impl Journal {
         if after <= self.release.durable {
             self.effects.push_back(pending_delivery.effect());
         } else {
-            self.wait(after, What::PendingDelivery(Box::new(pending_delivery)));
+            self.wait(after, PendingEffect::PendingDelivery(Box::new(pending_delivery)));
         }
     }
 
     /// Gives waiting deliveries their bytes from frame `lsn`, which has just closed.
     pub(super) fn deliveries_closed(&mut self, lsn: Lsn, body: &Bytes) {
         for waiting in self.release.waiting.iter_mut().rev().take_while(|waiting| waiting.after >= lsn) {
-            if let What::PendingDelivery(pending_delivery) = &mut waiting.what {
+            if let PendingEffect::PendingDelivery(pending_delivery) = &mut waiting.what {
                 pending_delivery.closed(body);
             }
         }
     }
 
     /// The exit for everything that has waited for frame `after`.
-    fn let_out(&mut self, after: Lsn, what: What) {
+    fn let_out(&mut self, after: Lsn, what: PendingEffect) {
         assert!(after <= self.release.durable, "no reply leaves before its frame");
         self.effects.push_back(what.effect());
     }
 
-    fn wait(&mut self, after: Lsn, what: What) {
+    fn wait(&mut self, after: Lsn, what: PendingEffect) {
         let waiting = &mut self.release.waiting;
         if self.failed {
             self.answer_failed(what.effect());
@@ -187,7 +187,7 @@ impl Journal {
         if self.failed || through <= self.release.durable {
             return;
         }
-        assert!(through < self.tail.next(), "the log reports a frame durable that was never given to it");
+        assert!(through < self.tail.next(), "the WAL reported an unsubmitted frame as durable");
         self.release.durable = through;
         while self.release.closed.front().is_some_and(|closed| closed.lsn <= through)
             && let Some(closed) = self.release.closed.pop_front()

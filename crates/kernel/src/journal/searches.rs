@@ -9,7 +9,7 @@
 use crate::effect::Effect;
 use crate::error::LocateError;
 use crate::journal::Journal;
-use crate::log::locate::{Found, Time};
+use crate::log::locate::{TimeMatch, TimeSearch};
 use crate::log::scan::{Scan, ScanFor};
 use crate::reply::{Located, Reply};
 use crate::spill::Work;
@@ -42,7 +42,7 @@ pub(super) struct Searches {
     next: u64,
     under_way: BTreeMap<u64, Scanning>,
     running: usize,
-    waiting: VecDeque<(Search, Time)>,
+    waiting: VecDeque<(Search, TimeSearch)>,
 }
 
 impl Searches {
@@ -53,7 +53,7 @@ impl Searches {
 
 impl Journal {
     /// Continues the search whose scan has finished.
-    pub(crate) fn time_scanned(&mut self, number: u64, time: Time, found: Option<Found>, malformed: u64) {
+    pub(crate) fn time_scanned(&mut self, number: u64, time: TimeSearch, found: Option<TimeMatch>, malformed: u64) {
         let Some(Scanning { search, end, stopped }) = self.searches.under_way.remove(&number) else { return };
         self.figures.malformed_batches += malformed;
         match (found, stopped) {
@@ -64,7 +64,7 @@ impl Journal {
     }
 
     /// Starts or queues a search by timestamp.
-    pub(super) fn begin_search(&mut self, search: Search, time: Time) {
+    pub(super) fn begin_search(&mut self, search: Search, time: TimeSearch) {
         if self.searches.running < SEARCHES_MAX {
             self.searches.running += 1;
             self.search(search, time, Offset(0));
@@ -92,7 +92,7 @@ impl Journal {
         self.effects.push_back(Effect::Work(Work::Scan(Scan { number, task })));
     }
 
-    pub(super) fn answer_search(&mut self, search: Search, found: Option<Found>) {
+    pub(super) fn answer_search(&mut self, search: Search, found: Option<TimeMatch>) {
         let current = self.state.partitions.get(search.partition).map(|partition| partition.leader_epoch(self.epoch));
         let located = Located {
             offset: found.map(|found| found.offset),

@@ -3,7 +3,7 @@
 
 use crate::command::{Command, DeclareTopic, Isolation, Origin, Read, TopicSettings};
 use crate::format::v1::entry::Record;
-use crate::journal::{Journal, RecordPlace, Where};
+use crate::journal::{Journal, RecordBytes, RecordPlace};
 use crate::log::read;
 use crate::queue::{Delivery, Lease};
 use crate::reply::Published;
@@ -73,7 +73,7 @@ fn a_delivery_that_does_not_wait_for_its_record_panics() {
             origin: Origin::VERBATIM,
             deaths: None,
         };
-        let place = RecordPlace { fields: Where::Open(0..1), lsn, has_record_meta: false };
+        let place = RecordPlace { fields: RecordBytes::Open(0..1), lsn, has_record_meta: false };
         journal.pack(HolderId(1), journal.durable_lsn(), delivery, place);
         journal.send_deliveries();
     });

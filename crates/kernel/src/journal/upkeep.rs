@@ -86,7 +86,7 @@ impl Journal {
         let ids: Vec<PartitionId> = self.state.partitions.ids_from(from).take(PARTITIONS_A_SLICE).collect();
         let mut pieces = PIECES_A_SLICE;
         for id in &ids {
-            self.look_for_compaction(now, *id);
+            self.check_compaction(now, *id);
             let Some(partition) = self.state.partitions.get(*id) else { continue };
             let removal = trim::retention(partition, &self.tail, &self.segments, now.wall_ms, &mut pieces);
             if let Some(Removal { before, bytes }) = removal {
@@ -115,7 +115,7 @@ impl Journal {
         if self.segments.unreferred_bytes() >= UNREFERRED_BYTES_MIN && !self.spill.is_under_way() {
             self.spill.request();
         }
-        self.merge.look_now();
+        self.merge.reconsider();
     }
 
     /// Expires idle producers. Returns true if more remain.

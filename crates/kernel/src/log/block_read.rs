@@ -93,12 +93,12 @@ pub struct BlockRead {
     count: usize,
     /// A coalesced read failed, so blocks are now read singly.
     one_by_one: bool,
-    checked: Checked,
+    checked: VerifiedBlocks,
 }
 
 /// The result of a block read.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Checked {
+pub struct VerifiedBlocks {
     /// The verified prefix of the requested blocks.
     pub pieces: Vec<Piece>,
     /// The error that ended the read early.
@@ -113,7 +113,7 @@ pub struct Piece {
     pub bytes: Bytes,
 }
 
-impl Checked {
+impl VerifiedBlocks {
     pub fn bytes(&self) -> usize {
         self.pieces.iter().map(|piece| piece.bytes.len()).sum()
     }
@@ -158,7 +158,13 @@ impl Checked {
 
 impl BlockRead {
     pub fn new(shard: ShardId, range: BlockRange) -> BlockRead {
-        BlockRead { segment: range.segment(shard), range, count: 0, one_by_one: false, checked: Checked::default() }
+        BlockRead {
+            segment: range.segment(shard),
+            range,
+            count: 0,
+            one_by_one: false,
+            checked: VerifiedBlocks::default(),
+        }
     }
 
     /// The blocks that the next operation reads.
@@ -188,7 +194,7 @@ impl BlockRead {
                 self.count += count;
                 return;
             }
-            BlobDone::Got(Ok(bytes)) => corrupt(format!("{} bytes were read, {wanted} are there", bytes.len())),
+            BlobDone::Got(Ok(bytes)) => corrupt(format!("read {} bytes, expected {wanted}", bytes.len())),
             BlobDone::Got(Err(MediaError::Missing { .. })) => corrupt("the file is missing".to_owned()),
             BlobDone::Got(Err(error)) => error,
             other => {
@@ -203,12 +209,12 @@ impl BlockRead {
         }
     }
 
-    pub fn finish(self) -> Checked {
+    pub fn finish(self) -> VerifiedBlocks {
         self.checked
     }
 
     /// Runs the whole read synchronously.
-    pub fn run(mut self, mut ask: impl FnMut(BlobOp) -> BlobDone) -> Checked {
+    pub fn run(mut self, mut ask: impl FnMut(BlobOp) -> BlobDone) -> VerifiedBlocks {
         while let Some(op) = self.next_op() {
             self.take(ask(op));
         }
@@ -219,7 +225,7 @@ impl BlockRead {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::v1::segment::{Place, SegmentIndex, SegmentWriter};
+    use crate::format::v1::segment::{BlockLocation, SegmentIndex, SegmentWriter};
     use crate::log::partition::RunRef;
     use crate::log::read::{COLD_READ_BYTES_MAX, blocks_of_run, trim_to};
     use model::ShardEpoch;
@@ -249,7 +255,7 @@ mod tests {
             let offset = Offset(number as u64);
             batch[..8].copy_from_slice(&offset.0.to_be_bytes());
             let batch = Bytes::from(batch);
-            match lent.and_then(|(slot, pos)| Place::in_slot(slot, pos)) {
+            match lent.and_then(|(slot, pos)| BlockLocation::in_slot(slot, pos)) {
                 Some(place) => writer.push_lent(PARTITION, &batch, place, (offset, offset), 0),
                 None => writer.push(PARTITION, &batch, offset, offset, 0),
             }
@@ -276,7 +282,7 @@ mod tests {
         }
 
         /// Runs a whole read and also returns its operations. Any range that covers the byte `lost` fails.
-        fn read(&self, lost: Option<(&str, u64)>) -> (Vec<(String, u64, u32)>, Checked) {
+        fn read(&self, lost: Option<(&str, u64)>) -> (Vec<(String, u64, u32)>, VerifiedBlocks) {
             let mut asked = Vec::new();
             let checked = BlockRead::new(ShardId(0), self.range(0)).run(|op| {
                 let BlobOp::Get { name, at, len } = op else { panic!("{op:?}") };
@@ -291,7 +297,7 @@ mod tests {
         }
     }
 
-    fn served(checked: &Checked, from: u64, bytes_max: usize) -> (Vec<u8>, u64) {
+    fn served(checked: &VerifiedBlocks, from: u64, bytes_max: usize) -> (Vec<u8>, u64) {
         let (pieces, next) = trim_to(&checked.pieces, Offset(from), bytes_max).unwrap();
         (pieces.concat(), next.0)
     }
@@ -357,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_cannot_be_read_costs_its_own_block_and_a_gap_none() {
+    fn a_read_error_loses_one_block_and_none_in_a_gap() {
         let stored = stored();
         let (asked, checked) = stored.read(Some(("wal/00/0004", 1_105)));
         assert_eq!((asked.len(), checked.bytes(), &checked.stopped), (7, 700, &None), "a gap");

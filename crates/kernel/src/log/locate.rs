@@ -28,16 +28,16 @@ const PIECES_MAX: usize = 32;
 
 /// The state of a search by timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Time {
+pub enum TimeSearch {
     /// Finds the first record at or after this time.
     AtLeast(i64),
     /// Finds the first record with the largest timestamp. `seen` holds the first offsets of the scanned pieces.
-    Largest { best: Option<Found>, seen: Vec<Offset> },
+    Largest { best: Option<TimeMatch>, seen: Vec<Offset> },
 }
 
 /// The record that a search found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct TimeMatch {
     pub offset: Offset,
     pub timestamp_ms: i64,
     pub leader_epoch: LeaderEpoch,
@@ -46,7 +46,7 @@ pub struct Found {
 /// The next step of a search.
 #[derive(Debug)]
 pub enum Step {
-    Done(Option<Found>),
+    Done(Option<TimeMatch>),
     /// Fetch and scan this block. Without a match, the search continues from the block's end.
     Block(BlockRange),
     /// Scan this batch, which is already in memory.
@@ -54,10 +54,10 @@ pub enum Step {
 }
 
 /// The initial search state, if `by` asks for a timestamp.
-pub fn search(by: LocateBy) -> Option<Time> {
+pub fn search(by: LocateBy) -> Option<TimeSearch> {
     match by {
-        LocateBy::Timestamp(timestamp_ms) => Some(Time::AtLeast(timestamp_ms)),
-        LocateBy::MaxTimestamp => Some(Time::Largest { best: None, seen: Vec::new() }),
+        LocateBy::Timestamp(timestamp_ms) => Some(TimeSearch::AtLeast(timestamp_ms)),
+        LocateBy::MaxTimestamp => Some(TimeSearch::Largest { best: None, seen: Vec::new() }),
         LocateBy::Start | LocateBy::End | LocateBy::EpochEnd(_) => None,
     }
 }
@@ -82,10 +82,10 @@ pub fn epoch_end(partition: &Partition, current: LeaderEpoch, epoch: LeaderEpoch
 }
 
 /// Chooses the next piece to scan, starting at `from`.
-pub fn step(partition: &Partition, tail: &Tail, segments: &Segments, time: &mut Time, from: Offset) -> Step {
+pub fn step(partition: &Partition, tail: &Tail, segments: &Segments, time: &mut TimeSearch, from: Offset) -> Step {
     match time {
-        Time::AtLeast(timestamp_ms) => step_at_least(partition, tail, segments, *timestamp_ms, from),
-        Time::Largest { best, seen } => step_largest(partition, tail, segments, best, seen),
+        TimeSearch::AtLeast(timestamp_ms) => step_at_least(partition, tail, segments, *timestamp_ms, from),
+        TimeSearch::Largest { best, seen } => step_largest(partition, tail, segments, best, seen),
     }
 }
 
@@ -122,7 +122,7 @@ fn step_largest(
     partition: &Partition,
     tail: &Tail,
     segments: &Segments,
-    best: &Option<Found>,
+    best: &Option<TimeMatch>,
     seen: &mut Vec<Offset>,
 ) -> Step {
     if seen.len() < PIECES_MAX
@@ -183,7 +183,7 @@ fn most_promising(
 }
 
 /// Keeps the larger timestamp; on a tie, the lower offset.
-fn better(best: &mut Option<Found>, found: Option<Found>) {
+fn better(best: &mut Option<TimeMatch>, found: Option<TimeMatch>) {
     if let Some(found) = found
         && best.is_none_or(|best| (found.timestamp_ms, best.offset) > (best.timestamp_ms, found.offset))
     {
@@ -206,16 +206,21 @@ pub fn batches(pieces: &[read::Piece], from: Offset) -> Result<Vec<(Bytes, Heade
 }
 
 /// Scans batches starting at offset `from`. `Some` ends the search.
-pub fn in_batches(batches: &[(Bytes, Header)], time: &mut Time, from: Offset, malformed: &mut u64) -> Option<Found> {
+pub fn in_batches(
+    batches: &[(Bytes, Header)],
+    time: &mut TimeSearch,
+    from: Offset,
+    malformed: &mut u64,
+) -> Option<TimeMatch> {
     for (batch, header) in batches {
         match time {
-            Time::AtLeast(timestamp_ms) => {
+            TimeSearch::AtLeast(timestamp_ms) => {
                 let found = first_at_least(batch, header, *timestamp_ms, from, malformed);
                 if found.is_some() {
                     return found;
                 }
             }
-            Time::Largest { best, .. } => {
+            TimeSearch::Largest { best, .. } => {
                 if best.is_none_or(|best| header.max_timestamp_ms >= best.timestamp_ms) {
                     better(best, largest_in(batch, header, from, malformed));
                 }
@@ -231,7 +236,7 @@ fn first_at_least(
     timestamp_ms: i64,
     from: Offset,
     malformed: &mut u64,
-) -> Option<Found> {
+) -> Option<TimeMatch> {
     if header.max_timestamp_ms < timestamp_ms {
         return None;
     }
@@ -248,7 +253,7 @@ fn first_at_least(
     first
 }
 
-fn largest_in(batch: &Bytes, header: &Header, from: Offset, malformed: &mut u64) -> Option<Found> {
+fn largest_in(batch: &Bytes, header: &Header, from: Offset, malformed: &mut u64) -> Option<TimeMatch> {
     let mut largest = None;
     let well_formed = each_record(batch, header, |found| {
         if found.offset >= from && found.timestamp_ms >= 0 {
@@ -260,11 +265,11 @@ fn largest_in(batch: &Bytes, header: &Header, from: Offset, malformed: &mut u64)
     }
     *malformed += 1;
     let offset = Offset(header.next_offset().0 - 1);
-    Some(Found { offset, timestamp_ms: header.max_timestamp_ms, leader_epoch: header.leader_epoch })
+    Some(TimeMatch { offset, timestamp_ms: header.max_timestamp_ms, leader_epoch: header.leader_epoch })
 }
 
 /// Visits each record. Returns false if the batch is malformed; the caller must then discard what it saw.
-fn each_record(batch: &Bytes, header: &Header, mut take: impl FnMut(Found)) -> bool {
+fn each_record(batch: &Bytes, header: &Header, mut take: impl FnMut(TimeMatch)) -> bool {
     let mut before = -1;
     let mut ascends = true;
     let looked = scan(batch, header, usize::MAX, |record| {
@@ -275,7 +280,7 @@ fn each_record(batch: &Bytes, header: &Header, mut take: impl FnMut(Found)) -> b
             return ControlFlow::Break(());
         }
         before = record.offset_delta;
-        take(Found {
+        take(TimeMatch {
             offset: header.base_offset.plus(record.offset_delta as u64),
             timestamp_ms: record.timestamp_ms,
             leader_epoch: header.leader_epoch,

@@ -21,10 +21,10 @@ const FEW_MAX: usize = 16;
 
 /// A map from producer id to producer state, compact when small.
 #[derive(Clone, Debug)]
-pub struct PartitionProducers(Kept);
+pub struct PartitionProducers(Representation);
 
 #[derive(Clone, Debug)]
-enum Kept {
+enum Representation {
     Few(Vec<(ProducerId, Producer)>),
     #[expect(clippy::box_collection, reason = "it is rare, and would make every partition eight bytes larger")]
     Many(Box<BTreeMap<ProducerId, Producer>>),
@@ -32,15 +32,15 @@ enum Kept {
 
 impl Default for PartitionProducers {
     fn default() -> PartitionProducers {
-        PartitionProducers(Kept::Few(Vec::new()))
+        PartitionProducers(Representation::Few(Vec::new()))
     }
 }
 
 impl PartitionProducers {
     pub fn len(&self) -> usize {
         match &self.0 {
-            Kept::Few(few) => few.len(),
-            Kept::Many(many) => many.len(),
+            Representation::Few(few) => few.len(),
+            Representation::Many(many) => many.len(),
         }
     }
 
@@ -50,27 +50,27 @@ impl PartitionProducers {
 
     pub fn get(&self, id: ProducerId) -> Option<&Producer> {
         match &self.0 {
-            Kept::Few(few) => few.iter().find(|(known, _)| *known == id).map(|(_, producer)| producer),
-            Kept::Many(many) => many.get(&id),
+            Representation::Few(few) => few.iter().find(|(known, _)| *known == id).map(|(_, producer)| producer),
+            Representation::Many(many) => many.get(&id),
         }
     }
 
     pub fn get_mut(&mut self, id: ProducerId) -> Option<&mut Producer> {
         match &mut self.0 {
-            Kept::Few(few) => few.iter_mut().find(|(known, _)| *known == id).map(|(_, producer)| producer),
-            Kept::Many(many) => many.get_mut(&id),
+            Representation::Few(few) => few.iter_mut().find(|(known, _)| *known == id).map(|(_, producer)| producer),
+            Representation::Many(many) => many.get_mut(&id),
         }
     }
 
     /// Inserts or replaces a producer.
     pub fn insert(&mut self, id: ProducerId, producer: Producer) {
         match &mut self.0 {
-            Kept::Few(few) => match few.binary_search_by_key(&id, |(known, _)| *known) {
+            Representation::Few(few) => match few.binary_search_by_key(&id, |(known, _)| *known) {
                 Ok(at) => few[at].1 = producer,
                 Err(_) if few.len() == FEW_MAX => {
                     let mut many: BTreeMap<ProducerId, Producer> = few.drain(..).collect();
                     many.insert(id, producer);
-                    self.0 = Kept::Many(Box::new(many));
+                    self.0 = Representation::Many(Box::new(many));
                 }
                 Err(at) => {
                     // Grow by half, because `Vec` would start with a capacity of four.
@@ -80,13 +80,13 @@ impl PartitionProducers {
                     few.insert(at, (id, producer));
                 }
             },
-            Kept::Many(many) => drop(many.insert(id, producer)),
+            Representation::Many(many) => drop(many.insert(id, producer)),
         }
     }
 
     pub fn remove(&mut self, id: ProducerId) -> Option<Producer> {
         match &mut self.0 {
-            Kept::Few(few) => {
+            Representation::Few(few) => {
                 let at = few.binary_search_by_key(&id, |(known, _)| *known).ok()?;
                 let (_, producer) = few.remove(at);
                 if few.is_empty() {
@@ -94,12 +94,12 @@ impl PartitionProducers {
                 }
                 Some(producer)
             }
-            Kept::Many(many) => {
+            Representation::Many(many) => {
                 let producer = many.remove(&id)?;
                 // Shrink only at half the limit, so that one flapping producer does not convert the container each
                 // time.
                 if many.len() <= FEW_MAX / 2 {
-                    self.0 = Kept::Few(std::mem::take(&mut **many).into_iter().collect());
+                    self.0 = Representation::Few(std::mem::take(&mut **many).into_iter().collect());
                 }
                 Some(producer)
             }
@@ -113,16 +113,16 @@ impl PartitionProducers {
     /// Iterates in id order.
     pub fn iter(&self) -> Iter<'_> {
         match &self.0 {
-            Kept::Few(few) => Iter::Few(few.iter()),
-            Kept::Many(many) => Iter::Many(many.iter()),
+            Representation::Few(few) => Iter::Few(few.iter()),
+            Representation::Many(many) => Iter::Many(many.iter()),
         }
     }
 
     /// Calls `change` on each producer in id order.
     pub fn each_mut(&mut self, mut change: impl FnMut(ProducerId, &mut Producer)) {
         match &mut self.0 {
-            Kept::Few(few) => few.iter_mut().for_each(|(id, producer)| change(*id, producer)),
-            Kept::Many(many) => many.iter_mut().for_each(|(id, producer)| change(*id, producer)),
+            Representation::Few(few) => few.iter_mut().for_each(|(id, producer)| change(*id, producer)),
+            Representation::Many(many) => many.iter_mut().for_each(|(id, producer)| change(*id, producer)),
         }
     }
 }
@@ -164,7 +164,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn few_or_many_they_are_kept_like_a_map(steps in proptest::collection::vec((0..40i64, any::<i16>(), 0..3u8), 0..200)) {
+        fn both_representations_behave_like_a_map(
+            steps in proptest::collection::vec((0..40i64, any::<i16>(), 0..3u8), 0..200),
+        ) {
             let mut kept = PartitionProducers::default();
             let mut plain = BTreeMap::new();
             for (id, epoch, what) in steps {
@@ -188,7 +190,7 @@ mod tests {
     fn one_producer_takes_the_room_of_one() {
         let mut kept = PartitionProducers::default();
         kept.insert(ProducerId(1), producer(0));
-        assert!(matches!(&kept.0, Kept::Few(few) if few.capacity() == 1));
+        assert!(matches!(&kept.0, Representation::Few(few) if few.capacity() == 1));
         assert!(size_of::<(ProducerId, Producer)>() <= 120);
     }
 }

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_comes_after_a_refused_batch_waits_for_it() {
+    fn only_later_batches_wait_for_a_rejected_batch() {
         let hosted = crate::log::hosted::Hosted {
             topic: model::TopicId::NONE,
             namespace: model::NamespaceId(0),
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_taken_here_is_not_called_a_repeat() {
+    fn a_batch_that_was_never_accepted_is_not_a_duplicate() {
         let mut log = Log::new();
         for sequence in 10..20 {
             assert_eq!(log.offer(0, sequence, 1), Verdict::Append);

@@ -24,7 +24,7 @@ use model::media::BlobName;
 use model::planted::{Bug, planted};
 use model::{Corrupt, Offset, PartitionId, ShardEpoch};
 
-pub use crate::log::block_read::{BlockRange, BlockRead, Checked, Piece};
+pub use crate::log::block_read::{BlockRange, BlockRead, Piece, VerifiedBlocks};
 
 /// Size limit of one segment read, regardless of the reader's limit. A single block may exceed it.
 pub const COLD_READ_BYTES_MAX: u64 = 1024 * 1024;
@@ -182,7 +182,7 @@ pub fn batches(at: u64, name: BlobName, bytes: &[u8]) -> impl Iterator<Item = Re
         batch.map_err(|pos| Corrupt {
             name: name.to_string(),
             at: at + pos as u64,
-            why: "no well-formed record batch stands here".into(),
+            why: "malformed record batch".into(),
         })
     })
 }

@@ -4,7 +4,7 @@
 //! Owns: the kinds of scans, as pure functions.
 //! Must not know: who waits for the result.
 
-use crate::log::locate::{self, Found, Time};
+use crate::log::locate::{self, TimeMatch, TimeSearch};
 use bytes::Bytes;
 use model::Offset;
 use model::batch::{Batch, Header, Keys, look_for_keys};
@@ -22,7 +22,7 @@ pub enum ScanFor {
     /// Checks that every record of a batch has a key.
     Keys(Batch),
     /// Finds a record by timestamp in whole batches, starting at an offset.
-    Time { batches: Vec<(Bytes, Header)>, time: Time, from: Offset },
+    Time { batches: Vec<(Bytes, Header)>, time: TimeSearch, from: Offset },
 }
 
 /// The result of a scan job.
@@ -37,8 +37,8 @@ pub enum Findings {
     Keys(Keys),
     /// `time` continues the search if nothing was found. `malformed` counts the malformed batches.
     Time {
-        time: Time,
-        found: Option<Found>,
+        time: TimeSearch,
+        found: Option<TimeMatch>,
         malformed: u64,
     },
 }

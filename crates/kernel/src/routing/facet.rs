@@ -10,7 +10,7 @@ use crate::routing::hash::HashTable;
 use crate::routing::headers::HeaderTable;
 use crate::routing::members::Members;
 use crate::routing::trie::Trie;
-use crate::routing::{Arguments, Binding, Destination, HashOf, Kind, Message, Place};
+use crate::routing::{Arguments, Binding, BindingPosition, Destination, HashOf, Kind, Message};
 use foldhash::fast::FixedState;
 use model::{NamespaceId, PartitionId};
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
@@ -40,7 +40,7 @@ pub(super) struct Facet {
     /// The log that also receives every message, regardless of bindings.
     pub(super) log: Option<PartitionId>,
     /// By destination and key.
-    bindings: RedBlackTreeMapSync<Place, Row>,
+    bindings: RedBlackTreeMapSync<BindingPosition, Row>,
     count: usize,
     table: Table,
 }
@@ -81,7 +81,7 @@ impl Facet {
     }
 
     /// The bindings from this position on.
-    pub(super) fn range(&self, places: Bound<Place>) -> impl Iterator<Item = &Arc<Binding>> {
+    pub(super) fn range(&self, places: Bound<BindingPosition>) -> impl Iterator<Item = &Arc<Binding>> {
         self.bindings.range((places, Bound::Unbounded)).flat_map(|(_, row)| row.iter())
     }
 

@@ -93,13 +93,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_belongs_where_it_always_did() {
+    fn the_hash_is_stable() {
         let places: Vec<u64> = (0..8).map(|number| jump(hash(format!("order-{number}").as_bytes()), 10)).collect();
-        assert_eq!(places, [8, 4, 9, 8, 6, 6, 5, 7], "a node of another version must send it there too");
+        assert_eq!(places, [8, 4, 9, 8, 6, 6, 5, 7], "the hash must be stable across versions");
     }
 
     #[test]
-    fn a_bucket_more_only_takes() {
+    fn a_new_bucket_moves_values_only_to_itself() {
         for buckets in 1..40 {
             let mut moved = 0;
             for number in 0..2_000u32 {

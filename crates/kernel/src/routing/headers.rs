@@ -123,15 +123,15 @@ impl Matching {
 
 /// A binding's header conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct HeaderConditions {
     is_any: bool,
     /// Encoded as index keys; sorted and unique.
     pairs: Box<[Bytes]>,
 }
 
-impl Asked {
+impl HeaderConditions {
     /// Builds the conditions from a binding's arguments.
-    pub fn of<'a>(matching: Matching, arguments: impl Iterator<Item = (&'a [u8], Value<'a>)>) -> Asked {
+    pub fn of<'a>(matching: Matching, arguments: impl Iterator<Item = (&'a [u8], Value<'a>)>) -> HeaderConditions {
         let mut pairs: Vec<Bytes> = Vec::new();
         let mut pair = Vec::new();
         for (name, value) in arguments.filter(|(name, _)| matching.counts(name)) {
@@ -141,12 +141,12 @@ impl Asked {
         }
         pairs.sort();
         pairs.dedup();
-        Asked { is_any: matching.is_any(), pairs: pairs.into() }
+        HeaderConditions { is_any: matching.is_any(), pairs: pairs.into() }
     }
 
     /// The inverse of `parts`. `None` if the pairs are not sorted and unique.
-    pub(crate) fn of_parts(is_any: bool, pairs: Vec<Bytes>) -> Option<Asked> {
-        pairs.is_sorted_by(|one, other| one < other).then(|| Asked { is_any, pairs: pairs.into() })
+    pub(crate) fn of_parts(is_any: bool, pairs: Vec<Bytes>) -> Option<HeaderConditions> {
+        pairs.is_sorted_by(|one, other| one < other).then(|| HeaderConditions { is_any, pairs: pairs.into() })
     }
 
     /// Returns whether one match suffices, and the encoded pairs.
@@ -165,18 +165,18 @@ impl Asked {
 }
 
 /// A message's headers as index keys, each with and without its value.
-struct Offered {
+struct MessageHeaders {
     bytes: Vec<u8>,
     /// Ranges of `bytes`, sorted by content.
     pairs: Vec<(usize, usize)>,
 }
 
-impl Offered {
+impl MessageHeaders {
     /// The last value of a repeated name wins.
-    fn of(headers: &[(&[u8], Value<'_>)]) -> Offered {
+    fn of(headers: &[(&[u8], Value<'_>)]) -> MessageHeaders {
         let mut by_name: Vec<usize> = (0..headers.len()).collect();
         by_name.sort_by_key(|at| headers[*at].0);
-        let mut offered = Offered { bytes: Vec::new(), pairs: Vec::with_capacity(headers.len() * 2) };
+        let mut offered = MessageHeaders { bytes: Vec::new(), pairs: Vec::with_capacity(headers.len() * 2) };
         for (place, at) in by_name.iter().enumerate() {
             let (name, value) = &headers[*at];
             if by_name.get(place + 1).is_some_and(|next| headers[*next].0 == *name) {
@@ -188,7 +188,7 @@ impl Offered {
                 offered.pairs.push((from, offered.bytes.len()));
             }
         }
-        let Offered { bytes, pairs } = &mut offered;
+        let MessageHeaders { bytes, pairs } = &mut offered;
         pairs.sort_unstable_by(|one, other| bytes[one.0..one.1].cmp(&bytes[other.0..other.1]));
         offered
     }
@@ -202,20 +202,20 @@ impl Offered {
     }
 }
 
-type Found = RedBlackTreeMapSync<u64, Arc<Binding>>;
+type BindingSet = RedBlackTreeMapSync<u64, Arc<Binding>>;
 
 /// The index of a topic's header bindings.
 #[derive(Clone, Debug)]
 pub(super) struct HeaderTable {
-    by_pair: HashTrieMapSync<Bytes, Found, FixedState>,
+    by_pair: HashTrieMapSync<Bytes, BindingSet, FixedState>,
     /// "All" bindings without conditions, which match every message.
-    always: Found,
+    always: BindingSet,
 }
 
 impl Default for HeaderTable {
     fn default() -> HeaderTable {
         let by_pair = HashTrieMapSync::new_with_hasher_and_ptr_kind(FixedState::with_seed(0));
-        HeaderTable { by_pair, always: Found::default() }
+        HeaderTable { by_pair, always: BindingSet::default() }
     }
 }
 
@@ -226,8 +226,8 @@ impl HeaderTable {
             asked.pairs.iter().for_each(|pair| self.put(pair, binding));
             return;
         }
-        let beside = |pair: &&Bytes| self.by_pair.get(*pair).map_or(0, Found::size);
-        match asked.pairs.iter().min_by_key(beside) {
+        let binding_count = |pair: &&Bytes| self.by_pair.get(*pair).map_or(0, BindingSet::size);
+        match asked.pairs.iter().min_by_key(binding_count) {
             Some(pair) => self.put(pair, binding),
             None => self.always.insert_mut(binding.number, binding.clone()),
         }
@@ -273,7 +273,7 @@ impl HeaderTable {
         if self.by_pair.is_empty() {
             return;
         }
-        let offered = Offered::of(headers);
+        let offered = MessageHeaders::of(headers);
         for pair in offered.all() {
             let Some(found) = self.by_pair.get(pair) else { continue };
             for binding in found.values() {

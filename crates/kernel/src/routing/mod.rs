@@ -34,7 +34,7 @@ mod tests;
 mod trie;
 
 pub use destinations::{Destinations, Set};
-pub use headers::{Asked, Matching, PAIRS_MAX, Value};
+pub use headers::{HeaderConditions, Matching, PAIRS_MAX, Value};
 
 use bytes::Bytes;
 use facet::Facet;
@@ -120,7 +120,7 @@ pub struct Arguments {
     /// The head's own encoding of the arguments, which is part of the binding's identity.
     pub stored: Bytes,
     /// The conditions for header routing.
-    pub asked: Asked,
+    pub asked: HeaderConditions,
 }
 
 /// One binding.
@@ -137,7 +137,7 @@ pub struct Binding {
 }
 
 /// The sort key of a topic's bindings. Bindings that differ only in their arguments share it.
-pub type Place = (Destination, Arc<[u8]>);
+pub type BindingPosition = (Destination, Arc<[u8]>);
 
 /// The reason why a binding is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -231,7 +231,7 @@ impl Router {
     }
 
     /// Like `from`, but starts after this destination and key.
-    pub fn from_behind(&self, topic: TopicId, place: Option<&Place>) -> impl Iterator<Item = &Arc<Binding>> {
+    pub fn from_behind(&self, topic: TopicId, place: Option<&BindingPosition>) -> impl Iterator<Item = &Arc<Binding>> {
         let behind = place.cloned().map_or(Bound::Unbounded, Bound::Excluded);
         self.topics.get(&topic).into_iter().flat_map(move |facet| facet.range(behind.clone()))
     }

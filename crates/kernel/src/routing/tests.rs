@@ -65,7 +65,7 @@ impl Made {
     fn arguments(&self) -> Arguments {
         let pairs = self.pairs.iter().map(|(name, value)| (name.as_bytes(), value.lent()));
         let stored = format!("{:?}{:?}", self.matching, self.pairs).into();
-        Arguments { stored, asked: Asked::of(self.matching, pairs) }
+        Arguments { stored, asked: HeaderConditions::of(self.matching, pairs) }
     }
 
     /// The naive matching rule.
@@ -206,14 +206,18 @@ proptest! {
             match step {
                 Step::Put(at, kind, alternate) => {
                     if plain.topics.get(&at).is_some_and(|(known, _)| *known != kind) {
-                        plain.bindings.retain(|made| made.source != at && made.destination != Destination::Topic(topic(at)));
+                        plain
+                            .bindings
+                            .retain(|made| made.source != at && made.destination != Destination::Topic(topic(at)));
                     }
                     router.put_topic(topic(at), NamespaceId(0), &name(at), kind.clone(), alternate.map(name));
                     plain.topics.insert(at, (kind, alternate));
                 }
                 Step::Remove(at) => {
                     plain.topics.remove(&at);
-                    plain.bindings.retain(|made| made.source != at && made.destination != Destination::Topic(topic(at)));
+                    plain
+                        .bindings
+                        .retain(|made| made.source != at && made.destination != Destination::Topic(topic(at)));
                     router.remove_topic(topic(at));
                 }
                 Step::RemoveQueue(queue) => {
@@ -253,7 +257,8 @@ proptest! {
                     let expected = plain.route(from, &keys, &headers);
                     prop_assert_eq!(&queues_of(&router, from, &keys, &headers), &expected);
                     let lent: Vec<&[u8]> = keys.iter().map(|key| key.as_bytes()).collect();
-                    let headers_lent: Vec<_> = headers.iter().map(|(name, value)| (name.as_bytes(), value.lent())).collect();
+                    let headers_lent: Vec<_> =
+                        headers.iter().map(|(name, value)| (name.as_bytes(), value.lent())).collect();
                     let message = Message { keys: &lent, headers: &headers_lent, ..Message::default() };
                     let set = destinations.route(&router, topic(from), &message).ok();
                     prop_assert_eq!(set.map(|set| set.queues.iter().copied().collect()), expected);
@@ -280,7 +285,9 @@ proptest! {
     }
 
     #[test]
-    fn no_change_from_a_medium_is_refused_or_miscounted(made in prop::collection::vec((0..3u8, 0..3u64, any::<bool>()), 1..40)) {
+    fn invalid_replayed_bindings_keep_the_counts_correct(
+        made in prop::collection::vec((0..3u8, 0..3u64, any::<bool>()), 1..40),
+    ) {
         // Includes bindings from unknown topics and hash bindings without a weight.
         let mut router = Router::default();
         router.put_topic(topic(0), NamespaceId(0), &name(0), Kind::Hash(HashOf::Key), None);
@@ -298,7 +305,7 @@ proptest! {
 }
 
 #[test]
-fn a_hash_shares_out_by_weight_and_stays_where_it_was() {
+fn hash_routing_is_weighted_and_consistent() {
     let mut router = Router::default();
     router.put_topic(topic(0), NamespaceId(0), &name(0), Kind::Hash(HashOf::Header(Arc::from(&b"h"[..]))), None);
     let bind = |router: &mut Router, queue: u64, weight: &str| {
@@ -360,7 +367,7 @@ fn a_ring_of_many_topics_ends() {
 
 /// Runs `testdata/routing.txt`, which lists the expected queues under each route.
 #[test]
-fn routing_reads_as_it_behaves() {
+fn the_routing_script_matches() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/testdata/routing.txt");
     let text = std::fs::read_to_string(&path).expect("the script");
     let mut out = String::new();
@@ -428,7 +435,7 @@ impl Script {
             Some("any-with-x") => Matching::AnyWithX,
             Some(other) => panic!("match={other}"),
         };
-        let asked = Asked::of(matching, headers.iter().copied());
+        let asked = HeaderConditions::of(matching, headers.iter().copied());
         let arguments =
             Arguments { stored: line.split_once("match=").map_or("", |(_, rest)| rest).to_string().into(), asked };
         match words[..] {
@@ -523,7 +530,7 @@ fn routing_figures() {
                 let pairs = pairs
                     .iter()
                     .map(|(name, value)| (name.as_bytes(), Value::Int(if *value == 0 { at as i64 } else { *value })));
-                let arguments = Arguments { stored: Bytes::new(), asked: Asked::of(Matching::All, pairs) };
+                let arguments = Arguments { stored: Bytes::new(), asked: HeaderConditions::of(Matching::All, pairs) };
                 let destination = Destination::Queue(PartitionId(at as u64));
                 router.make(topic(0), destination, key.into_bytes().into(), arguments);
             }
@@ -558,7 +565,8 @@ fn routing_figures() {
             let remembered_ns =
                 route(&mut |message| destinations.route(&router, topic(0), message).map_or(0, |set| set.queues.len()));
             println!(
-                "{what:15} {count:7} bindings: {plain_ns:5} ns a route, {remembered_ns:4} remembered, {bind_ns:6} ns and {bytes:4} B a binding, {} queues each",
+                "{what:15} {count:7} bindings: {plain_ns:5} ns per route, {remembered_ns:4} cached, \
+                 {bind_ns:6} ns and {bytes:4} B per binding, {} queues each",
                 found / (2 * ROUNDS * keys.len()),
             );
         }
@@ -599,7 +607,7 @@ fn bombs(count: u64) -> (Router, String) {
 }
 
 #[test]
-fn what_takes_too_long_is_refused_and_others_are_not() {
+fn only_routes_over_the_step_budget_are_rejected() {
     let (mut router, key) = bombs(1_000);
     let route = |router: &Router, key: &str| {
         let message = Message { keys: &[key.as_bytes()], ..Message::default() };
@@ -620,7 +628,8 @@ fn what_takes_too_long_is_refused_and_others_are_not() {
     let names: Vec<String> = (0..40).map(|number| format!("n{number}")).collect();
     let pairs: Vec<_> = names.iter().map(|name| (name.as_bytes(), Value::Int(1))).collect();
     for at in 0..1_000 {
-        let arguments = Arguments { stored: Bytes::new(), asked: Asked::of(Matching::Any, pairs.iter().copied()) };
+        let arguments =
+            Arguments { stored: Bytes::new(), asked: HeaderConditions::of(Matching::Any, pairs.iter().copied()) };
         let destination = Destination::Queue(PartitionId(at));
         router.make(topic(2), destination, Arc::default(), arguments);
     }

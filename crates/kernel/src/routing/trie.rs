@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_wildcards_is_one_way_to_say_it() {
+    fn consecutive_wildcards_are_normalized() {
         let text = |pattern: &str| {
             ordered(pattern.as_bytes()).iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>().join(".")
         };

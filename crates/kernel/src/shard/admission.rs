@@ -10,7 +10,7 @@
 
 use crate::command::{Command, Ctx};
 use crate::journal::{Alarm, Journal};
-use crate::queue::{Life, VOLATILE_FROM};
+use crate::queue::{Lifetime, VOLATILE_FROM};
 use crate::quota::{Admission, Admit, Parked, Refusal, batch_bytes};
 use crate::shard::producers;
 use crate::shard::queues::Queues;
@@ -98,7 +98,7 @@ impl Gate {
                 declare.settings.is_some() && state.routes.named(ctx.namespace, &declare.name).is_none()
             }
             Command::DeclareQueue(declare) => {
-                let is_logged = declare.settings.as_ref().is_some_and(|settings| settings.life == Life::Durable);
+                let is_logged = declare.settings.as_ref().is_some_and(|settings| settings.life == Lifetime::Durable);
                 is_logged && queues.id_of(state, ctx.namespace, &declare.name).is_none()
             }
             Command::AlterRoutedTopic(_) | Command::AlterQueue(_) | Command::Bind(_) => true,

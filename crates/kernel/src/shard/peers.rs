@@ -207,7 +207,7 @@ impl PeerOps<'_> {
     ) {
         let mut records = vec![Record::TopicPut(topic.clone())];
         let hosted = hosted_of(&topic);
-        if !rows.is_empty() || self.hosts_otherwise(&hosted) {
+        if !rows.is_empty() || self.hosts_other_settings(&hosted) {
             records.push(Record::PartitionPut { hosted, rows });
         }
         let lsn = self.journal.log_group(records);
@@ -231,7 +231,7 @@ impl PeerOps<'_> {
     }
 
     /// True if this shard hosts the topic with different settings.
-    fn hosts_otherwise(&self, hosted: &Hosted) -> bool {
+    fn hosts_other_settings(&self, hosted: &Hosted) -> bool {
         self.journal.state().hosted.get(&hosted.topic).is_some_and(|here| *here.hosted != *hosted)
     }
 
@@ -367,7 +367,7 @@ impl PeerOps<'_> {
     fn place(&mut self, topic: &Topic) {
         let hosted = hosted_of(topic);
         let rows = self.missing_rows(topic);
-        if !rows.is_empty() || self.hosts_otherwise(&hosted) {
+        if !rows.is_empty() || self.hosts_other_settings(&hosted) {
             self.journal.log(Record::PartitionPut { hosted, rows });
         }
     }

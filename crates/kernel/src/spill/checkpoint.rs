@@ -36,12 +36,12 @@ pub struct LoadedCheckpoints {
     pub leftovers: Vec<u64>,
     /// The newest file, if it is damaged. It may be skipped and deleted only if the WAL still reaches back to `lsn +
     /// 1`. Otherwise startup fails with `corrupt`.
-    pub passed_over: Option<PassedOver>,
+    pub passed_over: Option<SkippedCheckpoint>,
 }
 
 /// See [`LoadedCheckpoints::passed_over`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PassedOver {
+pub struct SkippedCheckpoint {
     pub number: u64,
     pub corrupt: Corrupt,
 }
@@ -62,7 +62,7 @@ pub fn load(blobs: &mut dyn Blobs, shard: ShardId) -> Result<LoadedCheckpoints, 
     let (newest, passed_over) = match read_one(highest_number) {
         Ok(newest) => (newest, None),
         Err(OpenError::Corrupt(corrupt)) => {
-            let passed_over = Some(PassedOver { number: highest_number, corrupt });
+            let passed_over = Some(SkippedCheckpoint { number: highest_number, corrupt });
             match listed.keys().rev().nth(1) {
                 Some(predecessor) => (read_one(*predecessor)?, passed_over),
                 None => return Ok(LoadedCheckpoints { highest_number, passed_over, ..LoadedCheckpoints::default() }),
@@ -88,7 +88,7 @@ pub fn load(blobs: &mut dyn Blobs, shard: ShardId) -> Result<LoadedCheckpoints, 
         // The decoder guarantees that a delta has a lower-numbered predecessor.
         let previous = name_of(above.state.previous.unwrap_or(0));
         let Some(read) = files.remove(&previous) else {
-            return Err(broken(format!("the delta builds on {previous}, which is not there")));
+            return Err(broken(format!("the delta builds on {previous}, which is missing")));
         };
         let below = decode(previous, &read?)?;
         if below.state.lsn > lsn || below.state.base_number != base_number {
@@ -100,7 +100,7 @@ pub fn load(blobs: &mut dyn Blobs, shard: ShardId) -> Result<LoadedCheckpoints, 
 
     let file_bytes = |number: u64| listed.get(&number).copied().unwrap_or(0);
     let numbers: Vec<u64> = chain.iter().map(|part| part.state.name.number).collect();
-    let passed_number = passed_over.as_ref().map(|passed: &PassedOver| passed.number);
+    let passed_number = passed_over.as_ref().map(|passed: &SkippedCheckpoint| passed.number);
     let mut loaded = LoadedCheckpoints {
         number: numbers.last().copied(),
         base_bytes: numbers.first().map_or(0, |number| file_bytes(*number)),

@@ -149,9 +149,9 @@ mod tests {
     }
 
     /// Everything that a reader can observe of a record.
-    type Told = (u64, i32, i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
+    type ObservedRecord = (u64, i32, i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
-    fn told(batch: &PlannedBatch) -> Vec<Told> {
+    fn told(batch: &PlannedBatch) -> Vec<ObservedRecord> {
         let header = Header::read(&batch.bytes).unwrap();
         assert_eq!((header.base_offset, header.last_offset_delta), (batch.base_offset, batch.last_delta as i32));
         let records = inflate(&batch.bytes, &header).unwrap();
@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_reader_is_told_the_same(given in prop::collection::vec(given(), 1..60)) {
+        fn packing_preserves_every_record(given in prop::collection::vec(given(), 1..60)) {
             let (mut next, mut epoch) = (0, 1);
             let mut batches = Vec::new();
             for given in &given {
@@ -236,8 +236,8 @@ mod tests {
                 next += given.records.len() as u64;
             }
             let out = all_packed(&batches);
-            let told_before: Vec<Told> = batches.iter().flat_map(told).collect();
-            prop_assert_eq!(out.iter().flat_map(told).collect::<Vec<Told>>(), told_before);
+            let told_before: Vec<ObservedRecord> = batches.iter().flat_map(told).collect();
+            prop_assert_eq!(out.iter().flat_map(told).collect::<Vec<ObservedRecord>>(), told_before);
             for batch in &out {
                 // The batch passes produce validation, and its maximum timestamp matches its records.
                 let checked = Batch::check(batch.bytes.clone(), BATCH_BYTES_MAX).expect("a valid batch");
@@ -247,14 +247,17 @@ mod tests {
                 let is_packed = !batches.iter().any(|before| before.bytes == batch.bytes);
                 prop_assert!(!is_packed || batch.origin != Origin::VERBATIM);
             }
-            let unpacked = |out: &[PlannedBatch]| out.iter().filter(|batch| batch.origin == Origin::VERBATIM).cloned().collect::<Vec<_>>();
-            let bytes_of = |batches: Vec<PlannedBatch>| batches.into_iter().map(|batch| batch.bytes).collect::<Vec<_>>();
+            let unpacked = |out: &[PlannedBatch]| {
+                out.iter().filter(|batch| batch.origin == Origin::VERBATIM).cloned().collect::<Vec<_>>()
+            };
+            let bytes_of =
+                |batches: Vec<PlannedBatch>| batches.into_iter().map(|batch| batch.bytes).collect::<Vec<_>>();
             prop_assert_eq!(bytes_of(unpacked(&out)), bytes_of(unpacked(&batches)));
         }
     }
 
     #[test]
-    fn large_messages_are_packed_as_far_as_a_batch_may_be_long() {
+    fn packing_stops_at_the_size_limit() {
         let count = |bytes: usize| {
             let record = NewRecord { timestamp_ms: 5, value: Some(vec![b'x'; bytes].into()), ..NewRecord::default() };
             let batch = build(&[record], Numbering::NONE);

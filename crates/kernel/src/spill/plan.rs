@@ -3,7 +3,7 @@
 //!
 //! Owns: the plan's shape. Must not know: how the batches are packed, shared or written.
 
-use crate::format::v1::segment::Place;
+use crate::format::v1::segment::BlockLocation;
 use crate::origin::Origin;
 use bytes::Bytes;
 use model::{Offset, PartitionId, ShardEpoch, ShardId};
@@ -19,7 +19,7 @@ pub struct SegmentPlan {
     /// hold the offsets between them.
     pub pieces: Vec<PartitionPiece>,
     /// Batches that stay in their WAL slots.
-    pub lent: BTreeMap<(PartitionId, Offset), Place>,
+    pub lent: BTreeMap<(PartitionId, Offset), BlockLocation>,
     /// See [`crate::config::ShardConfig::shared_bytes_min`].
     pub shared_bytes_min: u64,
 }

@@ -80,5 +80,5 @@ fn refused(error: MediaError) -> OpenError {
 }
 
 fn unexpected(answer: &str) -> OpenError {
-    OpenError::Media(MediaError::Io { name: "blobs".to_owned(), why: format!("answered out of turn: {answer}") })
+    OpenError::Media(MediaError::Io { name: "blobs".to_owned(), why: format!("unexpected completion: {answer}") })
 }

@@ -9,7 +9,7 @@
 //! stretch takes memory and pins its whole run, so short stretches are copied instead
 //! (`ShardConfig::shared_bytes_min`).
 
-use crate::format::v1::segment::Place;
+use crate::format::v1::segment::BlockLocation;
 use crate::spill::plan::{PartitionPiece, PlannedBatch, SegmentPlan};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -35,7 +35,7 @@ pub(super) struct SharedRun {
     /// Ascending batch indexes at which a stretch starts or ends. Packing must not cross them.
     pub cuts: Vec<usize>,
     /// Set if the run is a single batch in a WAL slot, which keeps its logged offset.
-    pub place: Option<Place>,
+    pub place: Option<BlockLocation>,
 }
 
 /// A range of a piece's batches that is stored in a shared run.
@@ -67,11 +67,11 @@ impl Vote {
 
 /// A batch that is a candidate for sharing.
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct ShareCandidate {
     queues: u32,
     /// Piece and batch index of one copy, preferring the copy in a lent slot.
     at: (usize, usize),
-    lent: Option<Place>,
+    lent: Option<BlockLocation>,
     before: Vote,
     after: Vote,
     /// Number of stretches that contain the batch.
@@ -82,7 +82,7 @@ struct Known {
     placed: Option<(u32, u64)>,
 }
 
-type ByName = HashMap<u64, Known, FixedState>;
+type ByName = HashMap<u64, ShareCandidate, FixedState>;
 
 fn follows(before: &PlannedBatch, next: &PlannedBatch) -> bool {
     before.name != 0 && next.name != 0 && before.end() == next.base_offset

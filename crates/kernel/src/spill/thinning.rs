@@ -63,7 +63,7 @@ impl Keys {
             if header.base_offset >= until || self.full_at.is_some() {
                 return Ok(());
             }
-            if is_left_as_it_is(&header) {
+            if is_exempt(&header) {
                 continue;
             }
             let inner = batch::inflate(&batch, &header).map_err(|_| unreadable(name, pos))?;
@@ -86,7 +86,7 @@ impl Keys {
     /// # Errors
     /// The records are malformed.
     fn thin(&self, rule: &Rule, batch: &Bytes, header: &Header) -> Result<(Thinned, Option<u64>), ()> {
-        if header.base_offset >= rule.until || is_left_as_it_is(header) {
+        if header.base_offset >= rule.until || is_exempt(header) {
             return Ok((Thinned::Whole, None));
         }
         let is_last_batch = header.next_offset() >= rule.replaced;
@@ -154,7 +154,7 @@ impl Keys {
 }
 
 /// Transactional batches may be undecided, and control batches hold no user records.
-fn is_left_as_it_is(header: &Header) -> bool {
+fn is_exempt(header: &Header) -> bool {
     header.control() || header.transactional()
 }
 
@@ -193,5 +193,5 @@ pub(crate) fn whole_batches(name: BlobName, range: &BlockRange, bytes: &Bytes) -
 
 /// The error for a batch with malformed records.
 pub(crate) fn unreadable(name: BlobName, at: u64) -> Corrupt {
-    Corrupt { name: name.to_string(), at, why: "the records of the batch here cannot be read".to_owned() }
+    Corrupt { name: name.to_string(), at, why: "the batch has malformed records".to_owned() }
 }

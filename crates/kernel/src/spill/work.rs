@@ -6,7 +6,7 @@
 //! Must not know: when a spill is due, or whether it succeeds.
 
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
-use crate::format::v1::segment::{Place, SHARED, SegmentIndex, SegmentWriter};
+use crate::format::v1::segment::{BlockLocation, SHARED, SegmentIndex, SegmentWriter};
 use crate::log::read::BlockRange;
 use crate::log::scan::{Scan, Scanned};
 use crate::spill::packing;
@@ -252,7 +252,7 @@ fn write(
     writer: &mut SegmentWriter,
     partition: PartitionId,
     mut rest: &[PlannedBatch],
-    place: impl Fn(&PlannedBatch) -> Option<Place>,
+    place: impl Fn(&PlannedBatch) -> Option<BlockLocation>,
 ) {
     while !rest.is_empty() {
         let (neighbours, after) = rest.split_at(packing::neighbours(rest));

@@ -18,7 +18,7 @@ use crate::log::hosted::Hosted;
 use crate::log::partition::Partition;
 use crate::routing::Binding;
 use crate::state::State;
-use crate::state::routes::{RoutesChanged, RoutesWalk, Survivor};
+use crate::state::routes::{DurableRoute, RoutesChanged, RoutesWalk};
 use bytes::Bytes;
 use model::planted::{Bug, planted};
 use model::{PartitionId, TopicId};
@@ -63,12 +63,12 @@ fn written(partition: &Partition) -> Captured {
 }
 
 /// Encodes a routed topic or a binding.
-pub(super) fn written_route(survivor: &Survivor<'_>) -> (ObjectKey, Vec<u8>) {
+pub(super) fn written_route(survivor: &DurableRoute<'_>) -> (ObjectKey, Vec<u8>) {
     match survivor {
-        Survivor::RoutedTopic(namespace, routed_topic) => {
+        DurableRoute::RoutedTopic(namespace, routed_topic) => {
             (object::key_routed_topic(routed_topic.id), object::encode_routed_topic(*namespace, routed_topic))
         }
-        Survivor::Binding(binding) => (object::key_binding(binding.number), object::encode_binding(binding)),
+        DurableRoute::Binding(binding) => (object::key_binding(binding.number), object::encode_binding(binding)),
     }
 }
 
@@ -164,8 +164,8 @@ impl State {
         if is_base {
             capture.topics = self.topics.all().cloned().collect();
             capture.hosted = self.hosted.values().map(|topic| topic.hosted.clone()).collect();
-            for (which, beside) in &self.coordinators {
-                beside.machine.snapshot(&mut |note| {
+            for (which, coordinator) in &self.coordinators {
+                coordinator.machine.snapshot(&mut |note| {
                     let value = note.value.map(|value| value.to_vec());
                     capture.out.push((object::key_note(*which, &note.key), value));
                 });
@@ -189,8 +189,9 @@ impl State {
             }
             capture.out.extend(gone.into_iter().map(|id| (object::key_partition(id), None)));
             for (which, key) in notes {
-                let beside = self.coordinators.get(&which);
-                let value = beside.and_then(|beside| beside.machine.note(&key)).map(|value| value.to_vec());
+                let coordinator = self.coordinators.get(&which);
+                let value =
+                    coordinator.and_then(|coordinator| coordinator.machine.note(&key)).map(|value| value.to_vec());
                 capture.out.push((object::key_note(which, &key), value));
             }
         }
@@ -227,7 +228,7 @@ impl State {
         {
             let out = &mut capture.out;
             let count = walk.next(left, &mut |survivor| {
-                if planted(Bug::BindingsLeftOutOfCheckpoint) && matches!(survivor, Survivor::Binding(_)) {
+                if planted(Bug::BindingsLeftOutOfCheckpoint) && matches!(survivor, DurableRoute::Binding(_)) {
                     return;
                 }
                 let (key, value) = written_route(&survivor);

@@ -31,9 +31,9 @@ const SETTINGS_KEPT_MAX: usize = 16;
 
 /// Interns recent queue settings, so that a million identical queues share one copy.
 #[derive(Debug, Default)]
-pub struct Alike(VecDeque<Arc<QueueSettings>>);
+pub struct SettingsInterner(VecDeque<Arc<QueueSettings>>);
 
-impl Alike {
+impl SettingsInterner {
     /// Returns an existing equal copy, or remembers this one.
     pub fn shared(&mut self, settings: Arc<QueueSettings>) -> Arc<QueueSettings> {
         if let Some(known) = self.0.iter().find(|known| Arc::ptr_eq(known, &settings) || **known == settings) {
@@ -143,7 +143,7 @@ impl State {
 
     pub(super) fn put_queue(&mut self, lsn: Lsn, namespace: NamespaceId, queue: &Arc<Queue>) {
         self.queue_names.last_lsn = lsn;
-        let settings = self.queues_alike.shared(queue.settings.clone());
+        let settings = self.queue_settings.shared(queue.settings.clone());
         let queue = &match Arc::ptr_eq(&settings, &queue.settings) {
             true => queue.clone(),
             // Replayed records each carry their own copy of the settings.
@@ -211,7 +211,7 @@ impl State {
     /// Loads a queue from a checkpoint.
     pub(super) fn load_queue(&mut self, object: QueueObject, mut partition: Partition) -> Result<(), FormatError> {
         let id = partition.id;
-        let settings = self.queues_alike.shared(object.queue.settings);
+        let settings = self.queue_settings.shared(object.queue.settings);
         let queue = Arc::new(Queue { settings, ..object.queue });
         let ledger = Ledger::decode(queue.settings.ledger.clone(), &object.ledger)?;
         let live = LiveQueue { expires: object.expires, ..LiveQueue::with(object.namespace, queue, ledger) };

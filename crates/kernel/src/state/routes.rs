@@ -11,8 +11,8 @@
 //!
 //! Invariant: `router` contains exactly the topics in these tables.
 
-use crate::queue::{Life, RoutedTopic, VOLATILE_FROM};
-use crate::routing::{Binding, Destination, Place, Router};
+use crate::queue::{Lifetime, RoutedTopic, VOLATILE_FROM};
+use crate::routing::{Binding, BindingPosition, Destination, Router};
 use model::{Lsn, NamespaceId, PartitionId, TopicId};
 use rpds::RedBlackTreeMapSync;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,13 +86,13 @@ impl Routes {
     }
 
     fn survives(&self, id: TopicId) -> bool {
-        self.get(id).is_some_and(|routed_topic| routed_topic.settings.life == Life::Durable)
+        self.get(id).is_some_and(|routed_topic| routed_topic.settings.life == Lifetime::Durable)
     }
 
     /// The topic, if it is durable.
-    pub fn survivor(&self, id: TopicId) -> Option<Survivor<'_>> {
+    pub fn survivor(&self, id: TopicId) -> Option<DurableRoute<'_>> {
         let (namespace, routed_topic) = self.by_id.get(&id).filter(|_| self.survives(id))?;
-        Some(Survivor::RoutedTopic(*namespace, routed_topic))
+        Some(DurableRoute::RoutedTopic(*namespace, routed_topic))
     }
 
     /// True if a binding between these ends is durable.
@@ -107,7 +107,7 @@ impl Routes {
     /// True if the change must be logged.
     pub fn is_logged(&self, change: &RouteChange) -> bool {
         match change {
-            RouteChange::Put(_, routed_topic) => routed_topic.settings.life == Life::Durable,
+            RouteChange::Put(_, routed_topic) => routed_topic.settings.life == Lifetime::Durable,
             RouteChange::Delete(id) => self.survives(*id),
             RouteChange::Bind(binding) | RouteChange::Unbind(binding) => {
                 self.binding_survives(binding.source, binding.destination)
@@ -120,7 +120,7 @@ impl Routes {
         match change {
             RouteChange::Put(namespace, routed_topic) => {
                 let RoutedTopic { id, name, settings } = &**routed_topic;
-                if settings.life == Life::Durable {
+                if settings.life == Lifetime::Durable {
                     changed.routed_topics.insert(*id);
                 }
                 self.by_name.insert_mut((*namespace, name.clone()), routed_topic.clone());
@@ -173,7 +173,7 @@ impl Routes {
     }
 
     /// The auto-delete topics that lose their last binding, directly or in cascade, when `gone` is deleted.
-    pub fn goes_along(&self, gone: Destination) -> Vec<TopicId> {
+    pub fn cascading_deletes(&self, gone: Destination) -> Vec<TopicId> {
         let goes_with_last = |id: &TopicId| self.get(*id).is_some_and(|routed_topic| routed_topic.settings.auto_delete);
         let mut along: Vec<TopicId> = Vec::new();
         // A scratch copy for simulating the cascade, made only when needed.
@@ -207,13 +207,13 @@ impl Routes {
 pub struct RoutesWalk {
     routes: Routes,
     /// The current topic, and the last binding position visited in it.
-    at: Option<(TopicId, Option<Place>)>,
+    at: Option<(TopicId, Option<BindingPosition>)>,
     is_over: bool,
 }
 
 /// A durable routing object.
 #[derive(Debug)]
-pub enum Survivor<'a> {
+pub enum DurableRoute<'a> {
     RoutedTopic(NamespaceId, &'a RoutedTopic),
     Binding(&'a Binding),
 }
@@ -225,14 +225,14 @@ impl RoutesWalk {
 
     /// Visits about `count_max` objects; bindings with the same destination and key stay together. Returns the count,
     /// which is below `count_max` only at the end.
-    pub fn next(&mut self, count_max: usize, take: &mut dyn FnMut(Survivor<'_>)) -> usize {
+    pub fn next(&mut self, count_max: usize, take: &mut dyn FnMut(DurableRoute<'_>)) -> usize {
         let mut count = 0;
         while count < count_max && !self.is_over {
             let Some((topic, place)) = self.at.take() else {
                 self.enter(None, &mut count, take);
                 continue;
             };
-            let mut last: Option<Place> = None;
+            let mut last: Option<BindingPosition> = None;
             let mut is_whole = true;
             for binding in self.routes.router.from_behind(topic, place.as_ref()) {
                 let is_next = last.as_ref().is_none_or(|(to, key)| (*to, key) != (binding.destination, &binding.key));
@@ -244,7 +244,7 @@ impl RoutesWalk {
                     last = Some((binding.destination, binding.key.clone()));
                 }
                 if self.routes.binding_survives(binding.source, binding.destination) {
-                    take(Survivor::Binding(binding));
+                    take(DurableRoute::Binding(binding));
                 }
                 count += 1;
             }
@@ -257,15 +257,15 @@ impl RoutesWalk {
     }
 
     /// Advances to the topic after `before`.
-    fn enter(&mut self, before: Option<TopicId>, count: &mut usize, take: &mut dyn FnMut(Survivor<'_>)) {
+    fn enter(&mut self, before: Option<TopicId>, count: &mut usize, take: &mut dyn FnMut(DurableRoute<'_>)) {
         use std::ops::Bound::{Excluded, Unbounded};
         let mut behind = self.routes.by_id.range((before.map_or(Unbounded, Excluded), Unbounded));
         let Some((id, (namespace, routed_topic))) = behind.next() else {
             self.is_over = true;
             return;
         };
-        if routed_topic.settings.life == Life::Durable {
-            take(Survivor::RoutedTopic(*namespace, routed_topic));
+        if routed_topic.settings.life == Lifetime::Durable {
+            take(DurableRoute::RoutedTopic(*namespace, routed_topic));
         }
         *count += 1;
         self.at = Some((*id, None));

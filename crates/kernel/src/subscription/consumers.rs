@@ -243,16 +243,16 @@ impl Consumers {
     }
 
     /// Checks that the rotation and the consumers' recorded positions agree.
-    pub(super) fn holds(&self) -> Result<(), String> {
+    pub(super) fn check_invariants(&self) -> Result<(), String> {
         let turn = |(place, id): (&(Reverse<i32>, u64), &ConsumerId)| {
             self.by_id.get(id).is_some_and(|consumer| consumer.turn == Some(place.1))
         };
         let standing = self.by_id.values().filter(|consumer| consumer.turn.is_some()).count();
         if standing != self.row.len() || !self.row.iter().all(turn) {
-            return Err("the row of consumers is not theirs".into());
+            return Err("the rotation does not match the consumers".into());
         }
         match self.active {
-            Some(active) if !self.by_id.contains_key(&active) => Err("the active consumer is not there".into()),
+            Some(active) if !self.by_id.contains_key(&active) => Err("the active consumer is not attached".into()),
             _ => Ok(()),
         }
     }

@@ -21,24 +21,24 @@
 
 use crate::subscription::consumers::ConsumerId;
 use crate::subscription::keys::KeySet;
-use crate::subscription::outcome::Why;
+use crate::subscription::outcome::SettleReason;
 use model::HolderId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The owner of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum By {
+pub(super) enum LeaseOwner {
     /// A consumer. The lease lasts until it is settled or released, even if the consumer is detached.
     Consumer(ConsumerId, HolderId),
     /// A holder that took the record directly.
     Taken(HolderId),
     /// The ledger itself, while the shard dead-letters the record.
-    Leaving(Why),
+    Leaving(SettleReason),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
-    pub(super) by: By,
+    pub(super) by: LeaseOwner,
     /// The grant number, which distinguishes leases of the same key.
     pub(super) number: u64,
     pub(super) bytes: u32,
@@ -57,11 +57,11 @@ pub(super) struct Lane {
     pub(super) granted_before: u64,
     pub(super) frontier: u64,
     /// Per-key state, which idle lanes do not allocate.
-    pub(super) busy: Option<Box<Busy>>,
+    pub(super) busy: Option<Box<KeyStates>>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Busy {
+pub(super) struct KeyStates {
     pub(super) settled: KeySet,
     pub(super) failed: BTreeMap<u64, u32>,
     /// Due time and size of each delayed record, kept until the key is settled.
@@ -76,7 +76,7 @@ pub(super) struct Busy {
 }
 
 impl Lane {
-    pub(super) fn busy(&mut self) -> &mut Busy {
+    pub(super) fn busy(&mut self) -> &mut KeyStates {
         self.busy.get_or_insert_default()
     }
 
@@ -212,7 +212,7 @@ impl Lane {
     }
 
     /// Frees the per-key state if it is empty.
-    pub(super) fn relax(&mut self) {
+    pub(super) fn shrink_if_idle(&mut self) {
         if self.busy.as_ref().is_some_and(|busy| busy.is_idle()) {
             self.busy = None;
         }
@@ -277,7 +277,7 @@ impl Lane {
 
 impl Lane {
     /// Checks the invariants.
-    pub(super) fn holds(&self) -> Result<(), &'static str> {
+    pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
         if self.floor > self.frontier || self.frontier > self.end {
             return Err("floor, frontier and end do not ascend");
         }
@@ -297,16 +297,16 @@ impl Lane {
         }
         let inside = |(first, end): (u64, u64)| first >= self.floor && end <= self.end;
         if !busy.settled.ranges().all(inside) || !held.iter().all(|key| inside((*key, *key + 1))) {
-            return Err("a record that is not there has a state");
+            return Err("a key outside the lane has a state");
         }
         if busy.returned.ranges().any(|(_, end)| end > self.frontier)
             || busy.leases.keys().any(|key| *key >= self.frontier)
         {
-            return Err("a record beyond the frontier was given out");
+            return Err("a record beyond the frontier was delivered");
         }
         let ready: u64 = self.ready_ranges().iter().map(|(first, end)| end - first).sum();
         if ready != self.ready() {
-            return Err("what is ready is miscounted");
+            return Err("the ready count is wrong");
         }
         if self.unsettled() != ready + held.len() as u64 {
             return Err("a record is in no state");
@@ -315,16 +315,16 @@ impl Lane {
         let waiting = busy.waiting.iter().filter_map(|(_, key)| busy.due.get(key)).map(|(_, bytes)| u64::from(*bytes));
         let half = busy.half.values().map(|(_, bytes)| u64::from(*bytes));
         if leased + waiting.chain(half).sum::<u64>() != busy.held_bytes {
-            return Err("the bytes of what is held are miscounted");
+            return Err("the held byte count is wrong");
         }
         if busy.failed.keys().chain(busy.due.keys()).any(|key| busy.settled.contains(*key) || *key < self.floor) {
-            return Err("something is remembered of a settled record");
+            return Err("a settled record still has state");
         }
         Ok(())
     }
 }
 
-impl Busy {
+impl KeyStates {
     pub(super) fn held_count(&self) -> u64 {
         (self.leases.len() + self.waiting.len() + self.half.len()) as u64
     }

@@ -29,8 +29,8 @@
 //! | `LEAVING_MAX` | pending dead letters | limits and TTLs pause until one completes |
 
 use crate::subscription::consumers::{Attach, AttachError, ConsumerId, Consumers};
-use crate::subscription::lane::{By, Lane, Lease};
-use crate::subscription::outcome::{Outcome, Why, push_settled};
+use crate::subscription::lane::{Lane, Lease, LeaseOwner};
+use crate::subscription::outcome::{Outcome, SettleReason, push_settled};
 use model::{HolderId, Now};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub const FAILED_MAX: usize = 1_000_000;
 pub const WAITING_MAX: usize = 1_000_000;
 pub const LEAVING_MAX: usize = 1_000;
 /// Maximum records discarded in one step.
-const PUT_AWAY_MAX: usize = 4_096;
+const DISCARDS_MAX: usize = 4_096;
 /// The delivery watermark is logged this many keys ahead, and renewed when half of them are used.
 const GRANTED_AHEAD: u64 = 4_096;
 
@@ -86,24 +86,24 @@ pub struct Settings {
 pub struct Meta {
     pub bytes: u32,
     /// Wall-clock arrival time.
-    pub came_ms: u64,
+    pub arrival_ms: u64,
     /// The deadline of the record's own TTL, in addition to the queue's TTL.
     pub expires_ms: Option<u64>,
 }
 
 /// The result of a lookup in [`Records`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum RecordLookup {
     Known(Meta),
     /// The record is on disk. The ledger stalls and reports the key in [`Ledger::wanted`].
-    Away,
+    Cold,
     /// There is no such record.
     Absent,
 }
 
 /// Looks up the records behind a ledger's keys.
 pub trait Records {
-    fn look(&self, lane: u8, key: u64) -> Look;
+    fn look(&self, lane: u8, key: u64) -> RecordLookup;
 }
 
 /// Identifies one lease.
@@ -137,7 +137,7 @@ pub enum Step {
     /// Dead-letter the record, and call [`Ledger::left`] within the same frame.
     Leave {
         handle: Handle,
-        why: Why,
+        why: SettleReason,
     },
     /// A lease has exceeded the acknowledgement timeout. Reported once per lease.
     Late {
@@ -155,7 +155,7 @@ pub enum Taken {
     Grant(Grant),
     Empty,
     /// The head must be read from disk. Retry afterwards.
-    Away,
+    Cold,
     /// Perform this step, then retry.
     First(Step),
 }
@@ -192,13 +192,13 @@ pub struct Depth {
 
 /// Volatile state that an idle ledger does not allocate.
 #[derive(Debug, Default)]
-struct Busy {
+struct ActiveState {
     consumers: Consumers,
     /// Number of leases per holder.
     holders: BTreeMap<HolderId, u32>,
     /// Grant time and handle of each lease, oldest first. May include ended leases.
     by_age: VecDeque<(u64, Handle)>,
-    leaving: VecDeque<(Handle, Why)>,
+    leaving: VecDeque<(Handle, SettleReason)>,
     /// Pending dead letters: those in `leaving`, plus those that `step` returned and `left` has not settled.
     leaving_count: usize,
     leases: usize,
@@ -210,7 +210,7 @@ pub struct Ledger {
     settings: Arc<Settings>,
     /// Highest priority first. Most queues have one lane.
     pub(super) lanes: Vec<(u8, Lane)>,
-    busy: Option<Box<Busy>>,
+    busy: Option<Box<ActiveState>>,
     number_next: u64,
     wanted: Option<(u8, u64)>,
     /// Wall-clock deadline of the head's TTL, as of the last step.
@@ -297,7 +297,7 @@ impl Ledger {
         let mut held = Vec::new();
         for (priority, lane) in &self.lanes {
             let leases = lane.busy.iter().flat_map(|busy| &busy.leases);
-            let own = leases.filter(|(_, lease)| matches!(lease.by, By::Consumer(by, _) if by == consumer));
+            let own = leases.filter(|(_, lease)| matches!(lease.by, LeaseOwner::Consumer(by, _) if by == consumer));
             held.extend(own.map(|(key, lease)| Handle { lane: *priority, key: *key, number: lease.number }));
         }
         held
@@ -323,16 +323,16 @@ impl Ledger {
         &mut self.lanes[at].1
     }
 
-    fn busy(&mut self) -> &mut Busy {
+    fn busy(&mut self) -> &mut ActiveState {
         self.busy.get_or_insert_default()
     }
 
     /// Frees the volatile state of an idle ledger.
-    fn relax(&mut self) {
-        let is_idle = |busy: &Busy| busy.consumers.is_empty() && busy.leases == 0 && busy.leaving.is_empty();
+    fn shrink_if_idle(&mut self) {
+        let is_idle = |busy: &ActiveState| busy.consumers.is_empty() && busy.leases == 0 && busy.leaving.is_empty();
         if self.busy.as_deref().is_none_or(is_idle) {
             self.busy = None;
-            self.lanes.iter_mut().for_each(|(_, lane)| lane.relax());
+            self.lanes.iter_mut().for_each(|(_, lane)| lane.shrink_if_idle());
         }
     }
 
@@ -366,7 +366,7 @@ impl Ledger {
         out.push(outcome);
     }
 
-    fn settle(&mut self, lane: u8, key: u64, bytes: u32, why: Why, out: &mut Vec<Outcome>) {
+    fn settle(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason, out: &mut Vec<Outcome>) {
         let bytes = u64::from(bytes);
         self.apply(&Outcome::Settled { lane, why, ranges: vec![(key, key + 1)], bytes });
         push_settled(out, lane, why, key, bytes);
@@ -377,7 +377,7 @@ impl Ledger {
         self.lanes.iter_mut().for_each(|(_, lane)| lane.pass_held());
         // Clamp to the end, because future records were never delivered.
         self.lanes.iter_mut().for_each(|(_, lane)| lane.granted_before = lane.granted.min(lane.end));
-        self.relax();
+        self.shrink_if_idle();
     }
 
     // Consumers.
@@ -385,14 +385,14 @@ impl Ledger {
     pub fn attach(&mut self, attach: Attach) -> Result<(), AttachError> {
         let is_single = self.settings.single_active;
         let attached = self.busy().consumers.attach(attach, is_single);
-        self.relax();
+        self.shrink_if_idle();
         attached
     }
 
     /// Removes a consumer. Its records stay leased to its holder.
     pub fn detach(&mut self, consumer: ConsumerId) -> bool {
         let detached = self.busy.as_mut().is_some_and(|busy| busy.consumers.detach(consumer));
-        self.relax();
+        self.shrink_if_idle();
         detached
     }
 
@@ -429,7 +429,7 @@ impl Ledger {
                 self.release_lease(handle, release, out);
             }
         }
-        self.relax();
+        self.shrink_if_idle();
     }
 
     fn held_by(&self, holder: HolderId) -> Vec<Handle> {
@@ -474,27 +474,27 @@ impl Ledger {
             return Some(step);
         }
         (self.wanted, self.head_expires_ms) = (None, None);
-        let mut left = PUT_AWAY_MAX;
+        let mut left = DISCARDS_MAX;
         while let Some((lane, key, meta)) = self.head(records, out) {
             let expires_ms = self.expires_ms(&meta);
             let is_due = expires_ms.is_some_and(|expires_ms| expires_ms <= now.wall_ms);
             let is_past = expires_ms.is_some_and(|expires_ms| expires_ms < now.wall_ms);
             if !is_past
-                && self.may_give(lane, key)
+                && self.can_deliver(lane, key)
                 && let Some(consumer) = self.turn()
             {
                 return self.give(now, lane, key, meta.bytes, Some(consumer), out).map(Step::Deliver);
             }
             let depth = self.depth();
             let why = if is_due {
-                Why::Expired
+                SettleReason::Expired
             } else if self.settings.overflow == Overflow::DropHead && self.is_over(depth.ready, depth.ready_bytes) {
-                Why::Dropped
+                SettleReason::Dropped
             } else {
                 self.head_expires_ms = expires_ms;
                 return None;
             };
-            if !self.put_away(lane, key, meta.bytes, why, out) {
+            if !self.discard(lane, key, meta.bytes, why, out) {
                 return None;
             }
             if let Some(step) = self.first_step(now) {
@@ -527,11 +527,11 @@ impl Ledger {
             }
             self.busy().by_age.pop_front();
             match by {
-                Some(By::Consumer(consumer, holder)) => {
+                Some(LeaseOwner::Consumer(consumer, holder)) => {
                     return Some(Step::Late { holder, consumer: Some(consumer), handle });
                 }
-                Some(By::Taken(holder)) => return Some(Step::Late { holder, consumer: None, handle }),
-                Some(By::Leaving(_)) | None => {}
+                Some(LeaseOwner::Taken(holder)) => return Some(Step::Late { holder, consumer: None, handle }),
+                Some(LeaseOwner::Leaving(_)) | None => {}
             }
         }
         None
@@ -542,21 +542,21 @@ impl Ledger {
         loop {
             let (priority, key) = self.lanes.iter().find_map(|(priority, lane)| Some((*priority, lane.head()?)))?;
             match records.look(priority, key) {
-                Look::Known(meta) => return Some((priority, key, meta)),
-                Look::Away => {
+                RecordLookup::Known(meta) => return Some((priority, key, meta)),
+                RecordLookup::Cold => {
                     self.wanted = Some((priority, key));
                     return None;
                 }
-                Look::Absent => {
+                RecordLookup::Absent => {
                     self.lane_mut(priority).take(key);
-                    self.settle(priority, key, 0, Why::Filtered, out);
+                    self.settle(priority, key, 0, SettleReason::Filtered, out);
                 }
             }
         }
     }
 
     fn expires_ms(&self, meta: &Meta) -> Option<u64> {
-        let by_queue = self.settings.ttl_ms.map(|ttl_ms| meta.came_ms.saturating_add(ttl_ms));
+        let by_queue = self.settings.ttl_ms.map(|ttl_ms| meta.arrival_ms.saturating_add(ttl_ms));
         match (by_queue, meta.expires_ms) {
             (Some(one), Some(other)) => Some(one.min(other)),
             (one, other) => one.or(other),
@@ -564,7 +564,7 @@ impl Ledger {
     }
 
     /// True unless delivering this key could grow a settled set that is at its memory limit.
-    fn may_give(&self, lane: u8, key: u64) -> bool {
+    fn can_deliver(&self, lane: u8, key: u64) -> bool {
         let Some(lane) = self.lane(lane) else { return false };
         let Some(busy) = &lane.busy else { return true };
         key < lane.frontier
@@ -583,12 +583,12 @@ impl Ledger {
         out: &mut Vec<Outcome>,
     ) -> Option<Grant> {
         let attach = self.busy.as_ref()?.consumers.get(consumer?)?.attach;
-        let by = By::Consumer(attach.consumer, attach.holder);
+        let by = LeaseOwner::Consumer(attach.consumer, attach.holder);
         let grant = self.lease_out(priority, key, bytes, attach.holder, out);
         self.busy().consumers.given(attach.consumer, bytes);
         let grant = Grant { consumer, no_ack: attach.no_ack, ..grant };
         if attach.no_ack {
-            self.settle(priority, key, bytes, Why::Acked, out);
+            self.settle(priority, key, bytes, SettleReason::Acked, out);
         } else {
             self.hold(now, grant, by);
         }
@@ -609,7 +609,7 @@ impl Ledger {
         Grant { consumer: None, holder, handle, bytes, no_ack: false, redelivered, failures }
     }
 
-    fn hold(&mut self, now: Now, grant: Grant, by: By) {
+    fn hold(&mut self, now: Now, grant: Grant, by: LeaseOwner) {
         let Handle { lane, key, number } = grant.handle;
         let held = self.lane_mut(lane).busy();
         held.leases.insert(key, Lease { by, number, bytes: grant.bytes });
@@ -617,7 +617,7 @@ impl Ledger {
         let ages = self.settings.lease_ms_max.is_some();
         let busy = self.busy();
         busy.leases += 1;
-        if !matches!(by, By::Leaving(_)) {
+        if !matches!(by, LeaseOwner::Leaving(_)) {
             *busy.holders.entry(grant.holder).or_insert(0) += 1;
             if ages {
                 busy.by_age.push_back((now.mono_us, grant.handle));
@@ -634,7 +634,7 @@ impl Ledger {
     fn ended(&mut self, lease: &Lease) {
         let Some(busy) = &mut self.busy else { return };
         busy.leases -= 1;
-        if let By::Consumer(consumer, _) = lease.by {
+        if let LeaseOwner::Consumer(consumer, _) = lease.by {
             busy.consumers.ended(consumer, lease.bytes);
         }
         match lease.holder() {
@@ -661,7 +661,7 @@ impl Ledger {
         self.wanted = None;
         while let Some((priority, key, meta)) = self.head(records, out) {
             if self.expires_ms(&meta).is_some_and(|expires_ms| expires_ms <= now.wall_ms) {
-                if !self.put_away(priority, key, meta.bytes, Why::Expired, out) {
+                if !self.discard(priority, key, meta.bytes, SettleReason::Expired, out) {
                     return Taken::Empty;
                 }
                 match self.first_step(now) {
@@ -670,19 +670,19 @@ impl Ledger {
                 }
             }
             let is_full = self.busy.as_ref().is_some_and(|busy| busy.leases >= LEASES_MAX);
-            if is_full || !self.may_give(priority, key) {
+            if is_full || !self.can_deliver(priority, key) {
                 return Taken::Empty;
             }
-            let by = By::Taken(holder);
+            let by = LeaseOwner::Taken(holder);
             let grant = self.lease_out(priority, key, meta.bytes, holder, out);
             let grant = Grant { no_ack, ..grant };
             match no_ack {
-                true => self.settle(priority, key, meta.bytes, Why::Acked, out),
+                true => self.settle(priority, key, meta.bytes, SettleReason::Acked, out),
                 false => self.hold(now, grant, by),
             }
             return Taken::Grant(grant);
         }
-        if self.wanted.is_some() { Taken::Away } else { Taken::Empty }
+        if self.wanted.is_some() { Taken::Cold } else { Taken::Empty }
     }
 
     // Ending leases.
@@ -713,8 +713,8 @@ impl Ledger {
     /// Settles a leased record as processed.
     pub fn ack(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let lease = self.held(handle)?;
-        self.settle(handle.lane, handle.key, lease.bytes, Why::Acked, out);
-        self.relax();
+        self.settle(handle.lane, handle.key, lease.bytes, SettleReason::Acked, out);
+        self.shrink_if_idle();
         Ok(())
     }
 
@@ -722,7 +722,7 @@ impl Ledger {
     pub fn release(&mut self, handle: Handle, release: Release, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         self.held(handle)?;
         self.release_lease(handle, release, out);
-        self.relax();
+        self.shrink_if_idle();
         Ok(())
     }
 
@@ -740,7 +740,7 @@ impl Ledger {
             let busy = self.lane(lane).and_then(|lane| lane.busy.as_ref());
             let failures = busy.and_then(|busy| busy.failed.get(&key)).copied().unwrap_or(0);
             if self.settings.failures_max.is_some_and(|max| failures > max) {
-                return self.put_away_lease(handle, Why::Failed, out);
+                return self.discard_lease(handle, SettleReason::Failed, out);
             }
         }
         let waiting: usize =
@@ -761,12 +761,12 @@ impl Ledger {
     /// Discards a leased record, dead-lettering it if the queue is configured to.
     pub fn reject(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         self.held(handle)?;
-        self.put_away_lease(handle, Why::Rejected, out);
-        self.relax();
+        self.discard_lease(handle, SettleReason::Rejected, out);
+        self.shrink_if_idle();
         Ok(())
     }
 
-    fn put_away_lease(&mut self, handle: Handle, why: Why, out: &mut Vec<Outcome>) {
+    fn discard_lease(&mut self, handle: Handle, why: SettleReason, out: &mut Vec<Outcome>) {
         let Ok(lease) = self.lease(handle) else { return };
         if !self.settings.has_dead_letters {
             return self.settle(handle.lane, handle.key, lease.bytes, why, out);
@@ -779,7 +779,7 @@ impl Ledger {
     }
 
     /// Discards a ready record. Returns false if too many dead letters are pending.
-    fn put_away(&mut self, lane: u8, key: u64, bytes: u32, why: Why, out: &mut Vec<Outcome>) -> bool {
+    fn discard(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason, out: &mut Vec<Outcome>) -> bool {
         if self.settings.has_dead_letters {
             if self.busy.as_ref().is_some_and(|busy| busy.leaving_count >= LEAVING_MAX) {
                 return false;
@@ -794,10 +794,10 @@ impl Ledger {
     }
 
     /// Leases the record to the ledger itself while the shard dead-letters it.
-    fn leave(&mut self, lane: u8, key: u64, bytes: u32, why: Why) {
+    fn leave(&mut self, lane: u8, key: u64, bytes: u32, why: SettleReason) {
         self.number_next += 1;
         let handle = Handle { lane, key, number: self.number_next };
-        let by = By::Leaving(why);
+        let by = LeaseOwner::Leaving(why);
         let grant = Grant {
             consumer: None,
             holder: HolderId(0),
@@ -821,9 +821,9 @@ impl Ledger {
     /// Settles a record whose dead letter is in the same frame or was dropped.
     pub fn left(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let lease = self.lease(handle)?;
-        let By::Leaving(why) = lease.by else { return Err(SettleError::NotHolder) };
+        let LeaseOwner::Leaving(why) = lease.by else { return Err(SettleError::NotHolder) };
         self.settle(handle.lane, handle.key, lease.bytes, why, out);
-        self.relax();
+        self.shrink_if_idle();
         Ok(())
     }
 
@@ -831,12 +831,12 @@ impl Ledger {
     pub fn half(&mut self, handle: Handle, tag: u64, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let lease = self.held(handle)?;
         self.decide(Outcome::Half { lane: handle.lane, key: handle.key, bytes: lease.bytes, tag }, out);
-        self.relax();
+        self.shrink_if_idle();
         Ok(())
     }
 
     /// Settles a record that [`Ledger::half`] marked as received.
-    pub fn finish(&mut self, lane: u8, key: u64, why: Why, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
+    pub fn finish(&mut self, lane: u8, key: u64, why: SettleReason, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let busy = self.lane(lane).and_then(|lane| lane.busy.as_ref()).ok_or(SettleError::Unknown)?;
         let (_, bytes) = *busy.half.get(&key).ok_or(SettleError::Unknown)?;
         self.settle(lane, key, bytes, why, out);
@@ -854,7 +854,8 @@ impl Ledger {
                 continue;
             }
             count += ready;
-            let outcome = Outcome::Settled { lane: *priority, why: Why::Purged, ranges: lane.ready_ranges(), bytes };
+            let outcome =
+                Outcome::Settled { lane: *priority, why: SettleReason::Purged, ranges: lane.ready_ranges(), bytes };
             lane.frontier = lane.end;
             self.decide(outcome, out);
         }
@@ -862,12 +863,12 @@ impl Ledger {
     }
 
     /// Checks the lane invariants and the lease counters, for `invariants::ledger`.
-    pub(crate) fn holds(&self) -> Result<(), String> {
+    pub(crate) fn check_invariants(&self) -> Result<(), String> {
         let mut leases = 0;
         let mut holders: BTreeMap<HolderId, u32> = BTreeMap::new();
         let mut leaving = 0;
         for (priority, lane) in &self.lanes {
-            lane.holds().map_err(|why| format!("lane {priority}: {why}"))?;
+            lane.check_invariants().map_err(|why| format!("lane {priority}: {why}"))?;
             for lease in lane.busy.iter().flat_map(|busy| busy.leases.values()) {
                 leases += 1;
                 match lease.holder() {
@@ -877,15 +878,15 @@ impl Ledger {
             }
         }
         if !self.lanes.is_sorted_by(|(one, _), (other, _)| one > other) {
-            return Err("lanes do not stand by priority, each once".into());
+            return Err("lanes are not sorted and unique".into());
         }
         let Some(busy) = &self.busy else {
-            return if leases == 0 { Ok(()) } else { Err(format!("{leases} leases, and nobody has any")) };
+            return if leases == 0 { Ok(()) } else { Err(format!("an idle ledger has {leases} leases")) };
         };
         if (leases, leaving) != (busy.leases, busy.leaving_count) || holders != busy.holders {
-            return Err(format!("{leases} leases are there, {leaving} of them leaving; counted otherwise"));
+            return Err(format!("found {leases} leases and {leaving} dead letters; the counters differ"));
         }
-        busy.consumers.holds()
+        busy.consumers.check_invariants()
     }
 
     /// The next deadline for [`Ledger::step`], in monotonic microseconds.
@@ -904,8 +905,8 @@ impl Ledger {
 impl Lease {
     fn holder(&self) -> Option<HolderId> {
         match self.by {
-            By::Consumer(_, holder) | By::Taken(holder) => Some(holder),
-            By::Leaving(_) => None,
+            LeaseOwner::Consumer(_, holder) | LeaseOwner::Taken(holder) => Some(holder),
+            LeaseOwner::Leaving(_) => None,
         }
     }
 }

@@ -18,6 +18,6 @@ mod tests;
 
 pub use consumers::{Attach, AttachError, ConsumerId, room_bytes};
 pub use ledger::{
-    Depth, Grant, Handle, Ledger, Look, Meta, Overflow, Records, Release, Settings, SettleError, Step, Taken,
+    Depth, Grant, Handle, Ledger, Meta, Overflow, RecordLookup, Records, Release, Settings, SettleError, Step, Taken,
 };
-pub use outcome::{Outcome, Why};
+pub use outcome::{Outcome, SettleReason};

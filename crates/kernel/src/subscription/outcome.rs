@@ -7,7 +7,7 @@
 /// The reason why a record was settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub enum Why {
+pub enum SettleReason {
     Acked = 1,
     Expired,
     /// The queue exceeded its length limit.
@@ -22,9 +22,9 @@ pub enum Why {
     Trimmed,
 }
 
-impl Why {
-    pub fn from_number(number: u8) -> Option<Why> {
-        use Why::*;
+impl SettleReason {
+    pub fn from_number(number: u8) -> Option<SettleReason> {
+        use SettleReason::*;
         let all = [Acked, Expired, Dropped, Purged, Rejected, Failed, Filtered, Aborted, Trimmed];
         all.into_iter().find(|why| *why as u8 == number)
     }
@@ -36,7 +36,7 @@ pub enum Outcome {
     /// Adds `count` keys starting at `first`. Skipped keys before `first` count as settled.
     Appended { lane: u8, first: u64, count: u32, bytes: u64 },
     /// Settles half-open key ranges.
-    Settled { lane: u8, why: Why, ranges: Vec<(u64, u64)>, bytes: u64 },
+    Settled { lane: u8, why: SettleReason, ranges: Vec<(u64, u64)>, bytes: u64 },
     /// Increments a record's failure count.
     Failed { lane: u8, key: u64 },
     /// Delays a record until the wall-clock time `due_ms`.
@@ -66,7 +66,7 @@ impl Outcome {
 }
 
 /// Records a settled key. Extends the last outcome if lane and reason match, so that a drain's acks form one outcome.
-pub(super) fn push_settled(out: &mut Vec<Outcome>, lane: u8, why: Why, key: u64, bytes: u64) {
+pub(super) fn push_settled(out: &mut Vec<Outcome>, lane: u8, why: SettleReason, key: u64, bytes: u64) {
     if let Some(Outcome::Settled { lane: known, why: known_why, ranges, bytes: sum }) = out.last_mut()
         && (*known, *known_why) == (lane, why)
     {

@@ -16,7 +16,7 @@
 use crate::format::FormatError;
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::Fields;
-use crate::subscription::lane::{Busy, Lane};
+use crate::subscription::lane::{KeyStates, Lane};
 use crate::subscription::ledger::{Ledger, Settings};
 use model::varint::write_u64;
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ fn small(fields: &mut Fields<'_>) -> u32 {
 impl Ledger {
     /// Appends the ledger's durable state.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let idle = Busy::default();
+        let idle = KeyStates::default();
         write_u64(out, self.lanes.len() as u64);
         for (priority, lane) in &self.lanes {
             let busy = lane.busy.as_deref().unwrap_or(&idle);
@@ -85,7 +85,7 @@ impl Ledger {
     pub fn decode(settings: Arc<Settings>, bytes: &[u8]) -> Result<Ledger, FormatError> {
         let mut fields = Fields::of(bytes);
         let ledger = read_ledger(settings, &mut fields);
-        fields.end().map_err(|at| FormatError::damaged(at as u64, "a ledger is not well formed"))?;
+        fields.end().map_err(|at| FormatError::damaged(at as u64, "a ledger is malformed"))?;
         Ok(ledger)
     }
 }
@@ -106,7 +106,7 @@ fn read_ledger(settings: Arc<Settings>, fields: &mut Fields<'_>) -> Ledger {
         }
         let mut lane = Lane { floor, frontier: floor, end, ..Lane::default() };
         (lane.bytes, lane.granted) = (fields.varint(), fields.varint());
-        let mut busy = Busy::default();
+        let mut busy = KeyStates::default();
         let mut before = floor;
         for _ in 0..fields.count(2) {
             let first = before.saturating_add(fields.varint());

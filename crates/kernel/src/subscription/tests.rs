@@ -17,16 +17,16 @@ use std::sync::Arc;
 /// In-memory records, some of which pretend to be on disk.
 #[derive(Clone, Debug, Default)]
 struct QueueRecords {
-    records: BTreeMap<(u8, u64), Look>,
+    records: BTreeMap<(u8, u64), RecordLookup>,
     away: RefCell<BTreeSet<(u8, u64)>>,
 }
 
 impl Records for QueueRecords {
-    fn look(&self, lane: u8, key: u64) -> Look {
+    fn look(&self, lane: u8, key: u64) -> RecordLookup {
         if self.away.borrow().contains(&(lane, key)) {
-            return Look::Away;
+            return RecordLookup::Cold;
         }
-        self.records.get(&(lane, key)).copied().unwrap_or(Look::Absent)
+        self.records.get(&(lane, key)).copied().unwrap_or(RecordLookup::Absent)
     }
 }
 
@@ -192,12 +192,12 @@ impl Check {
                 for (number, (bytes, expires, is_absent, is_away)) in records.iter().enumerate() {
                     let key = first + number as u64;
                     let expires_ms = expires.map(|after| now.wall_ms + after);
-                    let meta = Meta { bytes: *bytes, came_ms: now.wall_ms, expires_ms };
+                    let meta = Meta { bytes: *bytes, arrival_ms: now.wall_ms, expires_ms };
                     // Only an empty record may be absent, so that the byte counts still match.
                     let is_absent = *is_absent && *bytes == 0;
                     self.queue_records
                         .records
-                        .insert((*lane, key), if is_absent { Look::Absent } else { Look::Known(meta) });
+                        .insert((*lane, key), if is_absent { RecordLookup::Absent } else { RecordLookup::Known(meta) });
                     if *is_away {
                         self.queue_records.away.borrow_mut().insert((*lane, key));
                     }
@@ -263,7 +263,7 @@ impl Check {
             }
             Verb::Finish(at) => {
                 let Some(handle) = self.handle(at) else { return };
-                let finished = self.ledger.finish(handle.lane, handle.key, Why::Acked, &mut out);
+                let finished = self.ledger.finish(handle.lane, handle.key, SettleReason::Acked, &mut out);
                 assert_eq!(finished.is_ok(), self.plain.finish(handle.lane, handle.key));
             }
             Verb::Left(at) => {
@@ -273,7 +273,7 @@ impl Check {
             Verb::Take(holder, no_ack) => loop {
                 let taken = self.ledger.take(now, HolderId(*holder), *no_ack, &self.queue_records, &mut out);
                 match taken {
-                    Taken::Away => self.fetch(),
+                    Taken::Cold => self.fetch(),
                     Taken::First(step) => {
                         assert_eq!(self.plain.step(now, true), Some(self.plain.seen(step)));
                         self.note(step);
@@ -320,7 +320,7 @@ impl Check {
 
     fn fetch(&mut self) {
         let wanted = self.ledger.wanted().expect("something is wanted");
-        assert!(self.queue_records.away.borrow_mut().remove(&wanted), "what is wanted is away");
+        assert!(self.queue_records.away.borrow_mut().remove(&wanted), "the wanted record is cold");
     }
 
     fn note(&mut self, step: Step) {
@@ -413,7 +413,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn behaves_as_a_list_of_records_and_replays_as_it_lived(
+    fn the_ledger_matches_the_model_and_its_own_replay(
         settings in settings(),
         verbs in prop::collection::vec(verb(), 1..80),
     ) {
@@ -433,7 +433,9 @@ proptest! {
         for (what, lane, key, other) in outcomes {
             let outcome = match what {
                 0 => Outcome::Appended { lane, first: key, count: other as u32, bytes: key },
-                1 => Outcome::Settled { lane, why: Why::Acked, ranges: vec![(key, key + other)], bytes: other },
+                1 => {
+                    Outcome::Settled { lane, why: SettleReason::Acked, ranges: vec![(key, key + other)], bytes: other }
+                }
                 2 => Outcome::Failed { lane, key },
                 3 => Outcome::Later { lane, key, bytes: other as u32, due_ms: other },
                 4 => Outcome::Granted { lane, below: key },

@@ -217,13 +217,13 @@ fn the_last_record_of_each_key_stays() {
     run.system.crash(0);
     assert_eq!(run.read(0).iter().map(|row| row.offset).collect::<Vec<_>>(), [2, 5, 6]);
     assert_eq!(run.read(3).iter().map(|row| row.offset).collect::<Vec<_>>(), [5, 6], "from within a gap");
-    assert!(run.compactions() == 0, "after a start it is known that nothing is to be done");
+    assert!(run.compactions() == 0, "a restart triggers no new compaction");
     run.system.advance(10 * CHECK_MS);
     assert_eq!(run.compactions(), 0);
 }
 
 #[test]
-fn what_it_replaces_goes_with_the_checkpoint_that_names_what_stays() {
+fn the_committing_checkpoint_deletes_replaced_segments() {
     let mut run = Run::new(eager());
     run.publish(&[(1, "a"), (2, "b")], Compression::None);
     run.spill();
@@ -236,7 +236,7 @@ fn what_it_replaces_goes_with_the_checkpoint_that_names_what_stays() {
 }
 
 #[test]
-fn records_that_are_damaged_are_told_of_once_and_stay_as_they_are() {
+fn damaged_records_are_reported_once_and_kept() {
     let mut run = Run::new(eager());
     run.publish(&[(1, "a"), (1, "b")], Compression::None);
     run.spill();
@@ -249,7 +249,7 @@ fn records_that_are_damaged_are_told_of_once_and_stay_as_they_are() {
 }
 
 #[test]
-fn a_time_is_found_among_what_stays() {
+fn timestamp_search_works_after_compaction() {
     let mut run = Run::new(eager());
     let at_ms = run.system.now.wall_ms;
     run.publish(&[(1, "a"), (2, "b"), (1, "c"), (3, "d"), (2, "e")], Compression::None);
@@ -260,7 +260,7 @@ fn a_time_is_found_among_what_stays() {
 }
 
 #[test]
-fn what_is_younger_than_the_least_lag_stays_and_too_little_waits() {
+fn compaction_respects_the_minimum_lag_and_dirty_ratio() {
     let mut run = Run::new(Compaction { lag_ms_min: 60_000, ..eager() });
     run.publish(&[(1, "a"), (1, "b")], Compression::None);
     run.spill();
@@ -274,11 +274,11 @@ fn what_is_younger_than_the_least_lag_stays_and_too_little_waits() {
     run.spill();
     run.system.advance(5 * CHECK_MS);
     let before = run.compactions();
-    assert!(before > 0, "all of it is new");
+    assert!(before > 0, "the whole partition is dirty");
     run.publish(&[(1, "e")], Compression::None);
     run.spill();
     run.system.advance(50_000);
-    assert_eq!(run.compactions(), before, "a fifth is");
+    assert_eq!(run.compactions(), before, "only a fifth is dirty");
     run.system.advance(60_000);
     assert!(run.compactions() > before, "but it is old");
     assert_eq!(run.read(0).len(), 4);
@@ -295,7 +295,7 @@ fn an_old_tail_is_spilled_to_be_compacted() {
 }
 
 #[test]
-fn under_load_without_a_pause_it_takes_its_turn_and_so_do_merges() {
+fn compactions_and_merges_alternate_under_sustained_load() {
     const SPILLS: u64 = 400;
     let mut run = Run::new(eager());
     let mut spills = 0;
@@ -313,7 +313,7 @@ fn under_load_without_a_pause_it_takes_its_turn_and_so_do_merges() {
         run.system.complete();
         assert!(
             run.published.len() == 3 || run.system.members[0].shard.journal().spill().is_under_way(),
-            "there is a pause"
+            "spills must run back to back"
         );
         let figures = run.system.members[0].shard.figures();
         spills = figures.spills;

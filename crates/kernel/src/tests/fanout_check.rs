@@ -145,7 +145,7 @@ fn segment_bytes(system: &System) -> usize {
 }
 
 #[test]
-fn what_many_queues_share_stands_once_on_the_medium() {
+fn a_wide_fanout_is_stored_once() {
     let mut check = Check::new(50, 4_000_000);
     let send = Step::SendAll { records: 1, bytes: 1_000 };
     (0..200).for_each(|_| check.run(&send));
@@ -163,7 +163,7 @@ fn what_many_queues_share_stands_once_on_the_medium() {
 /// One queue gets every message, and the other every second message. Sharing single messages would cost more memory
 /// than it saves.
 #[test]
-fn what_is_shared_here_and_there_is_copied() {
+fn scattered_shared_records_are_copied() {
     let mut check = Check::new(2, 64_000_000);
     for _ in 0..500 {
         check.run(&Step::SendAll { records: 1, bytes: 1_000 });
@@ -201,7 +201,7 @@ fn a_queue_that_lags_keeps_only_what_it_has() {
 
 /// Each queue has private records at different positions. The first queue, which has none, is drained before any merge.
 #[test]
-fn what_queues_share_stays_once_through_merges() {
+fn merges_keep_shared_records_shared() {
     const LAGGING: usize = 8;
     let mut check = Check::new(LAGGING + 1, 64_000_000);
     for round in 0..8 {
@@ -245,7 +245,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_queues_share_comes_to_each_of_them_once_and_in_order(steps in prop::collection::vec(step(), 1..150)) {
+    fn each_queue_gets_shared_records_once_and_in_order(steps in prop::collection::vec(step(), 1..150)) {
         let mut check = Check::new(QUEUES, 400_000);
         for step in &steps {
             check.run(step);

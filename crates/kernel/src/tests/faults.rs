@@ -98,7 +98,7 @@ fn a_missing_segment_is_refused() {
     let mut system = declared();
     checkpoint(&mut system);
     system.members[0].blobs.files.retain(|name, _| name.kind == BlobKind::Checkpoint);
-    assert!(corrupt(&mut system).contains("a checkpoint names this segment, and it is not there"));
+    assert!(corrupt(&mut system).contains("a checkpoint names this segment, but the file is missing"));
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_damaged_newest_checkpoint_is_passed_over_only_while_the_log_reaches_back() 
 
 /// The spill's capture takes several slices, and misses a partition whose drop is decided but not yet durable.
 #[test]
-fn a_delete_that_did_not_last_takes_no_records_with_it() {
+fn a_delete_lost_in_a_crash_loses_no_records() {
     const BATCHES: u64 = 5_000;
     let mut system = declared_with_tail(1 << 28);
     for _ in 1..BATCHES {

@@ -33,7 +33,7 @@ fn take(system: &mut System) -> Delivery {
 }
 
 #[test]
-fn headers_that_the_kernel_or_a_head_writes_are_a_clients_own_and_not_believed_wherever_the_record_rests() {
+fn reserved_headers_from_a_log_client_are_never_trusted() {
     let mut system = System::new(1, 1 << 20);
     let topic = DeclareTopic {
         topic: TopicId([1; 16]),

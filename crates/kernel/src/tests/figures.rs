@@ -231,9 +231,7 @@ fn figures_of_a_producer_on_each_partition() {
         sizes.push(resident_bytes());
     }
     let grown: Vec<u64> = sizes.windows(2).map(|pair| (pair[1] - pair[0]) / u64::from(PARTITIONS)).collect();
-    println!(
-        "bytes a partition that the first, second, third producer adds, its run and what spilling left included: {grown:?}"
-    );
+    println!("bytes per partition added by the first, second and third producer, including spill state: {grown:?}");
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn publish(partition: u64, producer: i64, base_sequence: i32) -> Command {
 }
 
 #[test]
-fn a_partition_that_goes_takes_its_producers_out_of_the_index() {
+fn dropping_a_partition_unindexes_its_producers() {
     let mut system = System::new(1, 1 << 20);
     system.submit(ShardId(0), 1, 1, declare(2));
     for producer in 0..3 {
@@ -57,7 +57,7 @@ fn a_partition_that_goes_takes_its_producers_out_of_the_index() {
 }
 
 #[test]
-fn a_partition_that_goes_takes_its_refused_batches_along() {
+fn dropping_a_partition_forgets_its_rejected_batches() {
     let mut system = System::new(2, 1 << 20);
     system.hold_messages = true;
     system.submit(ShardId(0), 1, 1, declare(2));
@@ -71,7 +71,7 @@ fn a_partition_that_goes_takes_its_refused_batches_along() {
 }
 
 #[test]
-fn what_is_appended_in_the_frame_that_makes_its_partition_is_visible_with_it() {
+fn appends_in_a_partitions_first_frame_become_visible() {
     let mut system = System::new(1, 1 << 20);
     let now = system.now;
     let shard = &mut system.members[0].shard;
@@ -85,7 +85,7 @@ fn what_is_appended_in_the_frame_that_makes_its_partition_is_visible_with_it() {
 }
 
 #[test]
-fn a_repeat_says_no_start_that_a_crash_takes_back() {
+fn a_duplicate_reports_only_a_durable_start() {
     let mut system = System::new(1, 1 << 20);
     system.submit(ShardId(0), 1, 1, declare(1));
     system.submit(ShardId(0), 1, 2, publish(0, 7, 0));
@@ -102,7 +102,7 @@ fn a_repeat_says_no_start_that_a_crash_takes_back() {
 }
 
 #[test]
-fn leader_epochs_are_remembered_where_something_was_appended_and_only_so_many() {
+fn leader_epochs_are_recorded_on_append_and_bounded() {
     let mut system = System::new(1, 1 << 20);
     system.submit(ShardId(0), 1, 1, declare(1));
     system.pump();

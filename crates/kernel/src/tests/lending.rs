@@ -73,7 +73,7 @@ fn large_batches_are_written_once_and_their_slots_come_back() {
     checkpoint(&mut system);
     let figures = system.members[0].shard.figures();
     assert!(figures.lent_slots >= 2 && figures.spilled_in_place_bytes > 2_400_000, "{figures:?}");
-    assert_eq!(figures.lent_slots, system.members[0].wal.lent.len() as u64, "what is not taken went back");
+    assert_eq!(figures.lent_slots, system.members[0].wal.lent.len() as u64, "refused slots were returned");
     // The active slot is never lent, so its batches are copied.
     assert!(segment_bytes(&system) < 2_500_000 && figures.segment_bytes > 4_800_000, "{figures:?}");
     for _ in 0..2 {

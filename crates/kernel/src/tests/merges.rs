@@ -3,7 +3,7 @@
 
 use super::system::{System, ctx};
 use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
-use crate::format::v1::segment::{Place, SegmentWriter};
+use crate::format::v1::segment::{BlockLocation, SegmentWriter};
 use crate::journal::spill::merge::SOURCES_MAX;
 use crate::log::read::Walk;
 use bytes::Bytes;
@@ -68,7 +68,7 @@ fn with_segments() -> System {
 }
 
 #[test]
-fn what_a_trim_passes_over_in_the_middle_of_a_merge_is_covered_by_no_run_of_it() {
+fn a_merged_run_never_covers_a_segment_trimmed_during_the_merge() {
     // A trim before the merge starts leaves too little to merge.
     let mut merges = 0;
     for count in 0..STEPS {
@@ -121,7 +121,7 @@ fn place(system: &mut System) {
         }
         let mut writer = SegmentWriter::new(name, shard_epoch);
         for (partition, header, bytes, pos) in &batches {
-            let place = Place::in_slot(number as u32, *pos).expect("a place");
+            let place = BlockLocation::in_slot(number as u32, *pos).expect("a place");
             let offsets = (header.base_offset, Offset(header.next_offset().0 - 1));
             writer.push_lent(*partition, bytes, place, offsets, header.max_timestamp_ms);
         }
@@ -131,7 +131,7 @@ fn place(system: &mut System) {
 }
 
 #[test]
-fn segments_whose_records_stand_in_slots_are_read_and_merged_as_others() {
+fn segments_with_lent_slots_can_be_read_and_merged() {
     let mut system = with_segments();
     system.crash(0);
     assert_eq!(system.segment_files(), BTreeSet::from([1, 2, 3, 4].map(|count| blob_number(ShardEpoch(1), count))));
@@ -232,7 +232,10 @@ fn load(partition_count: u32, spills: u64) -> Load {
         system.checkpoint();
         system.sync(usize::MAX);
         system.complete();
-        assert!(published == 1 || system.members[0].shard.journal().spill().is_under_way(), "there is a pause");
+        assert!(
+            published == 1 || system.members[0].shard.journal().spill().is_under_way(),
+            "spills must run back to back"
+        );
     }
 }
 
@@ -256,7 +259,7 @@ fn under_load_without_a_pause_small_segments_do_not_pile_up() {
 }
 
 #[test]
-fn a_topic_deleted_in_a_frame_that_is_still_open_is_no_run_missed() {
+fn a_delete_in_the_open_frame_does_not_fail_merge_verification() {
     for count in 0..STEPS {
         let mut system = with_segments();
         system.steps(count);
@@ -281,7 +284,7 @@ fn a_topic_deleted_in_a_frame_that_is_still_open_is_no_run_missed() {
 }
 
 #[test]
-fn beside_small_spills_without_a_pause_a_merge_reads_no_more_than_its_share() {
+fn a_merge_stays_within_its_budget_beside_small_spills() {
     const PARTITIONS: u64 = 40;
     let mut system = declared_with(PARTITIONS as u32);
     for _ in 0..4 {
@@ -293,7 +296,7 @@ fn beside_small_spills_without_a_pause_a_merge_reads_no_more_than_its_share() {
         publish(&mut system, 0, 100);
         system.checkpoint();
         system.complete();
-        assert!(system.members[0].shard.journal().spill().is_under_way(), "there is a pause");
+        assert!(system.members[0].shard.journal().spill().is_under_way(), "spills must run back to back");
     }
     // The merge has read only one 8 MiB round of the 16 MB.
     let figures = system.members[0].shard.figures();

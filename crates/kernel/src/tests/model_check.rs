@@ -330,7 +330,7 @@ impl Check {
                 let found: Vec<(u64, String)> = reply.pieces.iter().flat_map(values).collect();
                 if from < reply.high.0 {
                     assert!(found.first().is_some_and(|(offset, _)| *offset <= from), "a read is never empty");
-                    assert!(found.last().is_some_and(|(offset, _)| *offset >= from), "a read gets on");
+                    assert!(found.last().is_some_and(|(offset, _)| *offset >= from), "a read makes progress");
                 }
                 for (number, (offset, value)) in found.iter().enumerate() {
                     assert_eq!(*offset, found[0].0 + number as u64, "offsets are contiguous");
@@ -482,7 +482,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_shard_does_what_a_list_would_do(steps in prop::collection::vec(step(), 1..160), shard_count in 1..3u32) {
+    fn a_shard_matches_the_list_model(steps in prop::collection::vec(step(), 1..160), shard_count in 1..3u32) {
         #[cfg(feature = "planted")]
         model::planted::plant(std::env::var_os("PLANT").and_then(|name| model::planted::Bug::named(name.to_str()?)));
         let mut check = Check::new(shard_count);

@@ -10,7 +10,7 @@ use crate::catalog::Catalog;
 use crate::command::{Command, Origin};
 use crate::config::ShardConfig;
 use crate::format::v1::entry::Record as Logged;
-use crate::queue::{Consume, DeclareQueue, Delivery, How, Lease, Queue, QueueSettings, Route, Settle};
+use crate::queue::{Consume, DeclareQueue, Delivery, Lease, Queue, QueueSettings, Route, Settle, SettleAction};
 use crate::reply::Reply;
 use crate::state::State;
 use crate::subscription::{ConsumerId, Settings};
@@ -27,7 +27,7 @@ enum Step {
     Take,
     Consume { records_max: u32 },
     Cancel,
-    Settle { at: prop::sample::Index, how: How },
+    Settle { at: prop::sample::Index, how: SettleAction },
     Purge,
     Gone,
     Sync(usize),
@@ -38,7 +38,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let how = prop_oneof![4 => Just(How::Ack), 2 => Just(How::Release), 1 => Just(How::Reject)];
+    let how =
+        prop_oneof![4 => Just(SettleAction::Ack), 2 => Just(SettleAction::Release), 1 => Just(SettleAction::Reject)];
     prop_oneof![
         10 => (1..4u64, prop_oneof![8 => 0..200usize, 1 => 3_000..9_000usize])
             .prop_map(|(records, bytes)| Step::Send { records, bytes }),
@@ -157,7 +158,7 @@ impl Check {
             Step::Cancel => self.ask(Command::Cancel { consumer: ConsumerId(self.consumer) }),
             Step::Settle { at, how } if !self.held.is_empty() => {
                 let (number, lease) = self.held.remove(at.index(self.held.len()));
-                if *how != How::Release {
+                if *how != SettleAction::Release {
                     self.ended.insert(number, false);
                 }
                 self.ask(Command::Settle(Settle { leases: vec![lease], how: *how }));
@@ -226,7 +227,7 @@ impl Check {
     fn given(&mut self, delivery: &Delivery) {
         let number = number_of(delivery);
         assert!(number < self.next, "{number} was sent");
-        assert!(self.held.iter().all(|(held, _)| *held != number), "{number} is given to one at a time");
+        assert!(self.held.iter().all(|(held, _)| *held != number), "{number} has two leases");
         assert!(!self.ended.contains_key(&number), "{number} was settled");
         self.held.push((number, delivery.lease));
     }
@@ -263,7 +264,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_queue_does_what_sets_of_numbers_would_do(steps in prop::collection::vec(step(), 1..120)) {
+    fn a_queue_matches_the_set_model(steps in prop::collection::vec(step(), 1..120)) {
         let mut check = Check::new();
         for step in &steps {
             check.run(step);

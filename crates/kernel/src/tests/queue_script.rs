@@ -5,8 +5,8 @@ use super::route_script;
 use super::script::{Line, Script, describe};
 use crate::command::{Command, Origin};
 use crate::queue::{
-    Alter, Atomic, Consume, Credit, DeadLetter, DeclareQueue, Declared, Delivery, How, Life, Notice, Pool, Queue,
-    QueueSettings, Route, Settle,
+    Alter, Atomic, Consume, Credit, DeadLetter, DeclareQueue, Declared, Delivery, Lifetime, Notice, Pool, Queue,
+    QueueSettings, Route, Settle, SettleAction,
 };
 use crate::reply::Reply;
 use crate::subscription::{ConsumerId, Overflow, Settings};
@@ -20,9 +20,9 @@ use std::sync::Arc;
 fn settings(line: &Line<'_>, holder: u64) -> QueueSettings {
     let is = |word: &str| line.words.contains(&word);
     let life = match () {
-        () if is("mine") => Life::Holder(HolderId(holder)),
-        () if is("volatile") => Life::Volatile,
-        () => Life::Durable,
+        () if is("mine") => Lifetime::Holder(HolderId(holder)),
+        () if is("volatile") => Lifetime::Volatile,
+        () => Lifetime::Durable,
     };
     let ledger = Settings {
         counts_failures: is("counts"),
@@ -97,7 +97,7 @@ impl Script {
         }
     }
 
-    fn leases(&self, holder: u64, values: &[&str], how: How) -> Settle {
+    fn leases(&self, holder: u64, values: &[&str], how: SettleAction) -> Settle {
         let known = |value: &str| self.leases.get(&(holder, value.to_string())).copied();
         let lease = |value: &&str| known(value).unwrap_or_else(|| panic!("holder {holder} never had {value}"));
         Settle { leases: values.iter().map(lease).collect(), how }
@@ -143,16 +143,16 @@ impl Script {
                 None => Survey::Queues { from: PartitionId(0) },
             }),
             "get" => Command::Take { queue: name(), no_ack: is("no_ack") },
-            "ack" => Command::Settle(self.leases(holder, &line.words[1..], How::Ack)),
-            "release" => Command::Settle(self.leases(holder, &line.words[1..], How::Release)),
-            "reject" => Command::Settle(self.leases(holder, &line.words[1..], How::Reject)),
+            "ack" => Command::Settle(self.leases(holder, &line.words[1..], SettleAction::Ack)),
+            "release" => Command::Settle(self.leases(holder, &line.words[1..], SettleAction::Release)),
+            "reject" => Command::Settle(self.leases(holder, &line.words[1..], SettleAction::Reject)),
             // `commit q value ack=value` commits one publish and one ack.
             "commit" => Command::Atomic(Box::new(Atomic {
                 routes: vec![self.route(line, "")],
                 settles: line
                     .options
                     .get("ack")
-                    .map(|value| self.leases(holder, &[value], How::Ack))
+                    .map(|value| self.leases(holder, &[value], SettleAction::Ack))
                     .into_iter()
                     .collect(),
             })),

@@ -2,7 +2,8 @@
 //! Script commands for routed topics.
 //!
 //! ```text
-//! routed_topic NAME kind=direct|fanout|topic|headers|hash [volatile] [auto_delete] [internal] [delays] [alternate=NAME]
+//! routed_topic NAME kind=direct|fanout|topic|headers|hash [volatile] [auto_delete] [internal] [delays]
+//!     [alternate=NAME]
 //! look NAME
 //! delete_routed_topic NAME [unused]
 //! bind|unbind SOURCE queue=NAME|topic=NAME [key=KEY] [all=NAME:VALUE,..|any=NAME:VALUE,..]
@@ -11,8 +12,8 @@
 
 use super::script::Line;
 use crate::command::Command;
-use crate::queue::{AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Life, RoutedTopicSettings};
-use crate::routing::{Arguments, Asked, Destination, HashOf, Kind, Matching, Value};
+use crate::queue::{AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Lifetime, RoutedTopicSettings};
+use crate::routing::{Arguments, Destination, HashOf, HeaderConditions, Kind, Matching, Value};
 use crate::shard::Shard;
 use bytes::Bytes;
 use model::{NamespaceId, TopicId};
@@ -35,7 +36,7 @@ pub(super) fn command(line: &Line<'_>, ticket: u64) -> Option<Command> {
             };
             let settings = RoutedTopicSettings {
                 kind,
-                life: if is("volatile") { Life::Volatile } else { Life::Durable },
+                life: if is("volatile") { Lifetime::Volatile } else { Lifetime::Durable },
                 auto_delete: is("auto_delete"),
                 internal: is("internal"),
                 delays: is("delays"),
@@ -72,7 +73,7 @@ fn bind(line: &Line<'_>) -> Bind {
     let arguments = asked.map_or_else(Arguments::default, |(text, matching)| {
         let pairs = text.split(',').filter_map(|pair| pair.split_once(':'));
         let pairs = pairs.map(|(name, value)| (name.as_bytes(), Value::Bytes(value.as_bytes())));
-        Arguments { stored: text.to_string().into(), asked: Asked::of(matching, pairs) }
+        Arguments { stored: text.to_string().into(), asked: HeaderConditions::of(matching, pairs) }
     });
     let key = line.options.get("key").copied().unwrap_or_default();
     Bind { source: Arc::from(line.words[1]), destination, key: Arc::from(key.as_bytes()), arguments }

@@ -110,7 +110,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn fires_like_a_sorted_list(start in 0..1u64 << 40, steps in prop::collection::vec((0..4u8, any::<u64>()), 1..60)) {
+        fn fires_like_a_sorted_list(
+            start in 0..1u64 << 40,
+            steps in prop::collection::vec((0..4u8, any::<u64>()), 1..60),
+        ) {
             let mut wheel = Wheel::new(start);
             let mut model: Vec<(u64, u64)> = Vec::new();
             let mut now = start;
@@ -121,7 +124,8 @@ mod tests {
                     model.push(((now + distance).div_ceil(TICK_US), number as u64));
                 } else {
                     now += distance;
-                    let mut due: Vec<(u64, u64)> = model.iter().copied().filter(|(tick, _)| *tick <= now / TICK_US).collect();
+                    let mut due: Vec<(u64, u64)> =
+                        model.iter().copied().filter(|(tick, _)| *tick <= now / TICK_US).collect();
                     due.sort();
                     model.retain(|(tick, _)| *tick > now / TICK_US);
                     prop_assert_eq!(wheel.expire(now), due.into_iter().map(|(_, value)| value).collect::<Vec<_>>());

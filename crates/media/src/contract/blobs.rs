@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 
 /// Runs every case, each on fresh blobs.
 pub fn blobs_suite<B: Blobs>(mut fresh: impl FnMut() -> B) {
-    what_was_put_comes_back_by_ranges(&mut fresh());
+    a_blob_can_be_read_by_range(&mut fresh());
     a_name_is_given_once(&mut fresh());
-    two_puts_of_one_name_at_once_are_one(&mut fresh());
-    what_is_missing_is_missing_and_may_be_deleted(&mut fresh());
+    only_one_concurrent_put_of_a_name_succeeds(&mut fresh());
+    a_missing_blob_fails_reads_but_not_deletes(&mut fresh());
     a_range_beyond_the_end_is_an_error(&mut fresh());
     lists_are_sorted_and_keep_shards_and_kinds_apart(&mut fresh());
     many_operations_may_be_under_way(&mut fresh());
     blobs_of_every_shape_come_back(&mut fresh());
-    pieces_make_a_blob_with_the_last(&mut fresh());
+    the_last_piece_completes_a_blob(&mut fresh());
     a_blob_begun_in_pieces_can_be_given_up(&mut fresh());
     files_of_the_log_can_only_be_read(&mut fresh());
     scratch_is_there_until_it_is_deleted(&mut fresh());
@@ -60,7 +60,7 @@ fn list(blobs: &mut impl Blobs, shard: ShardId, kind: BlobKind) -> Vec<(u64, u64
     }
 }
 
-fn what_was_put_comes_back_by_ranges(blobs: &mut impl Blobs) {
+fn a_blob_can_be_read_by_range(blobs: &mut impl Blobs) {
     put(blobs, segment(1), &[b"hello ", b"", b"world"]).unwrap();
     assert_eq!(get(blobs, segment(1), 0, 11).unwrap(), "hello world");
     assert_eq!(get(blobs, segment(1), 4, 3).unwrap(), "o w");
@@ -74,7 +74,7 @@ fn a_name_is_given_once(blobs: &mut impl Blobs) {
     assert_eq!(list(blobs, ShardId(0), BlobKind::Segment), [(1, 5)]);
 }
 
-fn two_puts_of_one_name_at_once_are_one(blobs: &mut impl Blobs) {
+fn only_one_concurrent_put_of_a_name_succeeds(blobs: &mut impl Blobs) {
     for (tag, body) in [(1, "one"), (2, "two")] {
         blobs.submit(BlobTag(tag), BlobOp::Put { name: segment(4), parts: vec![Bytes::from(body)] });
     }
@@ -90,7 +90,7 @@ fn two_puts_of_one_name_at_once_are_one(blobs: &mut impl Blobs) {
     assert_eq!(get(blobs, segment(4), 0, 3).unwrap(), body);
 }
 
-fn what_is_missing_is_missing_and_may_be_deleted(blobs: &mut impl Blobs) {
+fn a_missing_blob_fails_reads_but_not_deletes(blobs: &mut impl Blobs) {
     assert!(matches!(get(blobs, segment(9), 0, 1), Err(MediaError::Missing { .. })));
     assert_eq!(run(blobs, BlobOp::Delete { name: segment(9) }), BlobDone::Deleted(Ok(())));
     put(blobs, segment(9), &[b"x"]).unwrap();
@@ -158,7 +158,7 @@ fn put_piece(
     }
 }
 
-fn pieces_make_a_blob_with_the_last(blobs: &mut impl Blobs) {
+fn the_last_piece_completes_a_blob(blobs: &mut impl Blobs) {
     let large: Vec<u8> = (0..2_500_000u32).map(|index| (index / 5) as u8).collect();
     put_piece(blobs, segment(1), 0, &[&large[..7], &large[7..1_000_000]], false).unwrap();
     put_piece(blobs, segment(1), 1_000_000, &[&large[1_000_000..2_400_000]], false).unwrap();

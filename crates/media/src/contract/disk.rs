@@ -195,7 +195,7 @@ impl Disk for TestDisk {
     }
 
     fn wait_done(&mut self) -> (u64, Result<DiskDone, DiskError>) {
-        self.pop().expect("waited for an outcome though nothing was submitted")
+        self.pop().expect("wait_done was called with nothing submitted")
     }
 }
 

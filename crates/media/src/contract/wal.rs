@@ -33,16 +33,16 @@ pub trait WalMedium {
 /// Runs every case, each on a fresh medium.
 pub fn wal_suite<M: WalMedium>(mut fresh: impl FnMut() -> M) {
     frames_become_durable_in_order_and_come_back(&mut fresh());
-    what_is_appended_while_a_flush_is_under_way_is_gathered(&mut fresh());
+    appends_during_a_flush_are_grouped(&mut fresh());
     the_durable_mark_never_goes_back(&mut fresh());
-    every_life_has_a_higher_epoch_and_goes_on_where_the_last_ended(&mut fresh());
+    each_open_has_a_higher_epoch_and_continues_the_log(&mut fresh());
     a_trimmed_log_opens_at_its_new_beginning(&mut fresh());
     room_is_used_again_after_a_trim(&mut fresh());
     settling_is_never_seen(&mut fresh());
     frames_of_every_size_come_back(&mut fresh());
     a_number_out_of_order_ends_the_log(&mut fresh());
     every_lend_is_answered_once_and_in_order(&mut fresh());
-    a_log_without_space_says_so_in_time_and_goes_on_when_there_is_some(&mut fresh());
+    a_full_wal_reports_early_and_resumes_with_space(&mut fresh());
     lent_files_keep_their_bytes_until_they_are_given_back(&mut fresh());
 }
 
@@ -100,7 +100,7 @@ fn frames_become_durable_in_order_and_come_back(medium: &mut impl WalMedium) {
     check(&medium.open(Lsn(41)).1, 41, 40, 100);
 }
 
-fn what_is_appended_while_a_flush_is_under_way_is_gathered(medium: &mut impl WalMedium) {
+fn appends_during_a_flush_are_grouped(medium: &mut impl WalMedium) {
     let (mut wal, _) = medium.open(Lsn(1));
     let mut last = 0;
     for burst in 1..=10 {
@@ -132,7 +132,7 @@ fn the_durable_mark_never_goes_back(medium: &mut impl WalMedium) {
     }
 }
 
-fn every_life_has_a_higher_epoch_and_goes_on_where_the_last_ended(medium: &mut impl WalMedium) {
+fn each_open_has_a_higher_epoch_and_continues_the_log(medium: &mut impl WalMedium) {
     let mut epoch = None;
     for life in 0..6 {
         let (mut wal, opened) = medium.open(Lsn(1));
@@ -309,7 +309,7 @@ fn lent_files_keep_their_bytes_until_they_are_given_back(medium: &mut impl WalMe
     check_lent(&mut medium.blobs(), &lent, BYTES);
 }
 
-fn a_log_without_space_says_so_in_time_and_goes_on_when_there_is_some<M: WalMedium>(medium: &mut M) {
+fn a_full_wal_reports_early_and_resumes_with_space<M: WalMedium>(medium: &mut M) {
     const BYTES: usize = 9000;
     let (mut wal, _) = medium.open(Lsn(1));
     if !medium.space(&mut wal, false) {
@@ -341,7 +341,7 @@ fn a_log_without_space_says_so_in_time_and_goes_on_when_there_is_some<M: WalMedi
             last += 1;
             append(&mut wal, last, BYTES);
             all(&mut wal, &mut durable, &mut room);
-            assert_eq!(durable, last, "who waits for each gets an answer to each");
+            assert_eq!(durable, last, "each awaited append completes");
         }
         assert!(!room);
         // Appends that ignore the report wait, but are not lost.

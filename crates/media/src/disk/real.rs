@@ -245,7 +245,7 @@ impl RealDisk {
             while !left.is_empty() {
                 let wrote = rustix::io::retry_on_intr(|| rustix::io::pwritev(&fd, left, position)).map_err(refused)?;
                 if wrote == 0 {
-                    return Err(DiskError::Io("the system wrote nothing and gave no reason".into()));
+                    return Err(DiskError::Io("pwritev wrote zero bytes".into()));
                 }
                 position += wrote as u64;
                 IoSlice::advance_slices(&mut left, wrote);
@@ -357,7 +357,7 @@ impl Disk for RealDisk {
     }
 
     fn wait_done(&mut self) -> (u64, Result<DiskDone, DiskError>) {
-        self.done.pop_front().expect("waited for an outcome though nothing was submitted")
+        self.done.pop_front().expect("wait_done was called with nothing submitted")
     }
 }
 

@@ -56,7 +56,7 @@ enum Step {
     Rename(Put),
     SyncDir(Put),
     /// Deletes a reserve part, then repeats the failed step. A failed sync cannot be repeated, so the put then fails.
-    MakeRoom(Put, Option<Again>),
+    MakeRoom(Put, Option<RetryStep>),
     /// Removes the file of a failed put, then reports the error.
     GiveUp(MediaError, Kind),
     Get {
@@ -92,7 +92,7 @@ struct Put {
 
 /// A step that a put can repeat.
 #[derive(Clone, Copy)]
-enum Again {
+enum RetryStep {
     Create,
     Write,
     Rename,
@@ -177,7 +177,7 @@ impl<D: Disk> LocalBlobs<D> {
     pub fn step(&mut self) -> bool {
         match self.disk.poll_done() {
             Some((tag, outcome)) => {
-                self.took(tag, outcome);
+                self.handle_done(tag, outcome);
                 true
             }
             None => false,
@@ -229,25 +229,25 @@ impl<D: Disk> LocalBlobs<D> {
                 return self.finish(tag, put.kind.done(Ok(())));
             }
             if put.name.kind == BlobKind::Scratch {
-                return self.put_again(tag, put, Again::Rename);
+                return self.put_again(tag, put, RetryStep::Rename);
             }
             let file = FileName::BlobTmp(put.name);
             return self.start(tag, Step::Sync(put), DiskOp::Sync { file });
         }
         put.written += put.step.iter().map(|piece| piece.len() as u64).sum::<u64>();
-        self.put_again(tag, put, Again::Write);
+        self.put_again(tag, put, RetryStep::Write);
     }
 
-    fn put_again(&mut self, tag: BlobTag, put: Put, again: Again) {
+    fn put_again(&mut self, tag: BlobTag, put: Put, again: RetryStep) {
         let file = FileName::BlobTmp(put.name);
         match again {
-            Again::Create => self.start(tag, Step::Create(put), DiskOp::Create { file }),
-            Again::Write => {
+            RetryStep::Create => self.start(tag, Step::Create(put), DiskOp::Create { file }),
+            RetryStep::Write => {
                 let (at, parts) = (put.written, put.step.clone());
                 let at = at - parts.iter().map(|piece| piece.len() as u64).sum::<u64>();
                 self.start(tag, Step::Write(put), DiskOp::WriteAt { file, at, parts });
             }
-            Again::Rename => {
+            RetryStep::Rename => {
                 let op = DiskOp::Rename { from: file, to: FileName::Blob(put.name) };
                 self.start(tag, Step::Rename(put), op);
             }
@@ -255,7 +255,7 @@ impl<D: Disk> LocalBlobs<D> {
     }
 
     /// Handles a failed step of a put. On `NoSpace`, releases a reserve part if allowed.
-    fn put_failed(&mut self, tag: BlobTag, put: Put, again: Option<Again>, error: DiskError) {
+    fn put_failed(&mut self, tag: BlobTag, put: Put, again: Option<RetryStep>, error: DiskError) {
         let shard = put.name.shard;
         match self.in_use.get_mut(&shard) {
             Some(parts) if error == DiskError::NoSpace && *parts > 0 => {
@@ -282,11 +282,11 @@ impl<D: Disk> LocalBlobs<D> {
         }
     }
 
-    fn took(&mut self, disk_tag: u64, outcome: Result<DiskDone, DiskError>) {
+    fn handle_done(&mut self, disk_tag: u64, outcome: Result<DiskDone, DiskError>) {
         let Some(Job { tag, step }) = self.jobs.remove(&disk_tag) else { return };
         match (step, outcome) {
             (Step::Look(put), Err(DiskError::Missing)) | (Step::ClearLeftover(put), Ok(_)) => {
-                self.put_again(tag, put, Again::Create);
+                self.put_again(tag, put, RetryStep::Create);
             }
             (Step::Look(put), Ok(_)) => {
                 let error = MediaError::Exists { name: put.name.to_string() };
@@ -302,7 +302,7 @@ impl<D: Disk> LocalBlobs<D> {
                 self.start(tag, Step::ClearLeftover(put), DiskOp::Remove { file });
             }
             (Step::Create(put) | Step::Write(put), Ok(_)) => self.write_or_sync(tag, put),
-            (Step::Sync(put), Ok(_)) => self.put_again(tag, put, Again::Rename),
+            (Step::Sync(put), Ok(_)) => self.put_again(tag, put, RetryStep::Rename),
             (Step::Rename(put), Ok(_)) if put.name.kind == BlobKind::Scratch => {
                 self.finish(tag, put.kind.done(Ok(())));
             }
@@ -311,9 +311,9 @@ impl<D: Disk> LocalBlobs<D> {
                 self.start(tag, Step::SyncDir(put), DiskOp::SyncDir { dir });
             }
             (Step::SyncDir(put), Ok(_)) => self.finish(tag, put.kind.done(Ok(()))),
-            (Step::Create(put), Err(error)) => self.put_failed(tag, put, Some(Again::Create), error),
-            (Step::Write(put), Err(error)) => self.put_failed(tag, put, Some(Again::Write), error),
-            (Step::Rename(put), Err(error)) => self.put_failed(tag, put, Some(Again::Rename), error),
+            (Step::Create(put), Err(error)) => self.put_failed(tag, put, Some(RetryStep::Create), error),
+            (Step::Write(put), Err(error)) => self.put_failed(tag, put, Some(RetryStep::Write), error),
+            (Step::Rename(put), Err(error)) => self.put_failed(tag, put, Some(RetryStep::Rename), error),
             // A second sync would prove nothing about the data that the failed sync covered.
             (Step::Sync(put), Err(error)) => self.put_failed(tag, put, None, error),
             (Step::MakeRoom(put, Some(again)), Ok(_)) => self.put_again(tag, put, again),
@@ -337,7 +337,7 @@ impl<D: Disk> LocalBlobs<D> {
                 let got = if bytes.len() == len as usize {
                     Ok(bytes)
                 } else {
-                    let why = format!("{len} bytes were asked for at {at}, the file ends here");
+                    let why = format!("the file ends inside a read of {len} bytes at {at}");
                     Err(MediaError::Corrupt(Corrupt { name: name.to_string(), at: at + bytes.len() as u64, why }))
                 };
                 self.finish(tag, BlobDone::Got(got));
@@ -475,7 +475,7 @@ impl<D: Disk> Blobs for LocalBlobs<D> {
                 return done;
             }
             let (tag, outcome) = self.disk.wait_done();
-            self.took(tag, outcome);
+            self.handle_done(tag, outcome);
         }
     }
 }
@@ -592,7 +592,7 @@ mod tests {
     }
 
     #[test]
-    fn puts_that_may_use_the_reserve_find_room_in_it_and_nobody_else_does() {
+    fn only_permitted_puts_use_the_reserve() {
         const RESERVE_BYTES: u64 = 4 * 1024 * 1024;
         let shard = ShardId(0);
         let reserve = BlobOp::Reserve { shard, bytes: RESERVE_BYTES };
@@ -652,7 +652,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_run_left_behind_is_written_over_or_removed() {
+    fn leftover_temporary_files_are_replaced_or_removed() {
         let disk = TestDisk::new();
         run(&mut disk.clone(), DiskOp::Create { file: FileName::BlobTmp(segment(1)) }).unwrap();
         put(&mut LocalBlobs::new(disk.clone())).unwrap();
@@ -662,7 +662,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_lost_its_end_is_told_from_a_missing_one() {
+    fn a_truncated_file_differs_from_a_missing_file() {
         let disk = TestDisk::new();
         let mut blobs = LocalBlobs::new(disk.clone());
         put(&mut blobs).unwrap();

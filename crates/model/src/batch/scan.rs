@@ -23,7 +23,7 @@ const PIECE_BYTES_MAX: usize = 10;
 
 /// The fields that a scan extracts from a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Glimpse {
+pub struct RecordSummary {
     pub offset_delta: i32,
     pub timestamp_ms: i64,
     pub has_key: bool,
@@ -38,7 +38,7 @@ pub fn scan(
     batch: &[u8],
     header: &Header,
     inflated_max: usize,
-    mut take: impl FnMut(Glimpse) -> ControlFlow<()>,
+    mut take: impl FnMut(RecordSummary) -> ControlFlow<()>,
 ) -> Result<usize, InflateError> {
     let records = &batch[HEADER_BYTES.min(batch.len())..];
     let compression = header.compression().ok_or(InflateError::Malformed)?;
@@ -164,7 +164,7 @@ impl Window<'_> {
         Ok(true)
     }
 
-    fn record(&mut self, header: &Header) -> Result<Glimpse, InflateError> {
+    fn record(&mut self, header: &Header) -> Result<RecordSummary, InflateError> {
         let mut unbounded = usize::MAX;
         let length = self.read(&mut unbounded, varint::read_i32)?;
         let left = &mut usize::try_from(length).map_err(|_| InflateError::Malformed)?;
@@ -190,7 +190,7 @@ impl Window<'_> {
             true => header.max_timestamp_ms,
             false => header.base_timestamp_ms.wrapping_add(timestamp_delta),
         };
-        Ok(Glimpse { offset_delta, timestamp_ms, has_key })
+        Ok(RecordSummary { offset_delta, timestamp_ms, has_key })
     }
 }
 
@@ -209,9 +209,9 @@ mod tests {
     }
 
     /// The summaries according to the in-memory parser. `None` if the records are malformed.
-    fn walked(batch: &Bytes, header: &Header) -> Option<Vec<Glimpse>> {
+    fn walked(batch: &Bytes, header: &Header) -> Option<Vec<RecordSummary>> {
         let inflated = inflate(batch, header).ok()?;
-        let glimpse = |record: super::super::Record<'_>| Glimpse {
+        let glimpse = |record: super::super::Record<'_>| RecordSummary {
             offset_delta: record.offset_delta,
             timestamp_ms: record.timestamp_ms,
             has_key: record.key.is_some(),
@@ -219,7 +219,7 @@ mod tests {
         Records::of(&inflated, header).map(|record| record.ok().map(glimpse)).collect()
     }
 
-    fn scanned(batch: &Bytes, header: &Header) -> Option<Vec<Glimpse>> {
+    fn scanned(batch: &Bytes, header: &Header) -> Option<Vec<RecordSummary>> {
         let mut seen = Vec::new();
         let all = scan(batch, header, usize::MAX, |glimpse| {
             seen.push(glimpse);
@@ -230,7 +230,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_scan_sees_what_a_walk_sees(
+        fn the_streaming_scan_matches_the_parser(
             records in proptest::collection::vec(record(), 1..60),
             number in 0..5u8,
             spoiled in proptest::option::of((any::<usize>(), any::<u8>())),
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_is_looked_at_as_far_as_was_said() {
+    fn a_decompression_bomb_stops_at_the_budget() {
         // Avoid all zeros, which zstd compresses beyond the ratio limit.
         let value: Vec<u8> =
             (0..4u32 << 10).flat_map(|number| [(number.wrapping_mul(0x9e37_79b9) >> 24) as u8; 1 << 10]).collect();

@@ -61,7 +61,7 @@ fn a_compressed_batch_is_a_good_batch_with_the_same_records() {
 }
 
 #[test]
-fn each_lie_in_the_header_has_its_own_refusal() {
+fn each_invalid_header_field_has_its_own_error() {
     let check = |bytes| Batch::check(bytes, BATCH_BYTES_MAX).unwrap_err();
     let good = changed(0, &[], true);
     assert_eq!(check(Bytes::new()), BatchError::Empty);

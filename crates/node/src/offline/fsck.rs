@@ -28,7 +28,7 @@ use kernel::state::State;
 use media::disk::{Disk, FileName, read_all};
 use media::local::blobs::LocalBlobs;
 use media::local::wal::WalOpenError;
-use media::local::wal::survey::{Question, Survey, survey};
+use media::local::wal::survey::{Survey, SurveyRequest, survey};
 use model::media::{BlobKind, BlobName};
 use model::{Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,7 +102,7 @@ fn check_shard(directory: &Directory, shard: ShardId, report: &mut FsckReport) -
     let lent = lent_to(&mut blobs, &files, &listed);
     // Without a checkpoint the WAL cannot be replayed, but its frames can still be verified.
     let from = loaded.as_ref().map_or(model::Lsn(1), |loaded| loaded.lsn.next());
-    let question = Question {
+    let question = SurveyRequest {
         shard,
         cluster_id: directory.cluster_id,
         from,

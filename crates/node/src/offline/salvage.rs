@@ -47,7 +47,7 @@ use media::identity;
 use media::local::blobs::LocalBlobs;
 use media::local::wal::offline::read_for_salvage;
 use media::local::wal::slot::{self, SlotPage};
-use media::local::wal::survey::{Question, survey};
+use media::local::wal::survey::{SurveyRequest, survey};
 use model::batch::{CRC_START, HEADER_BYTES, Header, LENGTH_END};
 use model::limits::{BATCH_BYTES_MAX, PAGE_BYTES};
 use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs, WalOpened};
@@ -184,7 +184,8 @@ impl OneShard {
             let (shard, cluster_id, from) = (self.shard, directory.cluster_id, loaded.lsn.next());
             let files = blobs_of(disk, self.shard, BlobKind::Segment)?;
             let lent = &lent_to(&mut LocalBlobs::new(directory.disk()?), &files, &self.listed);
-            let question = Question { shard, cluster_id, from, may_be_new: !directory.made && from == Lsn(1), lent };
+            let question =
+                SurveyRequest { shard, cluster_id, from, may_be_new: !directory.made && from == Lsn(1), lent };
             if let Some(passed) = loaded.passed_over
                 && survey(disk, question).is_ok()
             {
@@ -355,7 +356,7 @@ impl OneShard {
         // Lent slots are read with their segments. Most slots of a large directory are lent.
         let files = blobs_of(disk, self.shard, BlobKind::Segment)?;
         let lent = &lent_to(&mut LocalBlobs::new(directory.disk()?), &files, &self.listed);
-        let question = Question { shard, cluster_id, from: Lsn(1), may_be_new: true, lent };
+        let question = SurveyRequest { shard, cluster_id, from: Lsn(1), may_be_new: true, lent };
         let found = read_for_salvage(disk, question).map_err(|error| CannotRun(error.to_string()))?;
         for note in found.notes {
             let consequence = "no frame that was durable is lost by it, except those named";

@@ -23,7 +23,7 @@ use crate::net::loops::Sleeper;
 use crate::net::outbox::Delivery;
 use crate::node::Node;
 use crate::shards::jobs::Job;
-use kernel::log::read::Checked;
+use kernel::log::read::VerifiedBlocks;
 use kernel::shard::{ShardFigures, ShardMessage};
 use kernel::spill::{Work, WorkDone};
 use kernel::{Command, Ctx, Effect, Shard};
@@ -58,7 +58,7 @@ pub enum Mail {
     },
     Wal(WalDone),
     Blob(BlobTag, BlobDone),
-    Blocks(BlobTag, Checked),
+    Blocks(BlobTag, VerifiedBlocks),
     Work(WorkDone),
     /// The shard's timer fired.
     Timeout,

@@ -15,7 +15,7 @@ use crate::api::shape::{objects, requests, words};
 use bytes::Bytes;
 use kernel::command::{Isolation, Publish, Read};
 use kernel::error::PublishError;
-use kernel::queue::{How, QueueError, Route, Settle, TakenRecord};
+use kernel::queue::{QueueError, Route, Settle, SettleAction, TakenRecord};
 use kernel::{Command, Reply};
 use model::batch::{self, Header};
 use model::{Offset, ShardId, base64};
@@ -238,9 +238,9 @@ impl Admin {
             }
         }
         let how = match take.settlement.unwrap_or(Settlement::Requeue) {
-            Settlement::Requeue => How::Release,
-            Settlement::Ack => How::Ack,
-            Settlement::Reject => How::Reject,
+            Settlement::Requeue => SettleAction::Release,
+            Settlement::Ack => SettleAction::Ack,
+            Settlement::Reject => SettleAction::Reject,
         };
         // Nothing may fail or wait after this line, or the caller could lose settled messages.
         holder.link.tell(holder.shard, Command::Settle(Settle { leases, how }));

@@ -13,7 +13,7 @@ use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope};
 use crate::api::shape::{objects, requests};
 use kernel::Command;
 use kernel::catalog::Topic;
-use kernel::queue::Life;
+use kernel::queue::Lifetime;
 use kernel::subscription::Depth;
 use kernel::survey::{Flow, QueueFigures, Survey};
 use std::sync::Arc;
@@ -227,9 +227,9 @@ fn row(scope: &Scope, figures: &QueueFigures) -> Queue {
         namespace: scope.name.to_string(),
         name: queue.name.to_string(),
         r#type: declaration.type_name,
-        durable: queue.settings.life == Life::Durable,
+        durable: queue.settings.life == Lifetime::Durable,
         auto_delete: queue.settings.auto_delete,
-        owner: if let Life::Holder(holder) = queue.settings.life { Some(holder.0) } else { None },
+        owner: if let Lifetime::Holder(holder) = queue.settings.life { Some(holder.0) } else { None },
         arguments: declaration.arguments,
         policies: declaration.policies,
         ready: depth.ready,

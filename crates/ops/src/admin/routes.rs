@@ -13,7 +13,7 @@ use super::{Admin, AdminError, Fields, Page, Query, Result, Saved, Scope};
 use crate::api::shape::{objects, requests};
 use kernel::Command;
 use kernel::auth::Principal;
-use kernel::queue::{Life, RoutedTopic, RoutedTopicSettings};
+use kernel::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
 use kernel::routing::Kind;
 use kernel::survey::Survey;
 use model::TopicId;
@@ -133,7 +133,7 @@ fn row(scope: &Scope, route: &RoutedTopic) -> Route {
         namespace: scope.name.to_string(),
         name: route.name.to_string(),
         r#type: declaration.type_name,
-        durable: route.settings.life == Life::Durable,
+        durable: route.settings.life == Lifetime::Durable,
         auto_delete: route.settings.auto_delete,
         internal: route.settings.internal,
         arguments: declaration.arguments,

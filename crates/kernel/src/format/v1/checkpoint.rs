@@ -19,7 +19,8 @@
 //! blocks: 0 index u32 | 4 raw bytes u32 | 8 stored bytes u32 | 12 first object at u32 (raw bytes if none begins here)
 //!         16 crc32c u32 of { shard u32, number u64, bytes 0..16, stored } | 20 stored: one lz4 block
 //! trailer 64 B: 0 magic 8 B | 8 version u16 | 10 zero u16 | 12 shard u32 | 16 incompatible u32 | 20 compatible u32
-//!         24 number u64 | 32 objects u64 | 40 blocks u32 | 44 zero u32 | 48 blocks at u64 | 56 zero u32 | 60 crc32c u32
+//!         24 number u64 | 32 objects u64 | 40 blocks u32 | 44 zero u32 | 48 blocks at u64 | 56 zero u32
+//!         60 crc32c u32
 //!
 //! The decompressed blocks, concatenated:
 //!         { kind u8 | key bytes varint | key | 0 varint if deleted, else value bytes + 1 varint | value }
@@ -77,7 +78,7 @@ pub fn encode<'a>(
     let mut before: Option<&ObjectKey> = None;
     let mut count = 0u64;
     for (key, value) in objects {
-        assert!(before.is_none_or(|before| before < key), "objects come sorted, each once");
+        assert!(before.is_none_or(|before| before < key), "objects must be sorted and unique");
         writer.object(key, value);
         count += 1;
         before = Some(key);
@@ -126,7 +127,7 @@ impl Writer {
         body.extend_from_slice(&state.previous.unwrap_or(0).to_le_bytes());
         let mut before = None;
         for segment in &state.segments {
-            assert!(before.is_none_or(|before| before < *segment), "segments come sorted, each once");
+            assert!(before.is_none_or(|before| before < *segment), "segments must be sorted and unique");
             varint::write_u64(&mut body, segment - before.unwrap_or(0));
             before = Some(*segment);
         }
@@ -141,7 +142,7 @@ impl Writer {
     }
 
     fn object(&mut self, key: &ObjectKey, value: Option<&[u8]>) {
-        assert!(key.key.len() + value.map_or(0, <[u8]>::len) <= OBJECT_BYTES_MAX, "an object beyond its bound");
+        assert!(key.key.len() + value.map_or(0, <[u8]>::len) <= OBJECT_BYTES_MAX, "the object exceeds the size limit");
         if self.first_object_at.is_none() {
             self.first_object_at = Some(self.raw.len() as u32);
         }
@@ -221,7 +222,7 @@ pub fn decode(
 ) -> Result<CheckpointState, FormatError> {
     let (state, mut at) = read_state(bytes, name)?;
     let end = bytes.len().checked_sub(HEAD_BYTES).filter(|end| *end >= at);
-    let end = end.ok_or_else(|| FormatError::damaged(bytes.len() as u64, "the file is cut short"))?;
+    let end = end.ok_or_else(|| FormatError::damaged(bytes.len() as u64, "the file is truncated"))?;
     let trailer = Trailer::read(&bytes[end..], end as u64, name)?;
     if trailer.blocks_at != at as u64 {
         return Err(FormatError::damaged(end as u64, "the blocks do not begin where the trailer says"));
@@ -235,10 +236,10 @@ pub fn decode(
         let damaged = |why: &str| FormatError::damaged(at as u64, why);
         let block = read_block(name, &bytes[at..end], &mut raw).map_err(damaged)?;
         if block.index != block_count {
-            return Err(damaged("a block stands out of its place"));
+            return Err(damaged("a block is out of order"));
         }
         let inflated = &raw[..block.raw_bytes];
-        let malformed = || damaged("an object is not well formed, or out of order");
+        let malformed = || damaged("an object is malformed or out of order");
         if carried.is_empty() {
             let left = objects.read(inflated, &mut object).ok_or_else(malformed)?;
             carried.extend_from_slice(&inflated[inflated.len() - left..]);
@@ -251,11 +252,11 @@ pub fn decode(
         at += block.file_bytes;
     }
     if !carried.is_empty() {
-        return Err(FormatError::damaged(end as u64, "the last object is cut short"));
+        return Err(FormatError::damaged(end as u64, "the last object is truncated"));
     }
     if (objects.count, block_count) != (trailer.objects, trailer.blocks) {
         let why = format!(
-            "{} objects in {block_count} blocks stand in the file, {} in {} are stated",
+            "found {} objects in {block_count} blocks, expected {} in {}",
             objects.count, trailer.objects, trailer.blocks
         );
         return Err(FormatError::damaged(end as u64, why));
@@ -270,7 +271,7 @@ pub fn decode_state(bytes: &[u8], name: BlobName) -> Result<CheckpointState, For
 
 /// The readable parts of a damaged checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Remains {
+pub struct SalvagedCheckpoint {
     /// `None` if the header or the metadata is damaged.
     pub state: Option<CheckpointState>,
     pub objects: Vec<(ObjectKey, Option<Vec<u8>>)>,
@@ -279,13 +280,16 @@ pub struct Remains {
 }
 
 /// Recovers all complete objects from the intact blocks of the checkpoint `name`.
-pub fn salvage(bytes: &[u8], name: BlobName) -> Remains {
-    let mut remains = Remains::default();
+pub fn salvage(bytes: &[u8], name: BlobName) -> SalvagedCheckpoint {
+    let mut remains = SalvagedCheckpoint::default();
     let whole = decode(bytes, name, |key, value| remains.objects.push((key, value)));
     match whole {
-        Ok(state) => return Remains { state: Some(state), ..remains },
+        Ok(state) => return SalvagedCheckpoint { state: Some(state), ..remains },
         Err(FormatError::Newer { feature }) => {
-            return Remains { damage: vec![FormatError::Newer { feature }], ..Remains::default() };
+            return SalvagedCheckpoint {
+                damage: vec![FormatError::Newer { feature }],
+                ..SalvagedCheckpoint::default()
+            };
         }
         Err(FormatError::Damaged { .. }) => remains.objects.clear(),
     }
@@ -310,7 +314,7 @@ pub fn salvage(bytes: &[u8], name: BlobName) -> Remains {
                     Some(left) => drop(carried.drain(..carried.len() - left)),
                     None => {
                         carried.clear();
-                        remains.damage.push(FormatError::damaged(at as u64, "an object is not well formed"));
+                        remains.damage.push(FormatError::damaged(at as u64, "an object is malformed"));
                     }
                 }
                 (index, in_damage) = (block.index + 1, false);
@@ -323,7 +327,7 @@ pub fn salvage(bytes: &[u8], name: BlobName) -> Remains {
             }
             read => {
                 if !in_damage {
-                    let why = read.err().unwrap_or("a block stands out of its place");
+                    let why = read.err().unwrap_or("a block is out of order");
                     remains.damage.push(FormatError::damaged(at as u64, why));
                 }
                 in_damage = true;
@@ -350,13 +354,13 @@ impl Trailer {
             .try_into()
             .ok()
             .filter(|trailer: &&[u8; HEAD_BYTES]| trailer.starts_with(&CHECKPOINT_MAGIC))
-            .ok_or_else(|| FormatError::damaged(at, "no trailer stands at the end: the file is cut short"))?;
+            .ok_or_else(|| FormatError::damaged(at, "no trailer: the file is truncated"))?;
         head::check_seal(trailer, at)?;
         head::check_version(head::u16_at(trailer, 8), head::u32_at(trailer, 16), 0)?;
         let shard = ShardId(head::u32_at(trailer, 12));
         let stated = BlobName { shard, kind: BlobKind::Checkpoint, number: head::u64_at(trailer, 24) };
         if stated != name {
-            return Err(FormatError::damaged(at, format!("the trailer says it is {stated}")));
+            return Err(FormatError::damaged(at, format!("the trailer belongs to {stated}")));
         }
         Ok(Trailer {
             objects: head::u64_at(trailer, 32),
@@ -376,22 +380,22 @@ struct BlockRead {
 
 /// Decompresses the block at the start of `bytes` into `raw`, which is [`BLOCK_RAW_BYTES`] long.
 fn read_block(name: BlobName, bytes: &[u8], raw: &mut [u8]) -> Result<BlockRead, &'static str> {
-    let (block_head, after) = bytes.split_first_chunk::<BLOCK_HEAD_BYTES>().ok_or("a block's head is cut short")?;
+    let (block_head, after) = bytes.split_first_chunk::<BLOCK_HEAD_BYTES>().ok_or("a block header is truncated")?;
     let word = |from: usize| {
         u32::from_le_bytes([block_head[from], block_head[from + 1], block_head[from + 2], block_head[from + 3]])
     };
     let (index, raw_bytes, stored_bytes) = (word(0), word(4) as usize, word(8) as usize);
     let first_object_at = word(12) as usize;
-    let stored = after.get(..stored_bytes).ok_or("a block goes beyond the file")?;
+    let stored = after.get(..stored_bytes).ok_or("a block extends beyond the file")?;
     if raw_bytes == 0 || raw_bytes > BLOCK_RAW_BYTES || stored_bytes > STORED_BYTES_MAX || first_object_at > raw_bytes {
-        return Err("a block's head makes no sense");
+        return Err("invalid block header");
     }
     if block_crc(name, block_head, stored) != word(16) {
-        return Err("checksum of a block");
+        return Err("block checksum mismatch");
     }
     let inflated = raw.get_mut(..raw_bytes).and_then(|raw| lz4_flex::block::decompress_into(stored, raw).ok());
     if inflated != Some(raw_bytes) {
-        return Err("a block does not inflate");
+        return Err("a block does not decompress");
     }
     Ok(BlockRead { index, raw_bytes, first_object_at, file_bytes: BLOCK_HEAD_BYTES + stored_bytes })
 }
@@ -400,15 +404,15 @@ fn read_state(bytes: &[u8], name: BlobName) -> Result<(CheckpointState, usize), 
     const AT: usize = HEAD_BYTES;
     let head = FileHead::decode_named(bytes, name)?;
     let damaged = |why: &str| FormatError::damaged(AT as u64, why);
-    let (prefix, rest) = bytes[AT..].split_first_chunk::<8>().ok_or_else(|| damaged("the file ends in its state"))?;
+    let (prefix, rest) = bytes[AT..].split_first_chunk::<8>().ok_or_else(|| damaged("the metadata is truncated"))?;
     let [b0, b1, b2, b3, c0, c1, c2, c3] = *prefix;
     let body = rest
         .get(..u32::from_le_bytes([b0, b1, b2, b3]) as usize)
-        .ok_or_else(|| damaged("the file ends in its state"))?;
+        .ok_or_else(|| damaged("the metadata is truncated"))?;
     if crc::crc32c_of([&prefix[..4], body]) != u32::from_le_bytes([c0, c1, c2, c3]) {
-        return Err(damaged("checksum of the state"));
+        return Err(damaged("metadata checksum mismatch"));
     }
-    let nonsense = || damaged("the state makes no sense");
+    let nonsense = || damaged("invalid metadata");
     let (fixed, mut rest) = body.split_first_chunk::<STATE_FIXED_BYTES>().ok_or_else(nonsense)?;
     let wide = |from: usize| fixed[from..from + 8].iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
     let segment_count = wide(0) >> 32;

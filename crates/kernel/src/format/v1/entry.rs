@@ -1,37 +1,38 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A frame's body: entries, back to back. Each is an outcome that `State::apply` folds.
+//! A frame's body: a sequence of entries. Each entry is an outcome that `State::apply` applies.
 //!
-//! Owns: the layout, its encoder and decoder. Must not know: why something was decided; what a frame's header holds.
+//! Owns: the layout, its encoder and decoder.
+//! Must not know: why an outcome was decided, or what a frame header holds.
 //!
-//! Layout (little-endian; an entry starts 8-aligned, its payload is padded with zeros to a multiple of 8):
+//! Layout (little-endian; entries are 8-byte aligned, and payloads are zero-padded to a multiple of 8):
 //! ```text
-//!  0 len u32 (of the payload, without padding) | 4 kind u8 | 5 origin u8 | 6 flags u16 | 8 object u64 | 16 aux u64 | 24 payload
+//!  0 len u32 (unpadded payload) | 4 kind u8 | 5 origin u8 | 6 flags u16 | 8 object u64 | 16 aux u64 | 24 payload
 //!
-//! kind                object         aux                      payload
-//!  1 Append           partition      wall clock then, ms      one record batch, base offset and leader epoch in place; of a queue,
-//!                                                             flags = lane
-//!  2 Ref              reserved: a record whose payload rests in another partition (its home), with deadline and header patch
-//!  3 Control          reserved: a transaction marker
-//!  4 Void             reserved: offsets whose records were compacted away
-//!  5 Share            0              wall clock then, ms      one record batch that several queues have, as the first of them has it; then to
-//!                                                             the end { queue, less the one before, varint | lane u8 | first offset varint }
-//!  8 Trim             partition      the new start            none
-//! 16 TopicPut         0              0                        a topic (object.rs)
-//! 17 TopicDelete      0              0                        topic id 16 B
-//! 18 PartitionPut     0              0                        a hosted topic (object.rs), then rows to the end:
-//!                                                             { partition u64, index u32, epoch base i32 }
-//! 19 PartitionDrop    0              0                        partition ids u64
-//! 20 SegmentsGone     0              0                        segment numbers u64: the files may be missing from here on
-//! 24 ProducerIds      0              first id not leased      none
-//! 25 ProducerForget   partition      producer id              none
-//! 32 Note             coordinator    length of the key        key, then value; flag 1: there is a value
-//! 40 QueuePut         queue          0                        a queue (queue.rs)
-//! 41 QueueDelete      queue          0                        none
-//! 48 to 53            queue          outcomes of its ledger (queue.rs)
-//! 42 Bind             0              0                        a binding (routes.rs)
-//! 43 Unbind           0              0                        the binding
-//! 44 ExchangePut      0              0                        a topic that routes (routes.rs)
-//! 45 ExchangeDelete   0              0                        its id 16 B
+//! kind               object       aux                payload
+//!  1 Append          partition    wall clock, ms     one record batch, base offset and leader epoch patched;
+//!                                                    for a queue, flags = lane
+//!  2 Ref             reserved: a record whose payload is in another partition, with deadline and header patch
+//!  3 Control         reserved: a transaction marker
+//!  4 Void            reserved: offsets whose records were compacted away
+//!  5 Share           0            wall clock, ms     one record batch, patched for the first queue; then per queue
+//!                                                    { id delta varint | lane u8 | first offset varint }
+//!  8 Trim            partition    the new start      none
+//! 16 TopicPut        0            0                  a topic (object.rs)
+//! 17 TopicDelete     0            0                  topic id 16 B
+//! 18 PartitionPut    0            0                  a hosted topic (object.rs), then per partition
+//!                                                    { partition u64, index u32, epoch base i32 }
+//! 19 PartitionDrop   0            0                  partition ids u64
+//! 20 SegmentsGone    0            0                  segment numbers u64: the files may be missing from here on
+//! 24 ProducerIds     0            first unleased id  none
+//! 25 ProducerForget  partition    producer id        none
+//! 32 Note            coordinator  key length         key, then value; flag 1: has a value
+//! 40 QueuePut        queue        0                  a queue (queue.rs)
+//! 41 QueueDelete     queue        0                  none
+//! 42 Bind            0            0                  a binding (routes.rs)
+//! 43 Unbind          0            0                  the binding
+//! 44 RoutedTopicPut  0            0                  a routed topic (routes.rs)
+//! 45 RoutedTopicDelete 0          0                  routed topic id 16 B
+//! 48 to 52           queue        ledger outcomes (queue.rs)
 //! ```
 //! `origin` is the number of the head that wrote a batch (`origin.rs`), and 0 in other entries.
 //! A kind or flag outside this table comes from a newer version. The start then fails and names the kind or flag.
@@ -157,11 +158,11 @@ pub struct Append {
 pub struct Share {
     first: Append,
     /// The destination queues, sorted by id.
-    places: Vec<SharePlace>,
+    places: Vec<ShareTarget>,
 }
 
 /// A destination queue, the lane, and the batch's base offset in that queue.
-pub type SharePlace = (PartitionId, u8, Offset);
+pub type ShareTarget = (PartitionId, u8, Offset);
 
 /// Maximum encoded size of one destination.
 pub(crate) const SHARE_PLACE_BYTES: usize = 21;
@@ -248,7 +249,7 @@ pub(crate) fn put_append(
 /// If there is no destination.
 pub(crate) fn put_share(
     body: &mut Vec<u8>,
-    places: Vec<SharePlace>,
+    places: Vec<ShareTarget>,
     origin: Origin,
     appended_ms: u64,
     batch: &batch::Batch,
@@ -257,7 +258,7 @@ pub(crate) fn put_share(
     let (partition, lane, base_offset) = *places.first().expect("a queue");
     let start = body.len();
     let first = put_append(body, partition, (origin, lane), appended_ms, batch, (base_offset, leader_epoch));
-    let Record::Append(first) = first else { unreachable!("an append is one") };
+    let Record::Append(first) = first else { unreachable!("put_append returns an Append") };
     body.truncate(start + ENTRY_HEADER_BYTES + batch.bytes().len());
     let mut before = 0;
     for (partition, lane, base_offset) in &places {
@@ -286,7 +287,7 @@ pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
     let (mut kind, mut flags, mut object, mut aux) = (0, 0, 0, 0);
     put_header(body, 0, kind, 0, flags, object, aux);
     match record {
-        Record::Append(_) | Record::Share(_) => unreachable!("they have functions of their own"),
+        Record::Append(_) | Record::Share(_) => unreachable!("batches use put_append or put_share"),
         Record::Trim { partition, before } => (kind, object, aux) = (TRIM, partition.0, before.0),
         Record::TopicPut(topic) => {
             kind = TOPIC_PUT;
@@ -438,13 +439,13 @@ impl<'a> Entries<'a> {
             }
             TRIM => {
                 if aux > OFFSET_MAX {
-                    return Err(damaged(start, "a trim beyond the last possible offset"));
+                    return Err(damaged(start, "the trim offset is out of range"));
                 }
                 Record::Trim { partition: PartitionId(object), before: Offset(aux) }
             }
             PRODUCER_IDS => {
                 if aux > i64::MAX as u64 {
-                    return Err(damaged(start, "a producer id beyond the last possible"));
+                    return Err(damaged(start, "the producer id is out of range"));
                 }
                 Record::ProducerIds { next: aux }
             }
@@ -452,12 +453,12 @@ impl<'a> Entries<'a> {
                 Record::ProducerForget { partition: PartitionId(object), producer: ProducerId(aux as i64) }
             }
             NOTE => {
-                let which = u8::try_from(object).map_err(|_| damaged(start, "a coordinator's number is below 256"))?;
+                let which = u8::try_from(object).map_err(|_| damaged(start, "the coordinator number exceeds 255"))?;
                 let key_bytes = usize::try_from(aux).ok().filter(|bytes| *bytes <= len);
                 let key_bytes = key_bytes.ok_or_else(|| damaged(start, "a note's key is longer than the note"))?;
                 let has_value = flags & NOTE_HAS_VALUE != 0;
                 if !has_value && key_bytes != len {
-                    return Err(damaged(start, "a note without value has bytes behind its key"));
+                    return Err(damaged(start, "a note without a value has bytes after its key"));
                 }
                 // Copy the bytes, because a note outlives its frame.
                 let key = Bytes::copy_from_slice(&payload[..key_bytes]);
@@ -467,7 +468,7 @@ impl<'a> Entries<'a> {
             QUEUE_DELETE => Record::QueueDelete(PartitionId(object)),
             kind if queue::OUTCOMES.contains(&kind) => {
                 let outcome = queue::read_outcome(kind, flags as u8, aux, payload);
-                let outcome = outcome.ok_or_else(|| damaged(pos, "an outcome is not well formed"))?;
+                let outcome = outcome.ok_or_else(|| damaged(pos, "an outcome is malformed"))?;
                 Record::Outcome { queue: PartitionId(object), outcome }
             }
             kind => read_fields(kind, object, payload, pos)?,
@@ -505,7 +506,7 @@ fn read_fields(kind: u8, object: u64, payload: &[u8], pos: usize) -> Result<Reco
         ROUTED_TOPIC_DELETE => (Record::Route(RouteChange::Delete(TopicId(fields.id()))), "topic id"),
         kind => return Err(FormatError::Newer { feature: format!("entry kind {kind}") }),
     };
-    fields.end().map_err(|at| FormatError::damaged((pos + at) as u64, format!("a {content} is not well formed")))?;
+    fields.end().map_err(|at| FormatError::damaged((pos + at) as u64, format!("a {content} is malformed")))?;
     Ok(record)
 }
 
@@ -530,13 +531,13 @@ fn read_append(
     let header = Header::read(payload)
         .filter(|header| header.bytes == payload.len() && header.bytes >= HEADER_BYTES && header.last_offset_delta >= 0)
         .filter(|header| header.base_offset.0 < OFFSET_MAX - header.last_offset_delta as u64)
-        .ok_or_else(|| FormatError::damaged(pos as u64, "an appended batch is not well formed"))?;
+        .ok_or_else(|| FormatError::damaged(pos as u64, "an appended batch is malformed"))?;
     let (value_bytes, expires) = weigh(origin, payload, &header);
     Ok(Append { partition, origin, lane, appended_ms, header, pos: pos as u32, value_bytes, expires })
 }
 
 fn read_share(origin: u8, appended_ms: u64, payload: &[u8], pos: usize) -> Result<Share, FormatError> {
-    let damaged = |at: usize| FormatError::damaged((pos + at) as u64, "a batch of several queues is not well formed");
+    let damaged = |at: usize| FormatError::damaged((pos + at) as u64, "a shared batch is malformed");
     let bytes = Header::read(payload).map(|header| header.bytes).filter(|bytes| *bytes <= payload.len());
     let (batch, rest) = payload.split_at(bytes.ok_or_else(|| damaged(0))?);
     let mut fields = Fields::of(rest);
@@ -575,7 +576,7 @@ mod tests {
     use crate::catalog::Placement;
     use crate::command::TopicSettings;
     use crate::format::v1::object::hosted_of;
-    use crate::subscription::Why;
+    use crate::subscription::SettleReason;
     use model::ShardId;
     use model::batch::{NewRecord, Numbering, build};
     use proptest::prelude::*;
@@ -588,7 +589,7 @@ mod tests {
         };
         let queue = PartitionId(6);
         let outcomes = [
-            Outcome::Settled { lane: 0, why: Why::Acked, ranges: vec![(1, 2), (4, 9)], bytes: 1 << 50 },
+            Outcome::Settled { lane: 0, why: SettleReason::Acked, ranges: vec![(1, 2), (4, 9)], bytes: 1 << 50 },
             Outcome::Failed { lane: 9, key: 3 },
             Outcome::Later { lane: 0, key: 3, bytes: 100, due_ms: 1_700_000_000_000 },
             Outcome::Granted { lane: 0, below: 4_096 },
@@ -656,7 +657,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_batch_is_each_queues_own() {
+    fn a_shared_batch_gets_each_queues_offset() {
         let (body, records) = every_kind();
         let Some(Record::Share(share)) = records.last() else { panic!("a share") };
         for (append, base_offset) in share.appends().zip([10, 0]) {
@@ -668,7 +669,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_version_wrote_is_named() {
+    fn an_unknown_entry_kind_is_named() {
         for kind in [REF, CONTROL, VOID, 200] {
             let mut body = Vec::new();
             put_header(&mut body, 0, kind, 0, 0, 0, 0);
@@ -688,7 +689,11 @@ mod tests {
         }
 
         #[test]
-        fn any_change_of_good_entries_is_read_or_refused(at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<prop::sample::Index>()) {
+        fn any_change_of_good_entries_is_read_or_refused(
+            at in any::<prop::sample::Index>(),
+            byte in any::<u8>(),
+            cut in any::<prop::sample::Index>(),
+        ) {
             let mut body = every_kind().0.to_vec();
             let at = at.index(body.len());
             body[at] = byte;

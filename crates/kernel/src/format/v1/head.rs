@@ -74,8 +74,8 @@ impl FileHead {
     /// Decodes a header of any kind.
     pub fn decode(bytes: &[u8]) -> Result<FileHead, FormatError> {
         let bytes: &[u8; HEAD_BYTES] =
-            bytes.first_chunk().ok_or_else(|| FormatError::damaged(0, "the file ends before its head does"))?;
-        let kind = kind_of(bytes).ok_or_else(|| FormatError::damaged(0, "no known magic"))?;
+            bytes.first_chunk().ok_or_else(|| FormatError::damaged(0, "the file header is truncated"))?;
+        let kind = kind_of(bytes).ok_or_else(|| FormatError::damaged(0, "unknown magic number"))?;
         check_seal(bytes, 0)?;
         let head = FileHead {
             name: BlobName { shard: ShardId(u32_at(bytes, 12)), kind, number: u64_at(bytes, 32) },
@@ -122,7 +122,7 @@ pub(crate) fn check_seal(bytes: &[u8; HEAD_BYTES], at: u64) -> Result<(), Format
     if found == stated {
         Ok(())
     } else {
-        Err(FormatError::damaged(at, format!("checksum of these 64 bytes is {found:#010x}, stated {stated:#010x}")))
+        Err(FormatError::damaged(at, format!("checksum of these 64 bytes is {found:#010x}, expected {stated:#010x}")))
     }
 }
 

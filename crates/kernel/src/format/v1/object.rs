@@ -14,8 +14,8 @@
 //!                                    value: topic id 16 B | index u32 | epoch base i32 | start u64 | next u64
 //!                                    | epochs varint, each { epoch i32, first offset u64 }
 //!                                    | producers varint, each { id u64, epoch i16, last append ms u64,
-//!                                                               records accepted varint, batches u8,
-//!                                                               each { first sequence i32, last i32, base offset u64 } }
+//!                                      records accepted varint, batches u8,
+//!                                      each { first sequence i32, last i32, base offset u64 } }
 //!                                    | for a queue, whose topic is the zero id: the queue (queue.rs), u8 1 if some
 //!                                      record may have its own TTL, its ledger (subscription/stored.rs)
 //! kind 5, note       key: coordinator u8, then the note's key
@@ -23,7 +23,7 @@
 //! kind 6, spill      key: none       value: number of the next segment u64 (numbers are never reused)
 //! kind 7, compacted  key: partition id u64 big-endian
 //!                                    value: segment u64 | replaced u64 | clean u64 | tombstones due ms opt
-//! kind 9, exchange   key: id 16 B    value: a routed topic (routes.rs)
+//! kind 9, routed     key: id 16 B    value: a routed topic (routes.rs)
 //! kind 10, binding   key: number u64 big-endian
 //!                                    value: a binding (routes.rs)
 //! topic:  id 16 B | namespace u64 | name text | limits | stored settings varint, each { name text, value text }
@@ -364,7 +364,7 @@ impl Object {
             kind => return Err(FormatError::Newer { feature: format!("checkpoint object kind {kind}") }),
         };
         fields.end().map_err(|at| {
-            FormatError::damaged(at as u64, format!("object kind {} key {:02x?} is not well formed", key.kind, key.key))
+            FormatError::damaged(at as u64, format!("object kind {} key {:02x?} is malformed", key.kind, key.key))
         })?;
         Ok(object)
     }
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn what_routes_is_read_back() {
+    fn routing_objects_round_trip() {
         for routed_topic in routes::tests::routed_topics() {
             let value = encode_routed_topic(NamespaceId(3), &routed_topic);
             let read = Object::decode(&key_routed_topic(routed_topic.id), &value);

@@ -24,8 +24,8 @@
 
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::fields::{Fields, put_optional_u64, put_text};
-use crate::queue::{DeadLetter, Life, Queue, QueueSettings};
-use crate::subscription::{Outcome, Overflow, Settings, Why};
+use crate::queue::{DeadLetter, Lifetime, Queue, QueueSettings};
+use crate::subscription::{Outcome, Overflow, Settings, SettleReason};
 use bytes::Bytes;
 use model::varint::write_u64;
 use model::{NamespaceId, PartitionId};
@@ -103,7 +103,7 @@ pub(crate) fn read_queue(id: PartitionId, fields: &mut Fields<'_>) -> (Namespace
     });
     let stored = Bytes::copy_from_slice(read_bytes(fields));
     let settings = QueueSettings {
-        life: Life::Durable,
+        life: Lifetime::Durable,
         auto_delete,
         unused_ms_max,
         priority_max,
@@ -164,7 +164,7 @@ fn read_ledger(fields: &mut Fields<'_>) -> Settings {
 /// Appends an outcome's payload and returns the entry's kind, lane and aux fields.
 pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) -> (u8, u8, u64) {
     match outcome {
-        Outcome::Appended { .. } => unreachable!("an append is a record of its own"),
+        Outcome::Appended { .. } => unreachable!("an append has its own entry kind"),
         Outcome::Settled { lane, why, ranges, bytes } => {
             write_u64(out, ranges.len() as u64);
             let mut before = 0;
@@ -208,7 +208,7 @@ pub(crate) fn read_outcome(kind: u8, lane: u8, aux: u64, payload: &[u8]) -> Opti
     };
     let outcome = match kind {
         SETTLED => {
-            let why = Why::from_number(aux as u8)?;
+            let why = SettleReason::from_number(aux as u8)?;
             let (mut ranges, mut before) = (Vec::new(), 0u64);
             for number in 0..fields.count(2) {
                 let first = before.saturating_add(fields.varint());
@@ -249,7 +249,7 @@ mod tests {
         let dead_letter = DeadLetter { topic: "dead".into(), key: Some(b"key".as_slice().into()) };
         for dead_letter in [None, Some(DeadLetter { key: None, ..dead_letter.clone() }), Some(dead_letter)] {
             let settings = QueueSettings {
-                life: Life::Durable,
+                life: Lifetime::Durable,
                 auto_delete: true,
                 unused_ms_max: Some(1),
                 priority_max: 9,

@@ -16,8 +16,8 @@
 //! ```
 
 use crate::format::v1::fields::{Fields, put_text};
-use crate::queue::{Life, RoutedTopic, RoutedTopicSettings};
-use crate::routing::{Arguments, Asked, Binding, Destination, HashOf, Kind};
+use crate::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
+use crate::routing::{Arguments, Binding, Destination, HashOf, HeaderConditions, Kind};
 use bytes::Bytes;
 use model::varint::write_u64;
 use model::{NamespaceId, PartitionId, TopicId};
@@ -98,7 +98,7 @@ pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, Routed
     };
     let settings = RoutedTopicSettings {
         kind,
-        life: Life::Durable,
+        life: Lifetime::Durable,
         auto_delete: flags & AUTO_DELETE != 0,
         internal: flags & INTERNAL != 0,
         delays: flags & DELAYS != 0,
@@ -145,7 +145,7 @@ pub(crate) fn read_binding(fields: &mut Fields<'_>) -> Binding {
     for _ in 0..fields.count(1) {
         pairs.push(read_bytes(fields));
     }
-    let asked = Asked::of_parts(is_any == 1, pairs);
+    let asked = HeaderConditions::of_parts(is_any == 1, pairs);
     fields.require(is_any <= 1 && asked.is_some());
     let user = Some(fields.text()).filter(|name| !name.is_empty());
     let arguments = Arguments { stored, asked: asked.unwrap_or_default() };
@@ -187,7 +187,7 @@ pub(crate) mod tests {
             let is = |flag: usize| number & flag != 0;
             let settings = RoutedTopicSettings {
                 kind,
-                life: Life::Durable,
+                life: Lifetime::Durable,
                 auto_delete: is(1),
                 internal: is(2),
                 delays: is(4),
@@ -201,7 +201,7 @@ pub(crate) mod tests {
 
     pub(crate) fn bindings() -> Vec<Binding> {
         let pairs = [(&b"b"[..], Value::Int(1)), (b"a", Value::Void)];
-        let asked = Asked::of(Matching::Any, pairs.into_iter());
+        let asked = HeaderConditions::of(Matching::Any, pairs.into_iter());
         let one = Binding {
             source: TopicId([1; 16]),
             destination: Destination::Queue(PartitionId(7)),
@@ -216,7 +216,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn topics_and_bindings_round_trip() {
         for routed_topic in routed_topics() {
             let mut out = Vec::new();
             put_routed_topic(&mut out, NamespaceId(3), &routed_topic);

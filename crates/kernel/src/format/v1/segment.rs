@@ -174,7 +174,7 @@ impl Shift {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Block {
     pub first_offset: Offset,
-    pub place: Place,
+    pub place: BlockLocation,
     pub bytes: u32,
     pub crc: u32,
     pub max_timestamp_ms: i64,
@@ -183,23 +183,23 @@ pub struct Block {
 /// A block's location: a byte position in the segment file or in a WAL slot. Packed into one word, because there may be
 /// millions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place(u64);
+pub struct BlockLocation(u64);
 
 /// The low bits hold the position, enough for a 16 TiB file. The high bits hold 1 + the slot number.
 const PLACE_POS_BITS: u32 = 44;
 /// Slots are numbered below this.
 const PLACE_SLOTS_MAX: u32 = (1 << (u64::BITS - PLACE_POS_BITS)) - 1;
 
-impl Place {
+impl BlockLocation {
     /// A position in the segment file. `None` if `pos` is too large.
-    pub fn own(pos: u64) -> Option<Place> {
-        (pos >> PLACE_POS_BITS == 0).then_some(Place(pos))
+    pub fn own(pos: u64) -> Option<BlockLocation> {
+        (pos >> PLACE_POS_BITS == 0).then_some(BlockLocation(pos))
     }
 
     /// A position in a WAL slot. `None` if `slot` or `pos` is too large.
-    pub fn in_slot(slot: u32, pos: u64) -> Option<Place> {
-        let Place(pos) = Place::own(pos)?;
-        (slot < PLACE_SLOTS_MAX).then_some(Place((u64::from(slot) + 1) << PLACE_POS_BITS | pos))
+    pub fn in_slot(slot: u32, pos: u64) -> Option<BlockLocation> {
+        let BlockLocation(pos) = BlockLocation::own(pos)?;
+        (slot < PLACE_SLOTS_MAX).then_some(BlockLocation((u64::from(slot) + 1) << PLACE_POS_BITS | pos))
     }
 
     /// The byte position in the file.
@@ -213,9 +213,9 @@ impl Place {
     }
 
     /// The location `bytes` further on in the same file.
-    fn plus(self, bytes: u32) -> Option<Place> {
+    fn plus(self, bytes: u32) -> Option<BlockLocation> {
         let end = self.pos().checked_add(u64::from(bytes))?;
-        Place::own(end).map(|Place(pos)| Place(self.0 - self.pos() + pos))
+        BlockLocation::own(end).map(|BlockLocation(pos)| BlockLocation(self.0 - self.pos() + pos))
     }
 }
 
@@ -307,7 +307,7 @@ impl SegmentIndex {
 
 /// The slots that hold blocks, with the extent used. `None` if two different blocks overlap.
 fn slots_of(blocks: &[Block]) -> Option<Vec<LentBytes>> {
-    let mut places: Vec<(Place, u32)> = blocks.iter().map(|block| (block.place, block.bytes)).collect();
+    let mut places: Vec<(BlockLocation, u32)> = blocks.iter().map(|block| (block.place, block.bytes)).collect();
     places.retain(|(place, _)| place.slot().is_some());
     places.sort_unstable();
     // Queues that hold a batch at the same offset share one copy.
@@ -354,13 +354,13 @@ impl Block {
             return Ok(());
         }
         let why = if bytes.len() != self.bytes as usize {
-            format!("block of {} bytes, {} were read", self.bytes, bytes.len())
+            format!("expected a block of {} bytes, read {}", self.bytes, bytes.len())
         } else {
             let found = crc::crc32c(bytes);
             if found == self.crc {
                 return Ok(());
             }
-            format!("checksum of the block's {} bytes is {found:#010x}, stated {:#010x}", self.bytes, self.crc)
+            format!("checksum of the block's {} bytes is {found:#010x}, expected {:#010x}", self.bytes, self.crc)
         };
         Err(Corrupt { name: self.file(name).to_string(), at: self.pos(), why })
     }
@@ -383,7 +383,7 @@ pub struct SegmentWriter {
 
 impl SegmentWriter {
     pub fn new(name: BlobName, epoch: ShardEpoch) -> SegmentWriter {
-        assert!(name.kind == BlobKind::Segment, "{name} is no segment's name");
+        assert!(name.kind == BlobKind::Segment, "{name} is not a segment");
         let head = FileHead::new(name, epoch);
         let mut staged = Vec::with_capacity(PART_BYTES + BLOCK_BYTES);
         staged.extend_from_slice(&head.encode());
@@ -414,11 +414,11 @@ impl SegmentWriter {
         &mut self,
         partition: PartitionId,
         batch: &Bytes,
-        place: Place,
+        place: BlockLocation,
         offsets: (Offset, Offset),
         timestamp_ms: i64,
     ) {
-        assert!(place.slot().is_some(), "a batch in the data area is pushed there");
+        assert!(place.slot().is_some(), "a lent batch must be in a slot");
         self.add(partition, batch, offsets, timestamp_ms, Some(place));
     }
 
@@ -428,26 +428,26 @@ impl SegmentWriter {
         batch: &Bytes,
         (base_offset, last_offset): (Offset, Offset),
         timestamp_ms: i64,
-        lent: Option<Place>,
+        lent: Option<BlockLocation>,
     ) {
-        assert!(!batch.is_empty() && last_offset >= base_offset, "a batch has bytes and records");
+        assert!(!batch.is_empty() && last_offset >= base_offset, "a batch must not be empty");
         let new_run = match self.index.runs.last() {
             Some(run) if run.partition == partition => {
                 let is_new = self.run_ended || run.repeats().is_some();
                 // Each shared run has its own offset space.
                 let is_next = base_offset > run.last_offset || (is_new && partition == SHARED);
-                assert!(is_next, "batches of a partition come by offset");
+                assert!(is_next, "batches must be sorted by offset");
                 is_new
             }
             Some(run) => {
-                assert!(partition > run.partition, "partitions come by id");
+                assert!(partition > run.partition, "partitions must be sorted by id");
                 true
             }
             None => true,
         };
         self.run_ended = false;
         let alone = batch.len() >= ALONE_BYTES || lent.is_some();
-        let place = lent.or_else(|| Place::own(self.pos)).expect("no segment is that large");
+        let place = lent.or_else(|| BlockLocation::own(self.pos)).expect("no segment is that large");
         let fits = self.block_from.is_some_and(|from| self.staged.len() - from + batch.len() <= BLOCK_BYTES);
         if new_run || alone || !fits {
             self.close_block();
@@ -517,7 +517,7 @@ impl SegmentWriter {
     ) {
         self.close_block();
         let before = self.index.runs.last().map(|run| (run.partition, run.last_offset));
-        assert!(last_offset >= first_offset && before < Some((partition, first_offset)), "batches come sorted");
+        assert!(last_offset >= first_offset && before < Some((partition, first_offset)), "batches must be sorted");
         self.index.runs.push(Run {
             partition,
             first_offset,
@@ -555,7 +555,7 @@ impl SegmentWriter {
     /// If batches in a slot overlap, or a shared run is missing.
     pub fn finish(mut self) -> (Vec<Bytes>, SegmentIndex) {
         self.close_block();
-        assert!(self.index.join(), "what is repeated is there");
+        assert!(self.index.join(), "a repeated run must exist");
         self.index.data_bytes = self.pos - DATA_START;
         self.index.slots = slots_of(&self.index.blocks).expect("batches do not overlap");
         let footer = encode_footer(&self.head, &self.index);
@@ -726,12 +726,9 @@ impl Trailer {
             return Err(FormatError::damaged(file_bytes, "the file is too short for a segment"));
         }
         let bytes: &[u8; HEAD_BYTES] =
-            bytes.first_chunk().ok_or_else(|| FormatError::damaged(at, "the file ends before its trailer does"))?;
+            bytes.first_chunk().ok_or_else(|| FormatError::damaged(at, "the trailer is truncated"))?;
         if !bytes.starts_with(&SEGMENT_MAGIC) {
-            return Err(FormatError::damaged(
-                at,
-                "no trailer stands at the end of the file: it is cut short or overwritten",
-            ));
+            return Err(FormatError::damaged(at, "no trailer: the file is truncated or overwritten"));
         }
         head::check_seal(bytes, at)?;
         let incompatible = head::u32_at(bytes, 16);
@@ -752,7 +749,7 @@ impl Trailer {
             table_crc: head::u32_at(bytes, 56),
         };
         if trailer.name != name {
-            return Err(FormatError::damaged(at, format!("the trailer says it is {}", trailer.name)));
+            return Err(FormatError::damaged(at, format!("the trailer belongs to {}", trailer.name)));
         }
         let table_bytes = u64::from(trailer.sections) * TABLE_ENTRY_BYTES as u64;
         if trailer.sections_at < DATA_START
@@ -785,9 +782,9 @@ pub fn decode_sections<'a>(trailer: &Trailer, footer: &'a [u8]) -> Result<Vec<(S
     let (mut rest, table) = footer
         .split_at_checked(sections_bytes)
         .filter(|(_, table)| table.len() == usize::from(trailer.sections) * TABLE_ENTRY_BYTES)
-        .ok_or_else(|| FormatError::damaged(at, "the footer is cut short"))?;
+        .ok_or_else(|| FormatError::damaged(at, "the footer is truncated"))?;
     if crc::crc32c(table) != trailer.table_crc {
-        return Err(FormatError::damaged(at, "checksum of the section table"));
+        return Err(FormatError::damaged(at, "section table checksum mismatch"));
     }
     let mut sections = Vec::new();
     let mut section_at = trailer.sections_at;
@@ -808,20 +805,17 @@ pub fn decode_sections<'a>(trailer: &Trailer, footer: &'a [u8]) -> Result<Vec<(S
         let bytes =
             usize::try_from(section.bytes).ok().filter(|bytes| section.at == section_at && *bytes <= rest.len());
         let Some(bytes) = bytes else {
-            return Err(FormatError::damaged(
-                row_at,
-                "a section does not begin where the one before ends, or goes too far",
-            ));
+            return Err(FormatError::damaged(row_at, "a section has an invalid position or length"));
         };
         let (body, after) = rest.split_at(bytes);
         if crc::crc32c(body) != field(24) {
-            return Err(FormatError::damaged(section.at, format!("checksum of section {}", section.tag)));
+            return Err(FormatError::damaged(section.at, format!("checksum mismatch in section {}", section.tag)));
         }
         sections.push((section, body));
         (rest, section_at) = (after, section_at + section.bytes);
     }
     if !rest.is_empty() {
-        return Err(FormatError::damaged(section_at, "bytes stand between the sections and their table"));
+        return Err(FormatError::damaged(section_at, "unexpected bytes before the section table"));
     }
     Ok(sections)
 }
@@ -834,18 +828,18 @@ pub fn decode_footer(trailer: &Trailer, footer: &[u8], file_bytes: u64) -> Resul
 }
 
 /// A section's file position and bytes.
-type Standing<'a> = (u64, &'a [u8]);
+type SectionBytes<'a> = (u64, &'a [u8]);
 
 /// The sections that an index is made of.
-struct Known<'a> {
-    runs: Standing<'a>,
-    blocks: Standing<'a>,
+struct IndexSections<'a> {
+    runs: SectionBytes<'a>,
+    blocks: SectionBytes<'a>,
     /// Locations of the blocks in WAL slots.
-    places: Option<Standing<'a>>,
+    places: Option<SectionBytes<'a>>,
 }
 
 /// Finds the index sections. An unknown mandatory section means that a newer version wrote the file.
-fn known_sections<'a>(trailer: &Trailer, sections: &[(Section, &'a [u8])]) -> Result<Known<'a>, FormatError> {
+fn known_sections<'a>(trailer: &Trailer, sections: &[(Section, &'a [u8])]) -> Result<IndexSections<'a>, FormatError> {
     let (mut runs, mut blocks, mut places) = (None, None, None);
     for (section, body) in sections {
         match section.tag {
@@ -860,14 +854,14 @@ fn known_sections<'a>(trailer: &Trailer, sections: &[(Section, &'a [u8])]) -> Re
     }
     let missing = |what: &str| FormatError::damaged(trailer.table_at, what);
     if trailer.has_slots && places.is_none() {
-        return Err(missing("a segment with blocks in slots has section 3"));
+        return Err(missing("the segment uses slots but has no section 3"));
     }
-    let runs = runs.ok_or_else(|| missing("a segment has sections 1 and 2"))?;
-    let blocks = blocks.ok_or_else(|| missing("a segment has sections 1 and 2"))?;
-    Ok(Known { runs, blocks, places })
+    let runs = runs.ok_or_else(|| missing("section 1 or 2 is missing"))?;
+    let blocks = blocks.ok_or_else(|| missing("section 1 or 2 is missing"))?;
+    Ok(IndexSections { runs, blocks, places })
 }
 
-fn assemble(trailer: &Trailer, known: Known<'_>, file_bytes: u64) -> Result<SegmentIndex, FormatError> {
+fn assemble(trailer: &Trailer, known: IndexSections<'_>, file_bytes: u64) -> Result<SegmentIndex, FormatError> {
     let ((runs_at, mut run_bytes), (blocks_at, mut block_bytes)) = (known.runs, known.blocks);
     let mut places = known.places;
     let mut index = SegmentIndex {
@@ -881,7 +875,7 @@ fn assemble(trailer: &Trailer, known: Known<'_>, file_bytes: u64) -> Result<Segm
     let mut timestamp_before = 0;
     for _ in 0..trailer.runs {
         let run = read_run(&mut run_bytes, index.runs.last(), trailer.has_repeats)
-            .ok_or_else(|| FormatError::damaged(runs_at, format!("run {} makes no sense", index.runs.len())))?;
+            .ok_or_else(|| FormatError::damaged(runs_at, format!("run {} is invalid", index.runs.len())))?;
         if run.repeats().is_some() {
             index.runs.push(run);
             continue;
@@ -889,13 +883,13 @@ fn assemble(trailer: &Trailer, known: Known<'_>, file_bytes: u64) -> Result<Segm
         let mut run = Run { block_first: index.blocks.len() as u32, ..run };
         let mut first_offset = None;
         for _ in 0..run.block_count {
-            let nonsense = |at| FormatError::damaged(at, format!("block {} makes no sense", index.blocks.len()));
+            let nonsense = |at| FormatError::damaged(at, format!("block {} is invalid", index.blocks.len()));
             let lent = match &mut places {
                 Some((at, bytes)) => read_place(bytes).ok_or_else(|| nonsense(*at))?,
                 None => None,
             };
             let block = lent
-                .or_else(|| Place::own(pos))
+                .or_else(|| BlockLocation::own(pos))
                 .and_then(|place| read_block(&mut block_bytes, &run, first_offset, place, timestamp_before))
                 .filter(|block| lent.is_some() || block.end() <= trailer.sections_at)
                 .ok_or_else(|| nonsense(blocks_at))?;
@@ -912,15 +906,11 @@ fn assemble(trailer: &Trailer, known: Known<'_>, file_bytes: u64) -> Result<Segm
     let all_read = run_bytes.is_empty() && block_bytes.is_empty() && index.blocks.len() == trailer.blocks as usize;
     let fits = pos == trailer.sections_at && places.is_none_or(|(_, bytes)| bytes.is_empty());
     if !index.join() {
-        return Err(FormatError::damaged(runs_at, "a run repeats what is not there"));
+        return Err(FormatError::damaged(runs_at, "a run repeats a missing shared run"));
     }
     let slots = slots_of(&index.blocks).filter(|_| all_read && fits);
-    index.slots = slots.ok_or_else(|| {
-        FormatError::damaged(
-            trailer.sections_at,
-            "runs and blocks do not add up to the data, or stand over one another",
-        )
-    })?;
+    index.slots = slots
+        .ok_or_else(|| FormatError::damaged(trailer.sections_at, "runs and blocks overlap or do not cover the data"))?;
     Ok(index)
 }
 
@@ -954,10 +944,10 @@ fn read_run(bytes: &mut &[u8], before: Option<&Run>, has_repeats: bool) -> Optio
 }
 
 /// Reads a block's slot location. `Some(None)` means that the block is in the data area.
-fn read_place(bytes: &mut &[u8]) -> Option<Option<Place>> {
+fn read_place(bytes: &mut &[u8]) -> Option<Option<BlockLocation>> {
     match varint::read_u64(bytes)?.checked_sub(1) {
         None => Some(None),
-        Some(slot) => Some(Some(Place::in_slot(u32::try_from(slot).ok()?, varint::read_u64(bytes)?)?)),
+        Some(slot) => Some(Some(BlockLocation::in_slot(u32::try_from(slot).ok()?, varint::read_u64(bytes)?)?)),
     }
 }
 
@@ -965,7 +955,7 @@ fn read_block(
     bytes: &mut &[u8],
     run: &Run,
     before: Option<Offset>,
-    place: Place,
+    place: BlockLocation,
     timestamp_before: i64,
 ) -> Option<Block> {
     let first_offset = match before {

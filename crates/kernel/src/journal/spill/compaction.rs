@@ -55,7 +55,7 @@ pub(crate) struct Compaction {
     rows: BTreeMap<PartitionId, Compacted>,
     due: VecDeque<PartitionId>,
     /// Partitions skipped because of damage or malformed records.
-    left_alone: BTreeSet<PartitionId>,
+    excluded: BTreeSet<PartitionId>,
 }
 
 /// A running compaction.
@@ -82,7 +82,7 @@ enum Pass {
 }
 
 /// Whether a compaction may begin.
-pub(crate) enum Turn {
+pub(crate) enum CompactionStart {
     /// This compaction starts, with these source segments.
     Begins(Compacting, BTreeSet<u64>),
     /// The running checkpoint commits a merge that replaces the next partition's runs.
@@ -91,7 +91,7 @@ pub(crate) enum Turn {
 }
 
 /// The next input of a compaction.
-pub(crate) enum Next {
+pub(crate) enum CompactionInput {
     Blocks(BlockRange),
     /// Copying is complete.
     End,
@@ -124,11 +124,11 @@ impl Compaction {
     /// Drops the rows of deleted partitions once a base checkpoint is durable.
     pub(crate) fn forget(&mut self, is_there: impl Fn(PartitionId) -> bool) {
         self.rows.retain(|id, _| is_there(*id));
-        self.left_alone.retain(|id| is_there(*id));
+        self.excluded.retain(|id| is_there(*id));
     }
 
-    pub(crate) fn leave_alone(&mut self, id: PartitionId) {
-        self.left_alone.insert(id);
+    pub(crate) fn exclude(&mut self, id: PartitionId) {
+        self.excluded.insert(id);
     }
 }
 
@@ -175,7 +175,7 @@ fn dirty(partition: &Partition, segments: &Segments, row: Option<&Compacted>, wa
 
 impl Journal {
     /// Queues the partition if a compaction is due.
-    pub(in crate::journal) fn look_for_compaction(&mut self, now: Now, id: PartitionId) {
+    pub(in crate::journal) fn check_compaction(&mut self, now: Now, id: PartitionId) {
         let Some(partition) = self.state.partitions.get(id) else { return };
         let Some(settings) = partition.hosted.compaction.as_deref().copied() else { return };
         let appended_ms = partition.tail.front().and_then(|entry| self.tail.appended_ms(entry));
@@ -188,7 +188,7 @@ impl Journal {
         let compaction = &self.compaction;
         if compaction.due.len() < DUE_MAX
             && !compaction.due.contains(&id)
-            && !compaction.left_alone.contains(&id)
+            && !compaction.excluded.contains(&id)
             && dirty(partition, &self.segments, compaction.rows.get(&id), now.wall_ms).is_some()
         {
             self.compaction.due.push_back(id);
@@ -196,7 +196,7 @@ impl Journal {
     }
 
     /// Starts the compaction of the next queued partition.
-    pub(in crate::journal) fn next_compaction(&mut self, now: Now) -> Turn {
+    pub(in crate::journal) fn next_compaction(&mut self, now: Now) -> CompactionStart {
         while let Some(id) = self.compaction.due.pop_front() {
             let Some(partition) = self.state.partitions.get(id) else { continue };
             let Some(settings) = partition.hosted.compaction.as_deref().copied() else { continue };
@@ -206,9 +206,9 @@ impl Journal {
             };
             let sources: BTreeSet<u64> =
                 partition.runs.iter().filter(|run| run.end <= replaced).map(|run| run.segment).collect();
-            if self.spill.riding().is_some_and(|merged| !merged.sources.is_disjoint(&sources)) {
+            if self.spill.committing_merge().is_some_and(|merged| !merged.sources.is_disjoint(&sources)) {
                 self.compaction.due.push_front(id);
-                return Turn::Waits;
+                return CompactionStart::Waits;
             }
             let compacting = Compacting {
                 partition: id,
@@ -221,9 +221,9 @@ impl Journal {
                 keys: Some(Box::default()),
                 tombstones_due_ms: None,
             };
-            return Turn::Begins(compacting, sources);
+            return CompactionStart::Begins(compacting, sources);
         }
-        Turn::Nothing
+        CompactionStart::Nothing
     }
 
     /// Swaps in a durable compaction's run for the runs that it replaces.
@@ -256,7 +256,7 @@ impl Journal {
 
 impl Compacting {
     /// Returns the next blocks to read and advances `from` past them.
-    pub(crate) fn next(&mut self, partition: &Partition, segments: &Segments, from: &mut Offset) -> Next {
+    pub(crate) fn next(&mut self, partition: &Partition, segments: &Segments, from: &mut Offset) -> CompactionInput {
         if self.pass == Pass::Noting {
             let full_at = self.keys.as_ref().and_then(|keys| keys.full_at);
             self.until = full_at.map_or(self.until, |full_at| full_at.min(self.until));
@@ -269,14 +269,14 @@ impl Compacting {
         *from = (*from).max(partition.visible_start);
         let Some(run_ref) = partition.runs.get(partition.run_index(*from)).filter(|run| run.end <= self.replaced)
         else {
-            return if self.pass == Pass::Copying { Next::End } else { Next::Gone };
+            return if self.pass == Pass::Copying { CompactionInput::End } else { CompactionInput::Gone };
         };
-        let Some((index, run)) = segments.run(run_ref) else { return Next::Gone };
+        let Some((index, run)) = segments.run(run_ref) else { return CompactionInput::Gone };
         let begin = (*from).max(run_ref.first);
         let range =
             read::blocks_of_run(partition.id, run_ref, index, run, begin, read::COLD_READ_BYTES_MAX).one_piece();
         *from = range.end;
-        Next::Blocks(range)
+        CompactionInput::Blocks(range)
     }
 
     /// True during pass 1, which only indexes keys.

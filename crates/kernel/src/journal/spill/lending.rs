@@ -20,7 +20,7 @@
 //! merge eventually frees mostly dead slots.
 
 use crate::effect::Effect;
-use crate::format::v1::segment::Place;
+use crate::format::v1::segment::BlockLocation;
 use crate::journal::Journal;
 use crate::journal::cold::BlobUse;
 use crate::journal::spill::Stage;
@@ -36,7 +36,7 @@ const LENT_SLOTS_MAX: u64 = 32_768;
 
 /// A large batch in a spill, and its position in the WAL.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Large {
+pub(super) struct LargeBatch {
     pub partition: PartitionId,
     pub base_offset: Offset,
     pub bytes: u32,
@@ -47,18 +47,18 @@ pub(super) struct Large {
 
 /// The slots that a spill accepts and refuses.
 #[derive(Debug, Default)]
-struct Taken {
-    places: BTreeMap<(PartitionId, Offset), Place>,
+struct SlotSelection {
+    places: BTreeMap<(PartitionId, Offset), BlockLocation>,
     slots: Vec<u32>,
     refused: Vec<u32>,
     bytes: u64,
 }
 
 /// Accepts each slot that is mostly filled with batches that this spill would otherwise copy.
-fn take(slots: &[LentSlot], larges: &[Large], tail: &Tail, slots_max: u64) -> Taken {
-    let mut by_frame: Vec<Large> = larges.to_vec();
+fn take(slots: &[LentSlot], larges: &[LargeBatch], tail: &Tail, slots_max: u64) -> SlotSelection {
+    let mut by_frame: Vec<LargeBatch> = larges.to_vec();
     by_frame.sort_unstable_by_key(|large| (large.frame, large.pos));
-    let mut taken = Taken::default();
+    let mut taken = SlotSelection::default();
     for lent in slots {
         let mut alive = 0;
         let mut places = Vec::new();
@@ -67,7 +67,7 @@ fn take(slots: &[LentSlot], larges: &[Large], tail: &Tail, slots_max: u64) -> Ta
             let of_frame = by_frame[from..].iter().take_while(|large| large.frame == *frame);
             let mut before = None;
             for large in of_frame {
-                let Some(place) = Place::in_slot(lent.slot, body_at + u64::from(large.pos)) else { continue };
+                let Some(place) = BlockLocation::in_slot(lent.slot, body_at + u64::from(large.pos)) else { continue };
                 // Count a batch once even if several queues share it.
                 if before.replace(place) != Some(place) {
                     alive += u64::from(large.bytes);
@@ -120,11 +120,11 @@ impl Journal {
         }
         let slots_max = LENT_SLOTS_MAX.saturating_sub(self.segments.lent_slots());
         let Some(job) = self.spill.job.as_mut().filter(|job| job.stage == Stage::Asking) else {
-            debug_assert!(false, "the log lends what nobody asked for");
+            debug_assert!(false, "the WAL lent slots without a request");
             return self.give_back(lent.iter().map(|lent| lent.slot).collect());
         };
         let larges = std::mem::take(&mut job.larges);
-        let Taken { places, slots, refused, bytes } = take(lent, &larges, &self.tail, slots_max);
+        let SlotSelection { places, slots, refused, bytes } = take(lent, &larges, &self.tail, slots_max);
         job.taken = slots;
         self.figures.spilled_in_place_bytes += bytes;
         self.give_back(refused);
@@ -176,8 +176,8 @@ mod tests {
         tail
     }
 
-    fn large(base_offset: u64, frame: u64, pos: u32, bytes: u32) -> Large {
-        Large { partition: PartitionId(1), base_offset: Offset(base_offset), bytes, frame: Lsn(frame), pos }
+    fn large(base_offset: u64, frame: u64, pos: u32, bytes: u32) -> LargeBatch {
+        LargeBatch { partition: PartitionId(1), base_offset: Offset(base_offset), bytes, frame: Lsn(frame), pos }
     }
 
     fn lent(slot: u32, frames: &[(u64, u64)]) -> LentSlot {
@@ -191,7 +191,7 @@ mod tests {
         let taken = take(&slots, &larges, &tail(), 9);
         // Slot 2 is one byte short: three quarters of 10,064 are 7,548.
         assert_eq!(taken.refused, [0, 2]);
-        let place = |pos| Place::in_slot(7, pos).unwrap();
+        let place = |pos| BlockLocation::in_slot(7, pos).unwrap();
         let expected = [((PartitionId(1), Offset(3)), place(12_376)), ((PartitionId(1), Offset(9)), place(88))];
         assert_eq!(taken.places.into_iter().collect::<Vec<_>>(), expected);
         let more = [large(0, 5, 24, 7_548), large(9, 6, 24, 9_000), large(3, 7, 24, 4_900)];
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn of_the_slot_in_which_the_spill_before_ended_two_fifths_are_enough() {
+    fn two_fifths_suffice_for_the_previous_spills_last_slot() {
         let slots = [lent(0, &[(3, 64), (4, 500), (5, 5_064)])];
         // The slot ends at 15,064.
         for (bytes, is_taken) in [(6_024, true), (6_023, false)] {

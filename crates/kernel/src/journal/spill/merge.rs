@@ -37,7 +37,7 @@ use crate::format::v1::object::Compacted;
 use crate::format::v1::segment::{SHARED, SegmentIndex, SegmentWriter};
 use crate::journal::Journal;
 use crate::journal::cold::BlobUse;
-use crate::journal::spill::compaction::{self, Compacting, Turn};
+use crate::journal::spill::compaction::{self, Compacting, CompactionStart};
 use crate::log::partition::RunRef;
 use crate::log::read::{self, BlockRange};
 use crate::spill::segments::{Segments, Usage};
@@ -95,7 +95,7 @@ pub(crate) struct Merge {
     /// The remaining read budget during this spill. A round may overdraw it, and later spills repay the debt.
     share_bytes: i64,
     /// Segments excluded from merging after a read error.
-    left_alone: BTreeSet<u64>,
+    excluded: BTreeSet<u64>,
 }
 
 /// A running merge or compaction.
@@ -215,13 +215,13 @@ impl Merge {
     }
 
     /// Schedules a search for candidates after a spill, and counts down any pause.
-    pub(crate) fn look_again(&mut self) {
+    pub(crate) fn reconsider_after_spill(&mut self) {
         self.look = self.rest == 0;
         self.rest = self.rest.saturating_sub(1);
     }
 
     /// Schedules a search for candidates unless merging is paused.
-    pub(crate) fn look_now(&mut self) {
+    pub(crate) fn reconsider(&mut self) {
         self.look |= self.rest == 0;
     }
 
@@ -240,8 +240,8 @@ impl Merge {
     }
 
     /// True if the segment is excluded after a read error.
-    pub(crate) fn is_left_alone(&self, number: u64) -> bool {
-        self.left_alone.contains(&number)
+    pub(crate) fn is_excluded(&self, number: u64) -> bool {
+        self.excluded.contains(&number)
     }
 
     /// Hands the finished merge to the checkpoint that starts now.
@@ -307,8 +307,8 @@ impl Journal {
     pub(in crate::journal) fn merge_step(&mut self, now: Now) {
         match self.merge.job.as_ref().map(|job| job.stage) {
             None => self.merge_start(now),
-            Some(Stage::Looking) => self.merge_look(),
-            Some(Stage::Proving { run, found }) => self.merge_prove(run, found),
+            Some(Stage::Looking) => self.merge_collect(),
+            Some(Stage::Proving { run, found }) => self.merge_verify(run, found),
             Some(Stage::Waiting | Stage::PuttingLast) => {}
         }
     }
@@ -342,32 +342,33 @@ impl Journal {
             index: None,
             compacting,
         });
-        self.merge_look();
+        self.merge_collect();
     }
 
     /// Alternates between merges and compactions. A backlog of `LATE` segments goes first, because a compaction can
     /// take long.
     fn next_job(&mut self, now: Now) -> Option<(BTreeSet<u64>, Option<Compacting>)> {
         let compaction = |turn| match turn {
-            Turn::Begins(compacting, sources) => Some((sources, Some(compacting))),
-            Turn::Waits | Turn::Nothing => None,
+            CompactionStart::Begins(compacting, sources) => Some((sources, Some(compacting))),
+            CompactionStart::Waits | CompactionStart::Nothing => None,
         };
-        let riding = self.spill.riding();
-        if self.merge.waits && riding.is_some() {
+        let committing_merge = self.spill.committing_merge();
+        if self.merge.waits && committing_merge.is_some() {
             return None;
         }
         let is_left_out = |number| {
-            self.merge.left_alone.contains(&number) || riding.is_some_and(|merged| merged.sources.contains(&number))
+            self.merge.excluded.contains(&number)
+                || committing_merge.is_some_and(|merged| merged.sources.contains(&number))
         };
         let merge = if self.merge.look { choose(&self.segments, is_left_out) } else { None };
         let is_late = merge.as_ref().is_some_and(|sources| sources.len() >= LATE);
         self.merge.waits = false;
         if self.merge.is_compactions_turn && !is_late {
             match self.next_compaction(now) {
-                Turn::Nothing => {}
+                CompactionStart::Nothing => {}
                 turn => {
                     // A blocked compaction keeps its turn, or merges could starve it.
-                    self.merge.waits = matches!(turn, Turn::Waits);
+                    self.merge.waits = matches!(turn, CompactionStart::Waits);
                     return compaction(turn);
                 }
             }
@@ -384,9 +385,9 @@ impl Journal {
     }
 
     /// Collects the sources' next live blocks into a round, or finishes the segment if none remain.
-    fn merge_look(&mut self) {
+    fn merge_collect(&mut self) {
         if self.merge.job.as_ref().is_some_and(|job| job.compacting.is_some()) {
-            return self.compaction_look();
+            return self.compaction_read_next();
         }
         // A started round is filled even without budget, so that its reads stay large.
         let is_share_spent = self.spill.is_under_way() && self.merge.share_bytes <= 0;
@@ -406,7 +407,7 @@ impl Journal {
             }
             let Some((id, offset)) = job.from else {
                 if !self.merge_shared() {
-                    return self.merge_give_up(None);
+                    return self.merge_abort(None);
                 }
                 continue;
             };
@@ -430,7 +431,7 @@ impl Journal {
                 continue;
             };
             let Some((index, run)) = self.segments.run(run_ref) else {
-                return self.merge_give_up(None);
+                return self.merge_abort(None);
             };
             // Two source runs join only if they are adjacent in the partition. Another segment may hold offsets between
             // them, and can stay listed even after a trim. The parts of one source run always join.
@@ -441,7 +442,7 @@ impl Journal {
             if let Some(shared) = run.repeats() {
                 let number = job.shared.number_of(run_ref.segment, shared);
                 let Some((number, of)) = number.zip(index.runs.get(shared as usize)) else {
-                    return self.merge_give_up(None);
+                    return self.merge_abort(None);
                 };
                 let (offsets, skipped) = ((run.first_offset, run.last_offset), run.stored_offset.0 - of.first_offset.0);
                 let repeat = Repeat { partition: partition.id, offsets, shared: (number, skipped) };
@@ -492,7 +493,7 @@ impl Journal {
             return self.start_blob(BlobUse::MergeRead { segment }, op);
         }
         let Round { steps, pieces, .. } = std::mem::take(&mut job.round);
-        let Some(writer) = job.writer.take() else { return self.merge_give_up(None) };
+        let Some(writer) = job.writer.take() else { return self.merge_abort(None) };
         self.effects.push_back(Effect::Work(Work::MergeCopy(MergeCopy {
             writer,
             shard: self.config.shard,
@@ -506,7 +507,7 @@ impl Journal {
         let next = job.round.read;
         let Some(piece) = job.round.pieces.get_mut(next).filter(|piece| piece.segment == segment) else { return };
         let Some(bytes) = got.ok().filter(|bytes| bytes.len() as u64 == piece.end - piece.at) else {
-            return self.merge_give_up(Some(segment));
+            return self.merge_abort(Some(segment));
         };
         piece.bytes = bytes;
         job.round.read += 1;
@@ -514,7 +515,7 @@ impl Journal {
     }
 
     /// Reads a compaction's next blocks, or finishes its segment.
-    fn compaction_look(&mut self) {
+    fn compaction_read_next(&mut self) {
         let beside_spill = self.spill.is_under_way();
         if beside_spill && self.merge.share_bytes <= 0 {
             return;
@@ -522,13 +523,13 @@ impl Journal {
         let Some(job) = &mut self.merge.job else { return };
         let Some(compacting) = &mut job.compacting else { return };
         let Some(partition) = self.state.partitions.get(compacting.partition) else {
-            return self.merge_give_up(None);
+            return self.merge_abort(None);
         };
         let mut from = job.from.map_or(partition.visible_start, |(_, offset)| offset);
         match compacting.next(partition, &self.segments, &mut from) {
-            compaction::Next::End => self.merge_end(),
-            compaction::Next::Gone => self.merge_give_up(None),
-            compaction::Next::Blocks(range) => {
+            compaction::CompactionInput::End => self.merge_end(),
+            compaction::CompactionInput::Gone => self.merge_abort(None),
+            compaction::CompactionInput::Blocks(range) => {
                 job.stage = Stage::Waiting;
                 job.from = Some((partition.id, from));
                 if beside_spill {
@@ -548,12 +549,12 @@ impl Journal {
         // A transient read error is retried at the next compaction check.
         let again = matches!(&got, Err(error) if !matches!(error, MediaError::Corrupt(_)));
         let bytes = got.ok().filter(|bytes| bytes.len() == range.bytes() as usize);
-        let Some(bytes) = bytes else { return self.merge_give_up((!again).then_some(range.segment)) };
-        let Some(keys) = compacting.keys.take() else { return self.merge_give_up(None) };
+        let Some(bytes) = bytes else { return self.merge_abort((!again).then_some(range.segment)) };
+        let Some(keys) = compacting.keys.take() else { return self.merge_abort(None) };
         let work = if compacting.is_noting() {
             Work::CompactNote(CompactNote { keys, name, range, bytes, until: compacting.until() })
         } else {
-            let Some(writer) = job.writer.take() else { return self.merge_give_up(None) };
+            let Some(writer) = job.writer.take() else { return self.merge_abort(None) };
             Work::CompactCopy(CompactCopy { writer, name, range, bytes, keys, rule: compacting.rule() })
         };
         self.effects.push_back(Effect::Work(work));
@@ -566,9 +567,9 @@ impl Journal {
         job.stage = Stage::Looking;
         if done.outcome.is_err() {
             self.figures.corrupt_reads += 1;
-            return self.merge_give_up(Some(done.source));
+            return self.merge_abort(Some(done.source));
         }
-        self.merge_look();
+        self.merge_collect();
     }
 
     pub(in crate::journal) fn compaction_copied(&mut self, done: CompactCopied) {
@@ -586,11 +587,11 @@ impl Journal {
         job.writer = Some(writer);
         if rotten.is_some() {
             self.figures.corrupt_reads += 1;
-            return self.merge_give_up(rotten);
+            return self.merge_abort(rotten);
         }
         if parts.is_empty() {
             job.stage = Stage::Looking;
-            return self.merge_look();
+            return self.merge_collect();
         }
         self.merge_put(parts, false);
     }
@@ -609,13 +610,13 @@ impl Journal {
             (Err(_), _) => {
                 self.merge.rest();
                 self.spill.reserve.copied(false);
-                self.merge_give_up(None);
+                self.merge_abort(None);
             }
             (Ok(()), Stage::PuttingLast) if job.compacting.is_some() => self.merge_is_ready(),
             (Ok(()), Stage::PuttingLast) => job.stage = Stage::Proving { run: 0, found: 0 },
             (Ok(()), _) => {
                 job.stage = Stage::Looking;
-                self.merge_look();
+                self.merge_collect();
             }
         }
     }
@@ -629,7 +630,7 @@ impl Journal {
                 self.effects.push_back(Effect::Work(Work::MergeFinish(writer)));
             }
             // All source data died during the merge.
-            _ => self.merge_give_up(None),
+            _ => self.merge_abort(None),
         }
     }
 
@@ -642,7 +643,7 @@ impl Journal {
 
     /// Counts the source runs that the new segment covers. Sources only lose runs, so a count below their live runs
     /// means lost data, and aborts the merge.
-    fn merge_prove(&mut self, from: usize, mut found: u64) {
+    fn merge_verify(&mut self, from: usize, mut found: u64) {
         let Some(job) = &mut self.merge.job else { return };
         let Some(index) = &job.index else { return };
         let to = (from + RUNS_A_SLICE).min(index.runs.len());
@@ -661,7 +662,7 @@ impl Journal {
         let alive = counted - dropped.filter(|run| job.sources.contains(&run.segment)).count() as u64;
         if found < alive && !planted(Bug::MergeLosesRun) {
             debug_assert!(false, "a merge found {found} of {alive} live runs");
-            return self.merge_give_up(None);
+            return self.merge_abort(None);
         }
         self.merge_is_ready();
     }
@@ -676,13 +677,13 @@ impl Journal {
 
     /// Abandons the job and deletes its output. `rotten` excludes that source, and a compaction's partition, from later
     /// jobs.
-    fn merge_give_up(&mut self, rotten: Option<u64>) {
+    fn merge_abort(&mut self, rotten: Option<u64>) {
         let Some(job) = self.merge.job.take() else { return };
         if let (Some(compacting), Some(_)) = (&job.compacting, rotten) {
-            self.compaction.leave_alone(compacting.partition);
+            self.compaction.exclude(compacting.partition);
         }
         // A segment that was deleted as dead is not damaged.
-        self.merge.left_alone.extend(rotten.filter(|number| self.segments.index(*number).is_some()));
+        self.merge.excluded.extend(rotten.filter(|number| self.segments.index(*number).is_some()));
         let name = self.merge_name(job.number);
         self.delete_blob(name);
     }

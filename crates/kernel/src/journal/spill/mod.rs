@@ -33,7 +33,7 @@ pub(super) mod reserve;
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;
 use crate::format::v1::object;
-use crate::format::v1::segment::{self, Place, Run, SHARED, SegmentIndex};
+use crate::format::v1::segment::{self, BlockLocation, Run, SHARED, SegmentIndex};
 use crate::journal::Journal;
 use crate::journal::cold::BlobUse;
 use crate::journal::upkeep::Timer;
@@ -44,7 +44,7 @@ use crate::spill::plan::{PartitionPiece, PlannedBatch, SegmentPlan};
 use crate::spill::work::{CheckpointPlan, Work, WorkDone};
 use crate::state::capture::Captured;
 use bytes::Bytes;
-use lending::Large;
+use lending::LargeBatch;
 use merge::Merged;
 use model::media::{BlobKind, BlobName, BlobOp, MediaError, WalOp, blob_number};
 use model::planted::{Bug, planted};
@@ -106,7 +106,7 @@ struct Job {
     pieces: Vec<PartitionPiece>,
     captured_bytes: u64,
     /// The captured batches that are large enough for lending.
-    larges: Vec<Large>,
+    larges: Vec<LargeBatch>,
     /// Slots accepted for the new segment.
     taken: Vec<u32>,
     objects: Option<Vec<Captured>>,
@@ -192,7 +192,7 @@ impl Spill {
     }
 
     /// The merge that the running checkpoint commits.
-    pub(crate) fn riding(&self) -> Option<&Merged> {
+    pub(crate) fn committing_merge(&self) -> Option<&Merged> {
         self.job.as_ref()?.merged.as_ref()
     }
 
@@ -337,7 +337,7 @@ impl Journal {
                 if bytes.len() as u64 >= self.config.lent_batch_bytes_min && self.tail.is_own(entry) {
                     let (frame, pos) = (self.tail.lsn(entry), entry.pos());
                     let (partition, base_offset, bytes) = (partition.id, entry.base, entry.bytes);
-                    job.larges.push(Large { partition, base_offset, bytes, frame, pos });
+                    job.larges.push(LargeBatch { partition, base_offset, bytes, frame, pos });
                 }
                 let max_timestamp_ms = max_timestamp_ms(&self.tail, entry);
                 let (base_offset, last_delta) = (entry.base, entry.last_delta);
@@ -362,7 +362,7 @@ impl Journal {
     }
 
     /// Starts building the segment. The batches in `lent` stay in their WAL slots.
-    fn build_segment(&mut self, lent: BTreeMap<(PartitionId, Offset), Place>) {
+    fn build_segment(&mut self, lent: BTreeMap<(PartitionId, Offset), BlockLocation>) {
         let Some(job) = &mut self.spill.job else { return };
         job.needs = job.cut.max(self.state.placement_lsn);
         if job.pieces.is_empty() {
@@ -428,7 +428,7 @@ impl Journal {
                 (job.name, job.parts) = (BlobName { shard, kind: BlobKind::Checkpoint, number }, parts);
             }
             (stage, _) => {
-                debug_assert!(false, "a computation that was not asked for ended at stage {stage:?}");
+                debug_assert!(false, "unexpected computation result at stage {stage:?}");
                 return;
             }
         }
@@ -449,7 +449,7 @@ impl Journal {
             if self.spill.no_space {
                 self.give_back_merged();
                 self.delete_leftovers();
-                self.let_dead_go();
+                self.log_dead_segments();
                 if self.use_reserve(now) {
                     return self.spill_retry();
                 }
@@ -606,8 +606,8 @@ impl Journal {
         if job.requested {
             self.effects.push_back(Effect::Wal(WalOp::Settle));
         }
-        self.merge.look_again();
-        self.look_after_reserve();
+        self.merge.reconsider_after_spill();
+        self.maintain_reserve();
     }
 
     /// On a full disk, discards a merge that no checkpoint names yet. Its segment would otherwise occupy space beside
@@ -615,13 +615,14 @@ impl Journal {
     fn give_back_merged(&mut self) {
         let mut merged = self.merge.take_ready();
         if let Some(job) = self.spill.job.as_mut().filter(|job| job.stage == Stage::PuttingSegment)
-            && let Some(riding) = job.merged.take()
+            && let Some(committing_merge) = job.merged.take()
         {
-            job.segments.retain(|number| *number != riding.index.number);
-            job.segments.extend(riding.sources.iter().filter(|number| self.segments.index(**number).is_some()));
+            job.segments.retain(|number| *number != committing_merge.index.number);
+            job.segments
+                .extend(committing_merge.sources.iter().filter(|number| self.segments.index(**number).is_some()));
             job.segments.sort_unstable();
             job.segments.dedup();
-            merged = Some(riding);
+            merged = Some(committing_merge);
         }
         if let Some(merged) = merged {
             self.merge.rest();
@@ -634,7 +635,7 @@ impl Journal {
     }
 
     /// Logs the dead segments. The records that made them dead precede this one in the WAL.
-    fn let_dead_go(&mut self) {
+    fn log_dead_segments(&mut self) {
         if self.spill.gone.is_some() || self.failed {
             return;
         }

@@ -36,7 +36,7 @@ const DOUBLED_MAX: i32 = 5;
 /// The state of a shard's disk reserve.
 #[derive(Debug, Default)]
 pub(crate) struct Reserve {
-    is: Is,
+    is: ReserveState,
     /// An allocation request is in flight.
     asked: bool,
     /// A search for segments to merge is due.
@@ -46,7 +46,7 @@ pub(crate) struct Reserve {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Is {
+enum ReserveState {
     #[default]
     NotThere,
     Whole,
@@ -58,7 +58,7 @@ enum Is {
 impl Reserve {
     /// True while the reserve is in use and publishes are rejected.
     pub(crate) fn is_in_use(&self) -> bool {
-        self.is == Is::InUse
+        self.is == ReserveState::InUse
     }
 
     /// Adapts the copy limit after a merge succeeded or ran out of space.
@@ -90,11 +90,11 @@ impl Journal {
     }
 
     /// Requests the reserve if it is due and not whole.
-    pub(crate) fn look_after_reserve(&mut self) {
+    pub(crate) fn maintain_reserve(&mut self) {
         let is_due = match self.spill.reserve.is {
-            Is::NotThere => self.segments.bytes() >= self.reserve_bytes(),
-            Is::InUse => !self.spill.is_under_way() && self.merge.is_idle(),
-            Is::Whole | Is::Impossible => false,
+            ReserveState::NotThere => self.segments.bytes() >= self.reserve_bytes(),
+            ReserveState::InUse => !self.spill.is_under_way() && self.merge.is_idle(),
+            ReserveState::Whole | ReserveState::Impossible => false,
         };
         if is_due && !self.spill.reserve.asked && !self.failed {
             self.spill.reserve.asked = true;
@@ -107,23 +107,23 @@ impl Journal {
         let reserve = &mut self.spill.reserve;
         reserve.asked = false;
         match outcome {
-            Ok(()) => (reserve.is, reserve.copy_bits) = (Is::Whole, 0),
+            Ok(()) => (reserve.is, reserve.copy_bits) = (ReserveState::Whole, 0),
             Err(MediaError::NoSpace { .. }) => {
-                if reserve.is != Is::InUse {
+                if reserve.is != ReserveState::InUse {
                     return self.begin_use(now);
                 }
                 reserve.look = true;
                 self.timers.set(now.mono_us_after_ms(RETRY_MS), Timer::ReserveRetry);
             }
-            Err(_) if reserve.is == Is::InUse => {
+            Err(_) if reserve.is == ReserveState::InUse => {
                 self.timers.set(now.mono_us_after_ms(RETRY_MS), Timer::ReserveRetry);
             }
-            Err(_) => reserve.is = Is::Impossible,
+            Err(_) => reserve.is = ReserveState::Impossible,
         }
     }
 
     pub(in crate::journal) fn reserve_retry(&mut self, now: Now) {
-        self.look_after_reserve();
+        self.maintain_reserve();
         if self.spill.reserve.is_in_use() && !self.spill.reserve.asked {
             // A spill or merge is running. It requests the reserve only on success, so keep the timer armed.
             self.spill.reserve.look = true;
@@ -133,7 +133,7 @@ impl Journal {
 
     /// Releases the reserve. From now on the shard tries to restore it every `RETRY_MS`.
     fn begin_use(&mut self, now: Now) {
-        self.spill.reserve.is = Is::InUse;
+        self.spill.reserve.is = ReserveState::InUse;
         self.spill.reserve.look = true;
         self.figures.reserve_uses += 1;
         self.timers.set(now.mono_us_after_ms(RETRY_MS), Timer::ReserveRetry);
@@ -146,7 +146,7 @@ impl Journal {
     /// The spill may add more than merges reclaim. Publishes then stay rejected, as they would with a full tail. But
     /// all data is then in segments, so later deletions free space without another spill.
     pub(super) fn use_reserve(&mut self, now: Now) -> bool {
-        if self.spill.reserve.is != Is::Whole || self.spill.gone.is_some() {
+        if self.spill.reserve.is != ReserveState::Whole || self.spill.gone.is_some() {
             return false;
         }
         let dead: u64 = self.copies().map(|(_, usage)| dead_bytes(&usage)).sum();
@@ -175,14 +175,14 @@ impl Journal {
     /// Segments that are worth copying, and small enough.
     fn copies(&self) -> impl Iterator<Item = (u64, Usage)> {
         let (copy_bytes_max, gain_bytes_min) = (self.copy_bytes_max(), self.gain_bytes_min());
-        let riding = self.spill.riding();
+        let committing_merge = self.spill.committing_merge();
         self.segments.usages().filter(move |(number, usage)| {
             let dead = dead_bytes(usage);
             usage.live_runs > 0
                 && usage.live_bytes <= copy_bytes_max
                 && dead >= gain_bytes_min.max(usage.live_bytes / 8)
-                && !self.merge.is_left_alone(*number)
-                && riding.is_none_or(|merged| !merged.sources.contains(number))
+                && !self.merge.is_excluded(*number)
+                && committing_merge.is_none_or(|merged| !merged.sources.contains(number))
         })
     }
 
@@ -213,7 +213,7 @@ mod tests {
     use crate::tests::system::System;
 
     #[test]
-    fn more_is_copied_after_there_was_space_and_less_after_there_was_none() {
+    fn the_copy_limit_doubles_on_success_and_halves_without_space() {
         const TAIL_BYTES_MAX: u64 = 1 << 20;
         let mut system = System::new(1, TAIL_BYTES_MAX);
         let journal = system.members[0].shard.journal_mut();

@@ -6,7 +6,7 @@
 
 use crate::auth::Action;
 use crate::command::Ctx;
-use crate::queue::{Consume, Credit, How, Lease, QueueError, Settle};
+use crate::queue::{Consume, Credit, Lease, QueueError, Settle, SettleAction};
 use crate::reply::Reply;
 use crate::shard::queues::consumer_table::{ConsumerEntry, Pause};
 use crate::shard::queues::{Outcome, QueueOps};
@@ -51,7 +51,7 @@ impl QueueOps<'_> {
             AttachError::TooMany => QueueError::Overloaded { retry_after_ms: None },
         })?;
         let consumer_entry = ConsumerEntry { holder: ctx.holder, consumer: consume.consumer, queue: id, pool: None };
-        self.queues.consumer_table.sit(number, consumer_entry);
+        self.queues.consumer_table.insert(number, consumer_entry);
         if let Some(pool) = consume.pool {
             self.queues.consumer_table.set_pool(ctx.holder, pool);
             let pauses = self.queues.consumer_table.join(number, pool.id, std::iter::empty());
@@ -134,7 +134,7 @@ impl QueueOps<'_> {
         let found = self.find_queue(ctx, name, Action::Read);
         let is_for_consumers =
             |id: &PartitionId| self.queue(*id).is_some_and(|live| live.queue.settings.consumers_only);
-        let found = found.and_then(|id| if is_for_consumers(&id) { Err(QueueError::NotForThis) } else { Ok(id) });
+        let found = found.and_then(|id| if is_for_consumers(&id) { Err(QueueError::Unsupported) } else { Ok(id) });
         match found {
             Ok(queue) => {
                 self.queues.consumer_table.holder(ctx.holder).queues.insert(queue);
@@ -155,14 +155,14 @@ impl QueueOps<'_> {
             let mut ended = 0;
             for Lease { handle, .. } in leases {
                 let is_ended = match settle.how {
-                    How::Ack => ledger.ack(*handle, decided),
-                    How::Release => ledger.release(*handle, Release { counts: true, due_ms: None }, decided),
-                    How::Reject => ledger.reject(*handle, decided),
+                    SettleAction::Ack => ledger.ack(*handle, decided),
+                    SettleAction::Release => ledger.release(*handle, Release { counts: true, due_ms: None }, decided),
+                    SettleAction::Reject => ledger.reject(*handle, decided),
                 };
                 ended += u64::from(is_ended.is_ok());
             }
-            if let (How::Ack, Some(lease)) = (settle.how, leases.first()) {
-                self.moved(lease.queue, Flow { acked: ended, ..Flow::default() });
+            if let (SettleAction::Ack, Some(lease)) = (settle.how, leases.first()) {
+                self.count_flow(lease.queue, Flow { acked: ended, ..Flow::default() });
             }
         }
         let pauses = self.queues.consumer_table.ended(ctx.holder, &settle.leases);

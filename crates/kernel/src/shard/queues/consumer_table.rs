@@ -34,18 +34,18 @@ pub(super) struct Holder {
     pub queues: BTreeSet<PartitionId>,
     /// Exclusive queues, deleted when the holder disconnects.
     pub owned: BTreeSet<PartitionId>,
-    pools: BTreeMap<u64, Shared>,
+    pools: BTreeMap<u64, CreditPool>,
 }
 
 /// A prefetch limit that several consumers share.
 #[derive(Debug, Default)]
-struct Shared {
+struct CreditPool {
     records_max: u32,
     leases: BTreeSet<Lease>,
     members: BTreeSet<ConsumerId>,
 }
 
-impl Shared {
+impl CreditPool {
     fn is_full(&self) -> bool {
         self.leases.len() >= self.records_max as usize
     }
@@ -98,7 +98,7 @@ impl ConsumerTable {
         ConsumerId(self.number)
     }
 
-    pub(super) fn sit(&mut self, number: ConsumerId, consumer_entry: ConsumerEntry) {
+    pub(super) fn insert(&mut self, number: ConsumerId, consumer_entry: ConsumerEntry) {
         self.by_number.insert(number, consumer_entry);
         let holder = self.holder(consumer_entry.holder);
         holder.consumers.insert(consumer_entry.consumer, number);

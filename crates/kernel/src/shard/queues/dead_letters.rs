@@ -18,16 +18,16 @@
 //! letter.
 
 use crate::format::v1::entry::entry_bytes;
-use crate::journal::Where;
+use crate::journal::RecordBytes;
 use crate::origin::Origin;
-use crate::queue::{AttributeValue, Attributes, DeadLetter, Death, Queue, Route, Sent};
-use crate::record_meta::{Later, RecordMeta};
-use crate::shard::queues::delays::{self, Held};
-use crate::shard::queues::intake::{Load, OUTCOME_BYTES, alone};
-use crate::shard::queues::records::Found;
-use crate::shard::queues::routes::By;
+use crate::queue::{AttributeValue, Attributes, DeadLetter, DeadLetterRoute, Death, Queue, Route};
+use crate::record_meta::{DelayedRoute, RecordMeta};
+use crate::shard::queues::delays::{self, DelayTarget};
+use crate::shard::queues::intake::{OUTCOME_BYTES, QueueBatch, alone};
+use crate::shard::queues::records::FoundRecord;
+use crate::shard::queues::routes::Publisher;
 use crate::shard::queues::{QueueOps, QueueWithRecords};
-use crate::subscription::{Handle, Look, Why};
+use crate::subscription::{Handle, RecordLookup, SettleReason};
 use bytes::Bytes;
 use model::batch::{self, Batch, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -37,17 +37,17 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A record's timestamp stands in for its arrival time if the two differ by at most this.
-const CAME_MS_AROUND: u64 = 1_000;
+const ARRIVAL_TOLERANCE_MS: u64 = 1_000;
 
 /// Retry delay when the destination has no space.
 const ROOM_AGAIN_MS: u64 = 10;
 
 /// Discarded records that wait to be dead-lettered, by queue. Each ledger's lease limit bounds them.
 #[derive(Debug, Default)]
-pub(super) struct Leaving(BTreeMap<PartitionId, VecDeque<(Handle, Why)>>);
+pub(super) struct DeadLetterBacklog(BTreeMap<PartitionId, VecDeque<(Handle, SettleReason)>>);
 
-impl Leaving {
-    pub(super) fn add(&mut self, queue: PartitionId, given_up: Vec<(Handle, Why)>) {
+impl DeadLetterBacklog {
+    pub(super) fn add(&mut self, queue: PartitionId, given_up: Vec<(Handle, SettleReason)>) {
         if !given_up.is_empty() {
             self.0.entry(queue).or_default().extend(given_up);
         }
@@ -57,7 +57,7 @@ impl Leaving {
         self.0.remove(&queue);
     }
 
-    fn next(&self, queue: PartitionId) -> Option<(Handle, Why)> {
+    fn next(&self, queue: PartitionId) -> Option<(Handle, SettleReason)> {
         self.0.get(&queue)?.front().copied()
     }
 
@@ -81,7 +81,7 @@ struct Letter {
 }
 
 /// The result of routing a discarded record.
-enum Fate {
+enum Disposition {
     Goes(Letter),
     /// The destination has no space, so the record stays and is retried.
     Stays,
@@ -90,10 +90,10 @@ enum Fate {
 impl QueueOps<'_> {
     /// Dead-letters up to `left` records of the queue's backlog, in order. Returns true if more work may be possible
     /// immediately.
-    pub(super) fn send_dead(&mut self, now: Now, id: PartitionId, left: &mut usize) -> bool {
+    pub(super) fn send_dead_letters(&mut self, now: Now, id: PartitionId, left: &mut usize) -> bool {
         let mut is_any = false;
         while let Some((handle, why)) = self.queues.leaving.next(id) {
-            if *left == 0 || !self.may_give() {
+            if *left == 0 || !self.can_deliver() {
                 return true;
             }
             let Some(QueueWithRecords { queue_records, .. }) = self.queue_with_records(id) else {
@@ -102,21 +102,21 @@ impl QueueOps<'_> {
             };
             let found = match queue_records.find(handle.key) {
                 Ok(found) => Some(found),
-                Err(Look::Away) => {
+                Err(RecordLookup::Cold) => {
                     self.read_wanted(id, handle.key);
                     return is_any;
                 }
-                Err(Look::Absent | Look::Known(_)) => None,
+                Err(RecordLookup::Absent | RecordLookup::Known(_)) => None,
             };
             let origin = found.as_ref().map(|found| found.origin);
             let letter = match found.and_then(|found| self.fate(now, id, why, found)) {
-                Some(Fate::Stays) => {
+                Some(Disposition::Stays) => {
                     self.set_queue_timer(id, now.mono_us_after_ms(ROOM_AGAIN_MS));
                     return is_any;
                 }
                 // No destination accepts the record, so it is only settled.
                 None => None,
-                Some(Fate::Goes(letter)) => Some(letter),
+                Some(Disposition::Goes(letter)) => Some(letter),
             };
             *left -= 1;
             is_any = true;
@@ -133,11 +133,11 @@ impl QueueOps<'_> {
             if planted(Bug::DeadLetterTwice) || bytes + 2 * OUTCOME_BYTES > FRAME_BODY_BYTES_MAX {
                 append(self);
                 self.journal.close_frame();
-                self.has_left(id, handle);
+                self.settle_dead_letter(id, handle);
             } else {
                 self.in_one_frame(bytes + 2 * OUTCOME_BYTES, |ops| {
                     append(ops);
-                    ops.has_left(id, handle);
+                    ops.settle_dead_letter(id, handle);
                 });
             }
         }
@@ -146,7 +146,7 @@ impl QueueOps<'_> {
 
     fn append_letter(&mut self, now: Now, letter: &Letter, origin: Origin) {
         let Letter { batch, queues, priority, due_ms } = letter;
-        let load = Load { batch, origin, priority: *priority };
+        let load = QueueBatch { batch, origin, priority: *priority };
         match (due_ms, &queues[..]) {
             (Some(due_ms), [held]) => self.append_held(now, (*held, *due_ms), load),
             _ => self.append_to_each(now, queues, load, false),
@@ -154,7 +154,7 @@ impl QueueOps<'_> {
     }
 
     /// Settles a dead-lettered record in its source queue.
-    fn has_left(&mut self, id: PartitionId, handle: Handle) {
+    fn settle_dead_letter(&mut self, id: PartitionId, handle: Handle) {
         if let Some(live) = self.queue_with_turn(id) {
             let _is_known = live.ledger.left(handle, &mut live.decided);
         }
@@ -162,72 +162,73 @@ impl QueueOps<'_> {
     }
 
     /// Routes a discarded or delayed record. `None` if no destination accepts it.
-    fn fate(&mut self, now: Now, id: PartitionId, why: Why, found: Found) -> Option<Fate> {
+    fn fate(&mut self, now: Now, id: PartitionId, why: SettleReason, found: FoundRecord) -> Option<Disposition> {
         let live = self.queue(id)?;
         let (namespace, queue) = (live.namespace, live.queue.clone());
         let fields = match found.fields {
-            Where::Here(fields) => fields,
-            Where::Open(range) => Bytes::copy_from_slice(self.journal.open_frame().get(range)?),
+            RecordBytes::Here(fields) => fields,
+            RecordBytes::Open(range) => Bytes::copy_from_slice(self.journal.open_frame().get(range)?),
         };
         let record = Record::of(&fields, found.timestamp_ms)?;
         let record_meta = RecordMeta::read(&record);
         match record_meta.later {
-            Some(Later { due_ms, .. }) if delays::is_bucket(&queue) => {
-                self.not_yet(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
+            Some(DelayedRoute { due_ms, .. }) if delays::is_bucket(&queue) => {
+                self.move_between_buckets(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
             }
             Some(later) => {
                 let asked = (later, record_meta.keys, record_meta.priority);
-                self.letter_due(now, delays::behind(namespace), &record, found.origin, asked).map(Fate::Goes)
+                self.route_due_record(now, delays::twin_namespace(namespace), &record, found.origin, asked)
+                    .map(Disposition::Goes)
             }
-            None => self.letter_of(now, namespace, &queue, why, (&record, found.origin)).map(Fate::Goes),
+            None => self.build_dead_letter(now, namespace, &queue, why, (&record, found.origin)).map(Disposition::Goes),
         }
     }
 
     /// Moves a delayed record from an opened bucket to a narrower bucket or to the `held` queue.
-    fn not_yet(
+    fn move_between_buckets(
         &mut self,
         now: Now,
-        (behind, bucket): (NamespaceId, &Queue),
+        (internal, bucket): (NamespaceId, &Queue),
         (record, origin): (&Record<'_>, Origin),
         due_ms: u64,
         record_meta: &RecordMeta,
-    ) -> Option<Fate> {
+    ) -> Option<Disposition> {
         let fields = record.without_first_header();
         let batch = alone(&Record::of(&fields, record.timestamp_ms)?, origin);
-        Some(match self.put_later(now, behind, Some(bucket), due_ms, record_meta, &batch) {
-            Ok((Held { queue, due_ms }, batch)) => {
-                Fate::Goes(Letter { batch, queues: vec![queue], priority: 0, due_ms })
+        Some(match self.place_delayed(now, internal, Some(bucket), due_ms, record_meta, &batch) {
+            Ok((DelayTarget { queue, due_ms }, batch)) => {
+                Disposition::Goes(Letter { batch, queues: vec![queue], priority: 0, due_ms })
             }
-            Err(_) => Fate::Stays,
+            Err(_) => Disposition::Stays,
         })
     }
 
     /// Routes a record whose delay has ended, as if it were published now.
-    fn letter_due(
+    fn route_due_record(
         &mut self,
         now: Now,
         namespace: NamespaceId,
         record: &Record<'_>,
         origin: Origin,
-        (later, keys, priority): (Later, Vec<Bytes>, u8),
+        (later, keys, priority): (DelayedRoute, Vec<Bytes>, u8),
     ) -> Option<Letter> {
         let fields = record.without_first_header();
         let record = Record::of(&fields, record.timestamp_ms)?;
         let attributes = attributes(&record);
-        let queues = self.queues_by(namespace, By::Shard, &later.topic, &keys, Some(&attributes)).ok()?;
+        let queues = self.destinations_of(namespace, Publisher::Shard, &later.topic, &keys, Some(&attributes)).ok()?;
         let batch = alone(&record, origin);
-        let Later { topic, ttl_ms, .. } = later;
+        let DelayedRoute { topic, ttl_ms, .. } = later;
         let route = Route { topic, keys, attributes: None, batch, origin, priority, ttl_ms, delay_ms: None };
         let batch = self.with_record_meta(now, &queues, &route).into_owned();
         Some(Letter { batch, queues, priority, due_ms: None })
     }
 
-    fn letter_of(
+    fn build_dead_letter(
         &mut self,
         now: Now,
         namespace: NamespaceId,
         queue: &Queue,
-        why: Why,
+        why: SettleReason,
         (record, origin): (&Record<'_>, Origin),
     ) -> Option<Letter> {
         let DeadLetter { topic, key } = queue.settings.dead_letter.as_ref()?;
@@ -245,20 +246,22 @@ impl QueueOps<'_> {
         };
         let death = Death { queue: queue.name.clone(), why, count: 1, first_ms: now.wall_ms, sent: None };
         let priority = record_meta.priority;
-        let record_meta = record_meta.dies(death, Sent { topic: topic.clone(), keys: keys.clone() });
-        let mut queues = self.queues_by(namespace, By::Shard, topic, &keys, Some(&attributes(&record))).ok()?;
-        if why != Why::Rejected {
+        let record_meta =
+            record_meta.dead_lettered(death, DeadLetterRoute { topic: topic.clone(), keys: keys.clone() });
+        let mut queues =
+            self.destinations_of(namespace, Publisher::Shard, topic, &keys, Some(&attributes(&record))).ok()?;
+        if why != SettleReason::Rejected {
             queues.retain(|id| {
                 // A log mirrors the queue of the same name, so the same cycle check applies.
                 let log_name = || self.journal.state().partitions.get(*id).map(|log| &log.hosted.name);
                 let name = self.queue(*id).map(|live| &live.queue.name).or_else(log_name);
-                !name.is_some_and(|name| record_meta.circles(name))
+                !name.is_some_and(|name| record_meta.would_cycle(name))
             });
         }
         if queues.is_empty() {
             return None;
         }
-        let batch = record_meta.put_on(&alone(&record, origin))?;
+        let batch = record_meta.attach_to(&alone(&record, origin))?;
         Some(Letter { batch, queues, priority, due_ms: None })
     }
 
@@ -268,9 +271,9 @@ impl QueueOps<'_> {
             let Some(live) = self.queue(id) else { continue };
             let (namespace, queue) = (live.namespace, live.queue.clone());
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
-                let letter = self.letter_of(now, namespace, &queue, Why::Dropped, (&record, origin));
+                let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));
                 let Some(Letter { batch, queues, priority, .. }) = letter else { continue };
-                self.append_to_each(now, &queues, Load { batch: &batch, origin, priority }, true);
+                self.append_to_each(now, &queues, QueueBatch { batch: &batch, origin, priority }, true);
             }
         }
     }
@@ -282,7 +285,7 @@ impl QueueOps<'_> {
         let own_key = batch::first_key(batch).unwrap_or_default();
         let says_keys = matches!(&keys[..], [key] if *key == own_key);
         let says_time = u64::try_from(batch.header().base_timestamp_ms)
-            .is_ok_and(|own_ms| own_ms.abs_diff(now.wall_ms) <= CAME_MS_AROUND);
+            .is_ok_and(|own_ms| own_ms.abs_diff(now.wall_ms) <= ARRIVAL_TOLERANCE_MS);
         if expires_ms.is_none() && says_keys && says_time && *priority == 0 {
             return Cow::Borrowed(batch);
         }
@@ -293,13 +296,13 @@ impl QueueOps<'_> {
         let needs_priority = *priority > 0 && any(|queue| queue.settings.dead_letter.is_some());
         let needs_time = !says_time && any(|queue| queue.settings.ledger.ttl_ms.is_some());
         let record_meta = RecordMeta {
-            came_ms: needs_time.then_some(now.wall_ms),
+            arrival_ms: needs_time.then_some(now.wall_ms),
             expires_ms,
             priority: if needs_priority { *priority } else { 0 },
             keys: if needs_keys { keys.clone() } else { Vec::new() },
             ..RecordMeta::default()
         };
-        let marked = if record_meta.is_empty() { None } else { record_meta.put_on(batch) };
+        let marked = if record_meta.is_empty() { None } else { record_meta.attach_to(batch) };
         marked.map_or(Cow::Borrowed(batch), Cow::Owned)
     }
 }

@@ -34,9 +34,9 @@
 
 use crate::live_queue::LiveQueue;
 use crate::queue::{Queue, QueueError, QueueSettings, Route, Routed};
-use crate::record_meta::{Later, RecordMeta};
+use crate::record_meta::{DelayedRoute, RecordMeta};
 use crate::shard::queues::QueueOps;
-use crate::shard::queues::intake::Load;
+use crate::shard::queues::intake::QueueBatch;
 use crate::subscription::Settings;
 use model::batch::{self, Batch, Records};
 use model::{Lsn, NamespaceId, Now, PartitionId};
@@ -48,12 +48,12 @@ const HELD_MAX: u64 = 1_000_000;
 const WIDTHS_MS: [u64; 2] = [2_000, 8_192_000];
 
 /// Maps a namespace to the hidden namespace of its internal queues, and back. No client can connect there.
-pub(super) fn behind(namespace: NamespaceId) -> NamespaceId {
+pub(super) fn twin_namespace(namespace: NamespaceId) -> NamespaceId {
     NamespaceId(!namespace.0)
 }
 
 /// True for a hidden namespace.
-fn is_behind(namespace: NamespaceId) -> bool {
+fn is_internal(namespace: NamespaceId) -> bool {
     namespace.0 > !namespace.0
 }
 
@@ -64,7 +64,7 @@ pub(super) fn is_bucket(queue: &Queue) -> bool {
 
 /// True for an empty bucket, which can be deleted.
 pub(super) fn is_spent(live: &LiveQueue) -> bool {
-    is_behind(live.namespace) && is_bucket(&live.queue) && live.ledger.is_empty()
+    is_internal(live.namespace) && is_bucket(&live.queue) && live.ledger.is_empty()
 }
 
 /// All readable buckets, sorted by namespace, width and start time.
@@ -73,15 +73,15 @@ pub(super) struct Buckets(BTreeSet<(NamespaceId, u64, u64, PartitionId)>);
 
 impl Buckets {
     /// Start time and id of the earliest bucket of this width.
-    fn first(&self, behind: NamespaceId, width_ms: u64) -> Option<(u64, PartitionId)> {
-        let (namespace, width, begins_ms, id) = self.0.range((behind, width_ms, 0, PartitionId(0))..).next()?;
-        ((*namespace, *width) == (behind, width_ms)).then_some((*begins_ms, *id))
+    fn first(&self, internal: NamespaceId, width_ms: u64) -> Option<(u64, PartitionId)> {
+        let (namespace, width, begins_ms, id) = self.0.range((internal, width_ms, 0, PartitionId(0))..).next()?;
+        ((*namespace, *width) == (internal, width_ms)).then_some((*begins_ms, *id))
     }
 
     /// True if a bucket of at least this width starts at or before `due_ms`.
-    fn is_before(&self, behind: NamespaceId, width_ms_min: u64, due_ms: u64) -> bool {
+    fn is_before(&self, internal: NamespaceId, width_ms_min: u64, due_ms: u64) -> bool {
         let mut widths_ms = WIDTHS_MS.into_iter().filter(|width_ms| *width_ms >= width_ms_min);
-        widths_ms.any(|width_ms| self.first(behind, width_ms).is_some_and(|(begins_ms, _)| begins_ms <= due_ms))
+        widths_ms.any(|width_ms| self.first(internal, width_ms).is_some_and(|(begins_ms, _)| begins_ms <= due_ms))
     }
 }
 
@@ -89,7 +89,7 @@ const HELD: &str = "held";
 
 /// The internal queue in which delayed records wait.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Held {
+pub(super) struct DelayTarget {
     pub queue: PartitionId,
     /// The due time that the ledger tracks. `None` in a bucket.
     pub due_ms: Option<u64>,
@@ -136,61 +136,61 @@ impl Bucket {
 
 impl QueueOps<'_> {
     /// Chooses the internal queue for a delayed publish and attaches its metadata. `None` if no delay applies.
-    pub(super) fn plan_later(
+    pub(super) fn plan_delay(
         &mut self,
         now: Now,
         namespace: NamespaceId,
         route: &Route,
-    ) -> Result<Option<(Held, Batch)>, QueueError> {
+    ) -> Result<Option<(DelayTarget, Batch)>, QueueError> {
         let Some(delay_ms) = route.delay_ms.filter(|delay_ms| *delay_ms > 0) else { return Ok(None) };
         let topic = self.journal.state().routes.named(namespace, &route.topic);
         let Some(topic) = topic.filter(|topic| topic.settings.delays) else { return Ok(None) };
         // The shard itself routes the record later, so this is the only chance to reject the client.
         if topic.settings.internal {
-            return Err(QueueError::NotForThis);
+            return Err(QueueError::Unsupported);
         }
         let due_ms = now.wall_ms.saturating_add(delay_ms);
-        let later = Later { due_ms, topic: route.topic.clone(), ttl_ms: route.ttl_ms };
+        let later = DelayedRoute { due_ms, topic: route.topic.clone(), ttl_ms: route.ttl_ms };
         // Store the arrival time by the queue clock, because the publisher's clock may differ.
-        let (came_ms, keys) = (Some(now.wall_ms), route.keys.clone());
+        let (arrival_ms, keys) = (Some(now.wall_ms), route.keys.clone());
         let record_meta =
-            RecordMeta { came_ms, keys, priority: route.priority, later: Some(later), ..RecordMeta::default() };
-        self.put_later(now, behind(namespace), None, due_ms, &record_meta, &route.batch).map(Some)
+            RecordMeta { arrival_ms, keys, priority: route.priority, later: Some(later), ..RecordMeta::default() };
+        self.place_delayed(now, twin_namespace(namespace), None, due_ms, &record_meta, &route.batch).map(Some)
     }
 
     /// Chooses the internal queue for records due at `due_ms` and attaches their metadata. `from` is the bucket that
     /// they leave.
-    pub(super) fn put_later(
+    pub(super) fn place_delayed(
         &mut self,
         now: Now,
-        behind: NamespaceId,
+        internal: NamespaceId,
         from: Option<&Queue>,
         due_ms: u64,
         record_meta: &RecordMeta,
         batch: &Batch,
-    ) -> Result<(Held, Batch), QueueError> {
+    ) -> Result<(DelayTarget, Batch), QueueError> {
         let [narrow_ms, _] = WIDTHS_MS;
         let leaves_narrow =
             from.and_then(|queue| Bucket::named(&queue.name)).is_some_and(|bucket| bucket.width_ms == narrow_ms);
-        let is_behind_others = || self.queues.buckets.is_before(behind, narrow_ms, due_ms);
+        let is_behind_others = || self.queues.buckets.is_before(internal, narrow_ms, due_ms);
         let bucket = Bucket::of(now.wall_ms, due_ms)
             .or_else(|| is_behind_others().then(|| Bucket::at(narrow_ms, due_ms)))
             .filter(|_| !leaves_narrow);
         let queue = match &bucket {
-            Some(bucket) => self.held_queue(now, behind, &bucket.name())?,
-            None => self.held_queue(now, behind, HELD)?,
+            Some(bucket) => self.held_queue(now, internal, &bucket.name())?,
+            None => self.held_queue(now, internal, HELD)?,
         };
         if bucket.is_none() && self.queue(queue).is_some_and(|live| live.ledger.depth().held >= HELD_MAX) {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
         let record_meta = RecordMeta { expires_ms: bucket.map(|bucket| bucket.opens_ms), ..record_meta.clone() };
-        let batch = record_meta.put_on(batch).ok_or(QueueError::NotForThis)?;
-        Ok((Held { queue, due_ms: bucket.is_none().then_some(due_ms) }, batch))
+        let batch = record_meta.attach_to(batch).ok_or(QueueError::Unsupported)?;
+        Ok((DelayTarget { queue, due_ms: bucket.is_none().then_some(due_ms) }, batch))
     }
 
     /// Finds or creates an internal queue.
-    fn held_queue(&mut self, now: Now, behind: NamespaceId, name: &str) -> Result<PartitionId, QueueError> {
-        if let Some(queue) = self.queue_id(behind, name) {
+    fn held_queue(&mut self, now: Now, internal: NamespaceId, name: &str) -> Result<PartitionId, QueueError> {
+        if let Some(queue) = self.queue_id(internal, name) {
             return Ok(queue);
         }
         let is_bucket = name != HELD;
@@ -201,47 +201,47 @@ impl QueueOps<'_> {
             ..Settings::default()
         };
         let settings = QueueSettings { auto_delete: is_bucket, ledger: Arc::new(ledger), ..QueueSettings::default() };
-        let (queue, _) = self.make_queue(now, behind, Arc::from(name), Arc::new(settings))?;
+        let (queue, _) = self.make_queue(now, internal, Arc::from(name), Arc::new(settings))?;
         // The turn deletes the bucket again if it stays empty.
         self.queue_with_turn(queue.id);
-        self.bucket_there(queue.id);
+        self.register_bucket(queue.id);
         Ok(queue.id)
     }
 
     /// The queue's namespace and interval, if the queue is a bucket.
     fn place_of(&self, id: PartitionId) -> Option<(NamespaceId, Bucket)> {
-        let live = self.queue(id).filter(|live| is_behind(live.namespace))?;
+        let live = self.queue(id).filter(|live| is_internal(live.namespace))?;
         Some((live.namespace, Bucket::named(&live.queue.name)?))
     }
 
     /// Registers the queue if it is a bucket, so that later buckets wait for it.
-    pub(super) fn bucket_there(&mut self, id: PartitionId) {
-        if let Some((behind, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) {
-            self.queues.buckets.0.insert((behind, width_ms, begins_ms, id));
+    pub(super) fn register_bucket(&mut self, id: PartitionId) {
+        if let Some((internal, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) {
+            self.queues.buckets.0.insert((internal, width_ms, begins_ms, id));
         }
     }
 
     /// Unregisters a deleted or unreadable bucket and wakes the buckets that waited for it.
-    pub(super) fn bucket_gone(&mut self, id: PartitionId) {
-        let Some((behind, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) else { return };
-        self.queues.buckets.0.remove(&(behind, width_ms, begins_ms, id));
+    pub(super) fn unregister_bucket(&mut self, id: PartitionId) {
+        let Some((internal, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) else { return };
+        self.queues.buckets.0.remove(&(internal, width_ms, begins_ms, id));
         for width_ms in WIDTHS_MS {
-            if let Some((_, next)) = self.queues.buckets.first(behind, width_ms) {
+            if let Some((_, next)) = self.queues.buckets.first(internal, width_ms) {
                 self.queue_with_turn(next);
             }
         }
     }
 
     /// True for a bucket that must wait for earlier buckets. It gets a turn when they are gone.
-    pub(super) fn is_behind_buckets(&self, id: PartitionId) -> bool {
+    pub(super) fn waits_for_buckets(&self, id: PartitionId) -> bool {
         // Fast path: this runs in every turn of every queue.
         if self.queues.buckets.0.is_empty() {
             return false;
         }
-        let Some((behind, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) else { return false };
+        let Some((internal, Bucket { width_ms, begins_ms, .. })) = self.place_of(id) else { return false };
         let buckets = &self.queues.buckets;
-        buckets.first(behind, width_ms).is_some_and(|(first_ms, _)| first_ms < begins_ms)
-            || buckets.is_before(behind, width_ms + 1, begins_ms)
+        buckets.first(internal, width_ms).is_some_and(|(first_ms, _)| first_ms < begins_ms)
+            || buckets.is_before(internal, width_ms + 1, begins_ms)
     }
 
     /// Appends records to `held` and logs their due time. The caller keeps both in one frame.
@@ -249,7 +249,7 @@ impl QueueOps<'_> {
         &mut self,
         now: Now,
         (held, due_ms): (PartitionId, u64),
-        load: Load<'_>,
+        load: QueueBatch<'_>,
     ) -> (Routed, Lsn) {
         let first = self.journal.state().partitions.get(held).map_or(0, |partition| partition.next.0);
         let (routed, _) = self.append_to_each(now, &[held], load, false);

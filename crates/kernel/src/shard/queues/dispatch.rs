@@ -16,15 +16,15 @@ use crate::effect::Effect;
 use crate::format::v1::entry::Record;
 use crate::journal::{Alarm, QueueIo, QueueRead};
 use crate::live_queue::LiveQueue;
-use crate::log::read::{BlockRange, Checked};
+use crate::log::read::{BlockRange, VerifiedBlocks};
 use crate::queue::{Delivery, Lease, Notice, QueueError, VOLATILE_FROM};
 use crate::reply::Reply;
 use crate::shard::queues::clock::Clock;
 use crate::shard::queues::consume::Taker;
 use crate::shard::queues::delays;
-use crate::shard::queues::records::{Found, Piece};
+use crate::shard::queues::records::{ColdRecords, FoundRecord};
 use crate::shard::queues::{QueueOps, QueueWithRecords, VolatileQueue};
-use crate::subscription::{ConsumerId, Grant, Handle, Outcome, Step, Taken, Why, room_bytes};
+use crate::subscription::{ConsumerId, Grant, Handle, Outcome, SettleReason, Step, Taken, room_bytes};
 use crate::survey::Flow;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, Now, PartitionId};
@@ -37,23 +37,23 @@ const READ_AGAIN_MS: u64 = 1_000;
 const RANGES_AN_ENTRY_MAX: usize = 32 * 1024;
 
 impl QueueOps<'_> {
-    pub(super) fn may_give(&self) -> bool {
-        super::may_give(self.journal)
+    pub(super) fn can_deliver(&self) -> bool {
+        super::can_deliver(self.journal)
     }
 
     /// Runs the scheduled turns at the end of a drain: logs outcomes and dispatches records.
-    pub(in crate::shard) fn give_out(&mut self, now: Now) {
+    pub(in crate::shard) fn dispatch(&mut self, now: Now) {
         let now = self.queues.clock.at(now);
         for id in std::mem::take(&mut self.queues.unread) {
             self.set_queue_timer(id, now.mono_us_after_ms(READ_AGAIN_MS));
         }
         self.send_refused(now);
         let mut left = DRAIN_RECORDS_MAX;
-        let mut may_give = self.may_give();
+        let mut can_deliver = self.can_deliver();
         while !self.queues.turns.is_empty() {
             for _ in 0..self.queues.turns.len() {
                 let Some(id) = self.queues.turns.pop_front() else { break };
-                let has_more = if may_give && left > 0 {
+                let has_more = if can_deliver && left > 0 {
                     self.turn(now, id, &mut left)
                 } else {
                     self.log_decided(id);
@@ -66,8 +66,8 @@ impl QueueOps<'_> {
                     live.has_turn = false;
                 }
             }
-            may_give = self.may_give();
-            if left == 0 || !may_give {
+            can_deliver = self.can_deliver();
+            if left == 0 || !can_deliver {
                 break;
             }
         }
@@ -75,7 +75,7 @@ impl QueueOps<'_> {
     }
 
     /// Adds discarded records to the dead-letter backlog and schedules the queue.
-    fn gives_up(&mut self, id: PartitionId, given_up: Vec<(Handle, Why)>) {
+    fn queue_dead_letters(&mut self, id: PartitionId, given_up: Vec<(Handle, SettleReason)>) {
         if !given_up.is_empty() {
             self.queues.leaving.add(id, given_up);
             self.queue_with_turn(id);
@@ -87,11 +87,11 @@ impl QueueOps<'_> {
         let mut granted = std::mem::take(&mut self.queues.granted);
         let (mut late, mut pauses, mut given_up) = (Vec::new(), Vec::new(), Vec::new());
         let records_max = TURN_RECORDS_MAX.min(*left);
-        let waits = self.is_behind_buckets(id);
+        let waits = self.waits_for_buckets(id);
         let Some(QueueWithRecords { live, queue_records, consumer_table }) = self.queue_with_records(id) else {
             return false;
         };
-        let looks = looks_at_head(live) && !waits;
+        let looks = needs_head(live) && !waits;
         let (mut has_more, mut moved) = (true, Flow::default());
         while granted.len() < records_max {
             let step = match looks {
@@ -126,7 +126,7 @@ impl QueueOps<'_> {
         // A queue whose head was not inspected needs no disk read.
         let wanted = live.ledger.wanted().filter(|_| looks).map(|(_, key)| key);
         self.queues.leaving.add(id, given_up);
-        self.moved(id, moved);
+        self.count_flow(id, moved);
         self.log_decided(id);
         let deliver_after = self.queue(id).map_or(Lsn(0), |live| live.deliver_after);
         for (grant, found) in granted.drain(..) {
@@ -134,19 +134,19 @@ impl QueueOps<'_> {
             self.journal.pack(grant.holder, found.lsn.max(deliver_after), delivery, found.place());
         }
         self.queues.granted = granted;
-        self.tell_late(id, late);
+        self.notify_late(id, late);
         self.pause(&pauses);
-        has_more |= self.send_dead(now, id, left);
+        has_more |= self.send_dead_letters(now, id, left);
         if let Some(key) = wanted {
             self.read_wanted(id, key);
         }
         if !has_more {
-            self.look_at_clock(now, id);
+            self.schedule_or_expire(now, id);
         }
         has_more
     }
 
-    fn delivery(&self, queue: PartitionId, grant: &Grant, found: &Found) -> Delivery {
+    fn delivery(&self, queue: PartitionId, grant: &Grant, found: &FoundRecord) -> Delivery {
         Delivery {
             consumer: grant
                 .consumer
@@ -163,7 +163,7 @@ impl QueueOps<'_> {
         }
     }
 
-    fn tell_late(&mut self, queue: PartitionId, late: Vec<(HolderId, Option<ConsumerId>, Handle)>) {
+    fn notify_late(&mut self, queue: PartitionId, late: Vec<(HolderId, Option<ConsumerId>, Handle)>) {
         let lease_ms_max = self.queue(queue).and_then(|live| live.ledger.settings().lease_ms_max).unwrap_or(0);
         for (holder, consumer_entry, handle) in late {
             let consumer = consumer_entry
@@ -190,22 +190,22 @@ impl QueueOps<'_> {
                 Taken::First(step) => aside(step, &mut late, &mut given_up),
                 Taken::Grant(grant) => break queue_records.take(grant.handle.key).map(|found| (grant, found)),
                 Taken::Empty => break None,
-                Taken::Away => {
+                Taken::Cold => {
                     let wanted = live.ledger.wanted().map(|(_, key)| key);
                     self.queues.takers.push_back(taker);
-                    self.gives_up(id, given_up);
-                    self.tell_late(id, late);
+                    self.queue_dead_letters(id, given_up);
+                    self.notify_late(id, late);
                     self.log_decided(id);
                     return self.read_wanted(id, wanted.unwrap_or(0));
                 }
             }
         };
-        self.tell_late(id, late);
+        self.notify_late(id, late);
         self.log_decided(id);
-        self.gives_up(id, given_up);
+        self.queue_dead_letters(id, given_up);
         let Some((grant, found)) = taken else { return self.journal.reply_now(holder, ticket, Reply::Taken(Ok(None))) };
         let (taken, taken_no_ack) = (u64::from(!no_ack), u64::from(no_ack));
-        self.moved(id, Flow { taken, taken_no_ack, redelivered: u64::from(grant.redelivered), ..Flow::default() });
+        self.count_flow(id, Flow { taken, taken_no_ack, redelivered: u64::from(grant.redelivered), ..Flow::default() });
         let live = self.queue(id);
         let after = found.lsn.max(live.map_or(Lsn(0), |live| live.deliver_after));
         let ready = live.map_or(0, |live| live.ledger.depth().ready);
@@ -216,13 +216,13 @@ impl QueueOps<'_> {
     /// Logs a ledger's pending outcomes. Returns the last frame that changed the queue.
     pub(super) fn log_decided(&mut self, id: PartitionId) -> Lsn {
         if id.0 >= VOLATILE_FROM {
-            self.let_go(id);
+            self.free_settled(id);
             return Lsn(0);
         }
         let mut decided = self.queue_uncaptured(id).map(|live| std::mem::take(&mut live.decided)).unwrap_or_default();
         if planted(Bug::AckForgotten) || planted(Bug::GrantForgotten) {
             decided.retain(|outcome| match outcome {
-                Outcome::Settled { why: Why::Acked, .. } => !planted(Bug::AckForgotten),
+                Outcome::Settled { why: SettleReason::Acked, .. } => !planted(Bug::AckForgotten),
                 Outcome::Granted { .. } => !planted(Bug::GrantForgotten),
                 _ => true,
             });
@@ -264,16 +264,16 @@ impl QueueOps<'_> {
     }
 
     /// Frees the settled records of a volatile queue.
-    fn let_go(&mut self, id: PartitionId) {
+    fn free_settled(&mut self, id: PartitionId) {
         let Some(queue) = self.queues.volatile.get_mut(&id) else { return };
         let VolatileQueue { live, held } = &mut **queue;
         let before = held.bytes;
-        let away = held.let_go(&live.decided, |key| live.ledger.is_done(key));
+        let away = held.free_settled(&live.decided, |key| live.ledger.is_done(key));
         live.decided.clear();
         self.queues.volatile_bytes -= before - held.bytes;
         self.queues.pieces.pass(id, live.ledger.start(u64::MAX));
         if !away.is_empty() {
-            self.forget_away(away);
+            self.delete_scratch(away);
         }
     }
 
@@ -283,40 +283,41 @@ impl QueueOps<'_> {
         if !self.queues.reading.insert(id) {
             return;
         }
-        let read = if id.0 >= VOLATILE_FROM { self.read_away(id, key) } else { self.journal.read_for_queue(id, key) };
+        let read =
+            if id.0 >= VOLATILE_FROM { self.read_scratch(id, key) } else { self.journal.read_for_queue(id, key) };
         match read {
             QueueRead::Started => {}
             QueueRead::NothingStored => {
                 self.queues.reading.remove(&id);
             }
-            QueueRead::Overloaded => self.piece_failed(id),
+            QueueRead::Overloaded => self.handle_failed_read(id),
         }
     }
 
     /// Takes a finished read or write that the queues had asked the journal for.
     pub(in crate::shard) fn handle_io(&mut self, now: Now, io: QueueIo) {
         match io {
-            QueueIo::Blocks { range, key, checked } => self.piece_came(now, &range, key, checked),
-            QueueIo::ScratchPut { number, is_written } => self.went_out(now, number, is_written),
-            QueueIo::ScratchGot { away, got } => self.came_back(now, &away, got),
+            QueueIo::Blocks { range, key, checked } => self.handle_cold_read(now, &range, key, checked),
+            QueueIo::ScratchPut { number, is_written } => self.scratch_written(now, number, is_written),
+            QueueIo::ScratchGot { away, got } => self.scratch_read(now, &away, got),
         }
     }
 
     /// Handles a finished read of a queue's records starting at `key`.
-    fn piece_came(&mut self, now: Now, range: &BlockRange, key: u64, checked: Checked) {
+    fn handle_cold_read(&mut self, now: Now, range: &BlockRange, key: u64, checked: VerifiedBlocks) {
         let id = range.partition;
         let mut pieces = checked.pieces.into_iter();
         let Some(piece) = pieces.next() else {
             // The queue retries later, unless it has moved past the key by then.
-            return self.piece_failed(id);
+            return self.handle_failed_read(id);
         };
         // Any missing or damaged remainder is read again when the queue reaches it.
         let is_all = checked.stopped.is_none() && pieces.next().is_none();
-        self.piece_is_here(now, id, Piece::new(key, is_all.then_some(range.end.0), piece.bytes));
+        self.resume_with_records(now, id, ColdRecords::new(key, is_all.then_some(range.end.0), piece.bytes));
     }
 
     /// Caches the records that a ledger waits for, and resumes the queue and its takes.
-    pub(super) fn piece_is_here(&mut self, now: Now, id: PartitionId, piece: Piece) {
+    pub(super) fn resume_with_records(&mut self, now: Now, id: PartitionId, piece: ColdRecords) {
         let now = self.queues.clock.at(now);
         self.queues.reading.remove(&id);
         if self.queue_with_turn(id).is_some() {
@@ -335,10 +336,10 @@ impl QueueOps<'_> {
     }
 
     /// Handles a failed read: takes get an error, and consumers wait for the retry.
-    pub(super) fn piece_failed(&mut self, id: PartitionId) {
+    pub(super) fn handle_failed_read(&mut self, id: PartitionId) {
         self.queues.reading.remove(&id);
         self.queues.unread.push(id);
-        self.bucket_gone(id);
+        self.unregister_bucket(id);
         for taker in self.takers_of(id) {
             self.journal.reply_now(taker.holder, taker.ticket, Reply::Taken(Err(QueueError::Unreadable)));
         }
@@ -347,13 +348,13 @@ impl QueueOps<'_> {
     // Timers.
 
     /// Deletes the queue if it has been unused for too long. Otherwise arms its timer for the next deadline.
-    fn look_at_clock(&mut self, now: Now, id: PartitionId) {
+    fn schedule_or_expire(&mut self, now: Now, id: PartitionId) {
         let Some(live) = self.queue(id) else { return };
         if delays::is_spent(live) {
             self.remove_queue(id);
             return;
         }
-        if self.is_behind_buckets(id) {
+        if self.waits_for_buckets(id) {
             return;
         }
         let mut due_us = live.ledger.next_due_us(now);
@@ -398,7 +399,7 @@ impl QueueOps<'_> {
     pub(in crate::shard) fn start_queues(&mut self, now: Now) {
         self.queues.clock = Clock::from(now, self.journal.state().queue_ms);
         for id in self.journal.state().partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
-            self.bucket_there(id);
+            self.register_bucket(id);
             let Some(live) = self.queue_uncaptured(id) else { continue };
             live.ledger.recovered();
             live.used_us = now.mono_us;
@@ -406,7 +407,7 @@ impl QueueOps<'_> {
             let Some(live) = self.queue_uncaptured(id) else { continue };
             // Delayed records become ready only during a turn.
             let waits = live.ledger.depth().held > 0;
-            if live.queue.settings.unused_ms_max.is_some() || waits || looks_at_head(live) {
+            if live.queue.settings.unused_ms_max.is_some() || waits || needs_head(live) {
                 live.has_turn = true;
                 self.queues.turns.push_back(id);
             }
@@ -416,7 +417,7 @@ impl QueueOps<'_> {
 
 /// True if the first record may be delivered, expired or dropped. Otherwise the queue skips it, which saves a disk read
 /// per idle queue.
-fn looks_at_head(live: &LiveQueue) -> bool {
+fn needs_head(live: &LiveQueue) -> bool {
     let settings = live.ledger.settings();
     live.ledger.consumer_count() > 0
         || settings.ttl_ms.is_some()
@@ -426,10 +427,14 @@ fn looks_at_head(live: &LiveQueue) -> bool {
 }
 
 /// Collects a ledger step that is not a delivery.
-fn aside(step: Step, late: &mut Vec<(HolderId, Option<ConsumerId>, Handle)>, given_up: &mut Vec<(Handle, Why)>) {
+fn aside(
+    step: Step,
+    late: &mut Vec<(HolderId, Option<ConsumerId>, Handle)>,
+    given_up: &mut Vec<(Handle, SettleReason)>,
+) {
     match step {
         Step::Leave { handle, why } => given_up.push((handle, why)),
         Step::Late { holder, consumer, handle } => late.push((holder, consumer, handle)),
-        step => debug_assert!(false, "{step:?} is nothing to be done aside"),
+        step => debug_assert!(false, "{step:?} cannot be deferred"),
     }
 }

@@ -23,7 +23,7 @@ use crate::record_meta::{RecordMeta, Times};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::dead_letters::attributes;
-use crate::shard::queues::intake::Load;
+use crate::shard::queues::intake::QueueBatch;
 use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
@@ -36,24 +36,24 @@ use std::sync::Arc;
 const SUBJECT: &[u8] = b"subject";
 
 /// Records that go to the same queues.
-struct Copy {
+struct QueueCopy {
     queues: Vec<PartitionId>,
     batch: Batch,
 }
 
-impl Copy {
-    fn load(&self) -> Load<'_> {
-        Load { batch: &self.batch, origin: Origin::COPIED, priority: 0 }
+impl QueueCopy {
+    fn load(&self) -> QueueBatch<'_> {
+        QueueBatch { batch: &self.batch, origin: Origin::COPIED, priority: 0 }
     }
 }
 
 /// A copy that is still collecting records.
-struct Open {
+struct OpenCopy {
     set: Arc<Set>,
     records: Builder,
     subject: Bytes,
     /// The copy is a single record whose first header has the metadata header's name.
-    has_likeness: bool,
+    mimics_metadata: bool,
 }
 
 impl QueueOps<'_> {
@@ -92,7 +92,7 @@ impl QueueOps<'_> {
     }
 
     /// Builds the queue copies of a batch, in record order.
-    fn fed(&mut self, now: Now, publish: &Publish) -> Vec<Copy> {
+    fn fed(&mut self, now: Now, publish: &Publish) -> Vec<QueueCopy> {
         let router = self.journal.state().routes.router();
         if !publish.feeds_queues || router.binding_count() == 0 {
             return Vec::new();
@@ -111,24 +111,25 @@ impl QueueOps<'_> {
             return Vec::new();
         };
         let mut copies = Vec::new();
-        let mut open: Option<Open> = None;
+        let mut open: Option<OpenCopy> = None;
         for record in Records::of(&inner, publish.batch.header()).map_while(Result::ok) {
             let said = record.headers().find(|(name, _)| *name == SUBJECT).and_then(|(_, subject)| subject);
             let key = record.key.unwrap_or_default();
             let subject = said.unwrap_or(key);
             let asked = if record.header_count > 0 { attributes(&record) } else { Attributes::default() };
-            let Ok(set) = self.set_by(routed_topic, &[subject], &asked) else { continue };
+            let Ok(set) = self.route_set(routed_topic, &[subject], &asked) else { continue };
             if set.queues.iter().all(|queue| *queue == own) {
                 continue;
             }
             // Metadata applies to a whole batch, so a record that needs its own metadata gets its own batch.
-            let has_likeness = Times::of(&record).is_some();
-            let is_like_others = subject == key && !has_likeness;
+            let mimics_metadata = Times::of(&record).is_some();
+            let is_like_others = subject == key && !mimics_metadata;
             if let Some(before) = open.take_if(|open| !is_like_others || open.set.id != set.id) {
                 copies.push(self.copy(now, own, before));
             }
             let subject = inner.slice_ref(subject);
-            let gathered = open.get_or_insert_with(|| Open { set, records: Builder::default(), subject, has_likeness });
+            let gathered =
+                open.get_or_insert_with(|| OpenCopy { set, records: Builder::default(), subject, mimics_metadata });
             put(&mut gathered.records, &record);
             if !is_like_others && let Some(alone) = open.take() {
                 copies.push(self.copy(now, own, alone));
@@ -138,18 +139,18 @@ impl QueueOps<'_> {
         copies
     }
 
-    fn copy(&self, now: Now, own: PartitionId, gathered: Open) -> Copy {
-        let Open { set, records, subject, has_likeness } = gathered;
+    fn copy(&self, now: Now, own: PartitionId, gathered: OpenCopy) -> QueueCopy {
+        let OpenCopy { set, records, subject, mimics_metadata } = gathered;
         let mut queues = self.journal.state().with_logs(set.queues.to_vec());
         queues.retain(|queue| *queue != own);
         let batch = records.finish(Origin::COPIED.numbering());
         let route = Route::plain(Arc::from(""), vec![subject], batch, Origin::COPIED);
         let batch = match self.with_record_meta(now, &queues, &route) {
             // Prepend empty metadata, so that a client's header of the same name is never trusted.
-            Cow::Borrowed(batch) if has_likeness => RecordMeta::default().put_on(batch),
+            Cow::Borrowed(batch) if mimics_metadata => RecordMeta::default().attach_to(batch),
             batch => Some(batch.into_owned()),
         };
-        Copy { queues, batch: batch.unwrap_or(route.batch) }
+        QueueCopy { queues, batch: batch.unwrap_or(route.batch) }
     }
 }
 

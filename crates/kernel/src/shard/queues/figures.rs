@@ -10,7 +10,7 @@ use crate::figures::ShardFigures;
 use crate::live_queue::{Counted, LiveQueue};
 use crate::queue::{BindTo, QueueError, Routed, VOLATILE_FROM};
 use crate::reply::Reply;
-use crate::routing::{Binding, Destination, Place};
+use crate::routing::{Binding, BindingPosition, Destination};
 use crate::shard::queues::{QueueOps, Queues};
 use crate::state::State;
 use crate::survey::{BindingFigures, ConsumerFigures, Flow, QueueFigures, QueueMeasure, Survey, Surveyed};
@@ -19,7 +19,7 @@ use model::{Now, PartitionId, Ticket};
 use std::sync::Arc;
 
 /// Maximum ids scanned per page.
-const LOOKED_AT_MAX: usize = 2_048;
+const SCANNED_MAX: usize = 2_048;
 /// Maximum queues per page.
 const QUEUES_MAX: usize = 256;
 /// Maximum topics per page.
@@ -27,7 +27,7 @@ const TOPICS_MAX: usize = 256;
 /// Maximum bindings per page.
 const BINDINGS_MAX: usize = 1_000;
 /// Maximum consumers listed per queue. The total count is reported separately.
-const CONSUMERS_TOLD_MAX: usize = 1_000;
+const CONSUMERS_LISTED_MAX: usize = 1_000;
 
 fn may_see(ctx: &Ctx, resource: Resource<'_>) -> bool {
     auth::decide(&ctx.principal, ctx.namespace, resource, Action::Describe) == Verdict::Allow
@@ -61,7 +61,7 @@ impl Queues {
 
 impl QueueOps<'_> {
     /// Adds to the traffic counters of a queue and of the shard.
-    pub(super) fn moved(&mut self, id: PartitionId, flow: Flow) {
+    pub(super) fn count_flow(&mut self, id: PartitionId, flow: Flow) {
         if flow != Flow::default() {
             self.queues.totals.flow += flow;
             if let Some(live) = self.queue_uncaptured(id) {
@@ -133,7 +133,7 @@ impl QueueOps<'_> {
     fn piece_of_index(&self, ctx: &Ctx, from: PartitionId, measure: Option<QueueMeasure>) -> Surveyed {
         let mut ids = self.queue_ids_from(from);
         // Each pass follows few pointers in a short loop, so the processor overlaps the cache misses of many queues.
-        let queues: Vec<&LiveQueue> = ids.by_ref().take(LOOKED_AT_MAX).filter_map(|id| self.queue(id)).collect();
+        let queues: Vec<&LiveQueue> = ids.by_ref().take(SCANNED_MAX).filter_map(|id| self.queue(id)).collect();
         let local = queues.into_iter().filter(|live| live.namespace == ctx.namespace);
         let named: Vec<(&str, &LiveQueue)> = local.map(|live| (&*live.queue.name, live)).collect();
         let mut piece = Surveyed { next: ids.next(), ..Surveyed::default() };
@@ -149,7 +149,7 @@ impl QueueOps<'_> {
         let ids = self.queue_ids_from(from);
         let mut queues = Vec::new();
         for (looked_at, id) in ids.enumerate() {
-            if looked_at == LOOKED_AT_MAX || queues.len() == QUEUES_MAX {
+            if looked_at == SCANNED_MAX || queues.len() == QUEUES_MAX {
                 return Surveyed { queues, next: Some(id), ..Surveyed::default() };
             }
             queues.extend(self.queue(id).and_then(|live| self.figures_of(now, ctx, live)));
@@ -158,10 +158,15 @@ impl QueueOps<'_> {
     }
 
     /// Bindings with the same destination and key stay together, so a page may exceed the limit.
-    fn piece_of_bindings(&self, ctx: &Ctx, topic: &Arc<str>, behind: Option<&Place>) -> Result<Surveyed, QueueError> {
+    fn piece_of_bindings(
+        &self,
+        ctx: &Ctx,
+        topic: &Arc<str>,
+        behind: Option<&BindingPosition>,
+    ) -> Result<Surveyed, QueueError> {
         let topic = self.journal.state().routes.named(ctx.namespace, topic).ok_or(QueueError::NoTopic)?;
         let mut surveyed = Surveyed::default();
-        let mut last: Option<Place> = None;
+        let mut last: Option<BindingPosition> = None;
         for binding in self.journal.state().routes.router().from_behind(topic.id, behind) {
             let place = (binding.destination, binding.key.clone());
             if surveyed.bindings.len() >= BINDINGS_MAX && last.as_ref() != Some(&place) {
@@ -217,7 +222,7 @@ impl QueueOps<'_> {
         (namespace == ctx.namespace && may_see(ctx, resource)).then(|| {
             let ledger = &live.ledger;
             let active = ledger.active().filter(|_| ledger.settings().single_active);
-            let consumers = ledger.attached().take(CONSUMERS_TOLD_MAX).filter_map(|(attach, leases)| {
+            let consumers = ledger.attached().take(CONSUMERS_LISTED_MAX).filter_map(|(attach, leases)| {
                 let consumer_entry = self.queues.consumer_table.get(attach.consumer)?;
                 Some(ConsumerFigures {
                     holder: consumer_entry.holder,

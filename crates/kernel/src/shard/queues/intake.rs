@@ -9,13 +9,13 @@
 
 use crate::auth::Action;
 use crate::command::{Ctx, Origin};
-use crate::format::v1::entry::{SHARE_PLACE_BYTES, SharePlace, entry_bytes, weigh};
+use crate::format::v1::entry::{SHARE_PLACE_BYTES, ShareTarget, entry_bytes, weigh};
 use crate::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::reply::Reply;
 use crate::shard::queues::QueueOps;
-use crate::shard::queues::delays::Held;
-use crate::shard::queues::records::Held as HeldRecords;
-use crate::shard::queues::routes::By;
+use crate::shard::queues::delays::DelayTarget;
+use crate::shard::queues::records::VolatileRecords as HeldRecords;
+use crate::shard::queues::routes::Publisher;
 use crate::subscription::Overflow;
 use crate::survey::Flow;
 use model::batch::{self, Batch, Builder, HEADER_BYTES, Record, Records};
@@ -32,7 +32,7 @@ const SHARES_AN_ENTRY_MAX: usize = 16 * 1024;
 
 /// A batch to append to queues.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Load<'a> {
+pub(super) struct QueueBatch<'a> {
     pub batch: &'a Batch,
     pub origin: Origin,
     pub priority: u8,
@@ -46,12 +46,12 @@ struct Plan<'a> {
     origin: Origin,
     priority: u8,
     /// Set if the records are delayed.
-    held: Option<Held>,
+    held: Option<DelayTarget>,
 }
 
 impl Plan<'_> {
-    fn load(&self) -> Load<'_> {
-        Load { batch: &self.batch, origin: self.origin, priority: self.priority }
+    fn load(&self) -> QueueBatch<'_> {
+        QueueBatch { batch: &self.batch, origin: self.origin, priority: self.priority }
     }
 }
 
@@ -80,7 +80,7 @@ impl QueueOps<'_> {
                 let (routed, lsn) = match plan.held {
                     Some(_) => {
                         let bytes = self.frame_bytes_of(&plan.queues, plan.load());
-                        self.in_one_frame(bytes, |ops| ops.carry_out(now, &plan))
+                        self.in_one_frame(bytes, |ops| ops.execute_plan(now, &plan))
                     }
                     None => self.append_to_each(now, &plan.queues, plan.load(), true),
                 };
@@ -99,19 +99,19 @@ impl QueueOps<'_> {
         self.may_use_topic(ctx, &route.topic, Action::Write)?;
         self.may_use_keys(ctx, &route.topic, route.keys.iter().map(|key| &key[..]), Action::Write)?;
         let Route { topic, keys, attributes, origin, priority, .. } = route;
-        if let Some((held, batch)) = self.plan_later(now, ctx.namespace, route)? {
+        if let Some((held, batch)) = self.plan_delay(now, ctx.namespace, route)? {
             let (queues, batch) = (vec![held.queue], Cow::Owned(batch));
             return Ok(Plan { queues, batch, origin: *origin, priority: 0, held: Some(held) });
         }
-        let queues = self.queues_by(ctx.namespace, By::Client(ctx), topic, keys, attributes.as_deref())?;
+        let queues = self.destinations_of(ctx.namespace, Publisher::Client(ctx), topic, keys, attributes.as_deref())?;
         let batch = self.with_record_meta(now, &queues, route);
         Ok(Plan { queues, batch, origin: *origin, priority: *priority, held: None })
     }
 
     /// Executes a plan. The caller has reserved space in one frame.
-    fn carry_out(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
+    fn execute_plan(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
         match plan.held {
-            Some(Held { queue, due_ms: Some(due_ms) }) => self.append_held(now, (queue, due_ms), plan.load()),
+            Some(DelayTarget { queue, due_ms: Some(due_ms) }) => self.append_held(now, (queue, due_ms), plan.load()),
             _ => self.append_to_each(now, &plan.queues, plan.load(), false),
         }
     }
@@ -124,7 +124,7 @@ impl QueueOps<'_> {
         &mut self,
         now: Now,
         queues: &[PartitionId],
-        load: Load<'_>,
+        load: QueueBatch<'_>,
         has_turns: bool,
     ) -> (Routed, Lsn) {
         let (mut routed, mut last) = (Routed { queues: 0, refused: 0 }, Lsn(0));
@@ -138,7 +138,7 @@ impl QueueOps<'_> {
             last = self.journal.log_share(now, places.to_vec(), load.origin, load.batch);
             for (id, ..) in places {
                 self.queue_with_turn(*id);
-                self.moved(*id, published(load.batch));
+                self.count_flow(*id, published(load.batch));
             }
             routed.queues += places.len() as u32;
         }
@@ -156,7 +156,7 @@ impl QueueOps<'_> {
     }
 
     /// An upper bound on the frame bytes of appending to these queues, even if the batch is split.
-    pub(super) fn frame_bytes_of(&self, queues: &[PartitionId], load: Load<'_>) -> usize {
+    pub(super) fn frame_bytes_of(&self, queues: &[PartitionId], load: QueueBatch<'_>) -> usize {
         let logged = queues.iter().filter(|id| id.0 < VOLATILE_FROM);
         let (shares, others) =
             logged.fold((0usize, 0usize), |(shares, others), id| match self.share_of(*id, load.priority) {
@@ -172,7 +172,7 @@ impl QueueOps<'_> {
     }
 
     /// The records' position in a queue that can share them: one that is durable and never rejects publishes.
-    fn share_of(&self, id: PartitionId, priority: u8) -> Option<SharePlace> {
+    fn share_of(&self, id: PartitionId, priority: u8) -> Option<ShareTarget> {
         let partition = self.journal.state().partitions.get(id)?;
         let live = partition.queue.as_deref().filter(|live| live.ledger.settings().overflow == Overflow::DropHead)?;
         Some((id, priority.min(live.queue.settings.priority_max), partition.next))
@@ -183,7 +183,7 @@ impl QueueOps<'_> {
     }
 
     /// Appends records one by one until the queue is full. Returns the number rejected and the last frame.
-    fn offer(&mut self, now: Now, id: PartitionId, load: Load<'_>, has_turns: bool) -> (u32, Lsn) {
+    fn offer(&mut self, now: Now, id: PartitionId, load: QueueBatch<'_>, has_turns: bool) -> (u32, Lsn) {
         let mut last = Lsn(0);
         let mut singles: VecDeque<Batch> = singles(load.batch).into();
         while let Some(batch) = singles.front() {
@@ -191,11 +191,11 @@ impl QueueOps<'_> {
             let is_full =
                 |ops: &mut Self| ops.queue_for_change(id).is_none_or(|live| live.ledger.refuses(bytes.into()));
             let mut is_refused = is_full(self);
-            if is_refused && has_turns && self.may_give() {
+            if is_refused && has_turns && self.can_deliver() {
                 self.turn(now, id, &mut singles.len());
                 is_refused = is_full(self);
             }
-            let appended = if is_refused { None } else { self.append_to_queue(now, id, Load { batch, ..load }) };
+            let appended = if is_refused { None } else { self.append_to_queue(now, id, QueueBatch { batch, ..load }) };
             let Some(lsn) = appended else { break };
             last = lsn;
             singles.pop_front();
@@ -208,8 +208,8 @@ impl QueueOps<'_> {
     }
 
     /// Returns `None` if the destination rejects the records.
-    fn append_to_queue(&mut self, now: Now, id: PartitionId, load: Load<'_>) -> Option<Lsn> {
-        let Load { batch, origin, priority } = load;
+    fn append_to_queue(&mut self, now: Now, id: PartitionId, load: QueueBatch<'_>) -> Option<Lsn> {
+        let QueueBatch { batch, origin, priority } = load;
         let Some(live) = self.queue(id) else { return self.append_to_log(now, id, load) };
         let lane = priority.min(live.queue.settings.priority_max);
         if id.0 >= VOLATILE_FROM {
@@ -223,16 +223,16 @@ impl QueueOps<'_> {
             queue.live.expires |= expires;
             let held_bytes = queue.held.bytes;
             self.queues.volatile_bytes += need;
-            self.make_memory(now, id, (held_bytes, need));
+            self.evict_to_scratch(now, id, (held_bytes, need));
             self.queue_with_turn(id);
-            self.moved(id, published(batch));
+            self.count_flow(id, published(batch));
             return Some(Lsn(0));
         }
         let partition = self.journal.state().partitions.get(id)?;
         let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
         let lsn = self.journal.log_append(now, id, (origin, lane), batch, place);
         self.queue_with_turn(id);
-        self.moved(id, published(batch));
+        self.count_flow(id, published(batch));
         Some(lsn)
     }
 
@@ -251,7 +251,7 @@ impl QueueOps<'_> {
         // it.
         let is_held = |lease: &Lease| self.queue(lease.queue).is_none_or(|live| live.ledger.is_held(lease.handle));
         if !leases.clone().all(is_held) {
-            return Err(QueueError::NotForThis);
+            return Err(QueueError::Unsupported);
         }
         // Earlier outcomes of these queues are logged first, so that the group holds only this commit.
         let mut touched: Vec<PartitionId> = leases.map(|lease| lease.queue).collect();
@@ -269,7 +269,7 @@ impl QueueOps<'_> {
         Ok(self.in_one_frame(bytes, |ops| {
             let mut routed = Vec::with_capacity(plans.len());
             for plan in &plans {
-                let (one, lsn) = ops.carry_out(now, plan);
+                let (one, lsn) = ops.execute_plan(now, plan);
                 ops.received(&plan.batch, one);
                 routed.push(one);
                 last = last.max(lsn);

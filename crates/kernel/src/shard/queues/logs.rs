@@ -17,8 +17,8 @@ use crate::queue::{Denied, QueueError};
 use crate::record_meta;
 use crate::routing::BindError;
 use crate::shard::queues::QueueOps;
-use crate::shard::queues::intake::{Load, singles};
-use crate::shard::queues::routes::By;
+use crate::shard::queues::intake::{QueueBatch, singles};
+use crate::shard::queues::routes::Publisher;
 use model::batch::{self, Keys};
 use model::partitioner::place_of;
 use model::{Lsn, NamespaceId, Now, PartitionId};
@@ -43,13 +43,13 @@ impl QueueOps<'_> {
     pub(super) fn log_by_name(
         &self,
         namespace: NamespaceId,
-        by: By<'_>,
+        by: Publisher<'_>,
         name: &str,
     ) -> Result<Option<PartitionId>, QueueError> {
         let topic =
             self.journal.state().topics.catalog.named(namespace, name).filter(|topic| topic.partitions.len() == 1);
         let Some(topic) = topic else { return Ok(None) };
-        if let By::Client(ctx) = by {
+        if let Publisher::Client(ctx) = by {
             let what = || Denied::Queue { name: topic.name.clone(), action: Action::Write };
             self.may_use_topic(ctx, &topic.name, Action::Write).map_err(|_| QueueError::Denied { what: what() })?;
         }
@@ -57,13 +57,13 @@ impl QueueOps<'_> {
     }
 
     /// Appends records to a topic. `None` if the topic is gone, or if it is compacted and a record has no key.
-    pub(super) fn append_to_log(&mut self, now: Now, first: PartitionId, load: Load<'_>) -> Option<Lsn> {
+    pub(super) fn append_to_log(&mut self, now: Now, first: PartitionId, load: QueueBatch<'_>) -> Option<Lsn> {
         let hosted = self.journal.state().partitions.get(first)?.hosted.clone();
         let topic = self.journal.state().topics.get(hosted.topic)?.clone();
         let shard = self.journal.config().shard;
         let here = || topic.partitions.iter().filter(|placement| placement.shard == shard);
         let count = here().count();
-        let batch = record_meta::take_off_all(load.batch);
+        let batch = record_meta::strip_all(load.batch);
         let mut unbounded = usize::MAX;
         if hosted.compaction.is_some()
             && batch::look_for_keys(batch.bytes(), batch.header(), &mut unbounded) != Some(Keys::All)

@@ -7,7 +7,7 @@
 //! ```text
 //! publish, settle, consume -> the ledger decides, and the queue is scheduled       `intake`, `consume`
 //! end of the drain         -> each scheduled queue dispatches and logs outcomes    `dispatch`
-//! the frame is durable     -> replies and deliveries leave                         `pending_delivery`
+//! the frame is durable     -> replies and deliveries leave                         journal/deliveries.rs
 //! ```
 //! A durable queue is a partition (`state/queues.rs`). A volatile queue exists only here: its records are in memory,
 //! and neither they nor its id are logged.
@@ -36,7 +36,8 @@ use crate::format::v1::entry::Record;
 use crate::journal::Journal;
 use crate::live_queue::{Counted, LiveQueue};
 use crate::queue::{
-    Alter, DeadLetter, DeclareQueue, Declared, Denied, Life, Notice, Queue, QueueError, QueueSettings, VOLATILE_FROM,
+    Alter, DeadLetter, DeclareQueue, Declared, Denied, Lifetime, Notice, Queue, QueueError, QueueSettings,
+    VOLATILE_FROM,
 };
 use crate::quota::DELAY_MS_MAX;
 use crate::reply::Reply;
@@ -46,14 +47,14 @@ use crate::subscription::{ConsumerId, Grant};
 use clock::Clock;
 use consume::Taker;
 use consumer_table::ConsumerTable;
-use dead_letters::Leaving;
+use dead_letters::DeadLetterBacklog;
 use delays::Buckets;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::Batch;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
-use records::{Found, Held, Pieces, QueueRecords};
+use records::{ColdRecordCache, FoundRecord, QueueRecords, VolatileRecords};
 use scratch::Scratch;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -67,7 +68,7 @@ const NAME_BYTES_MAX: usize = 255;
 #[derive(Debug)]
 struct VolatileQueue {
     live: LiveQueue,
-    held: Held,
+    held: VolatileRecords,
 }
 
 /// The volatile state of a shard's queues.
@@ -85,7 +86,7 @@ pub(super) struct Queues {
     /// The existing delay buckets (`delays.rs`).
     buckets: Buckets,
     /// Cached records for queues whose next records are on disk.
-    pieces: Pieces,
+    pieces: ColdRecordCache,
     /// Queues with a disk read in flight.
     reading: BTreeSet<PartitionId>,
     /// Queues whose disk read failed and must be retried.
@@ -93,9 +94,9 @@ pub(super) struct Queues {
     /// Takes that wait for a disk read.
     takers: VecDeque<Taker>,
     /// Reusable buffer for the grants of one turn.
-    granted: Vec<(Grant, Found)>,
+    granted: Vec<(Grant, FoundRecord)>,
     /// Records that wait to be dead-lettered.
-    leaving: Leaving,
+    leaving: DeadLetterBacklog,
     /// Publishes that full queues rejected and that must be dead-lettered.
     refused: VecDeque<(PartitionId, Batch, Origin)>,
     clock: Clock,
@@ -126,7 +127,7 @@ impl Queues {
 
     /// A queue has a turn that it can take now.
     pub(super) fn wants_turns(&self, journal: &Journal) -> bool {
-        !self.turns.is_empty() && may_give(journal)
+        !self.turns.is_empty() && can_deliver(journal)
     }
 
     fn count(&self, state: &State) -> usize {
@@ -302,7 +303,7 @@ impl QueueOps<'_> {
         may_use_queue(ctx, name, action)?;
         let id = self.queue_id(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
         match self.queue(id).map(|live| live.queue.settings.life) {
-            Some(Life::Holder(holder)) if holder != ctx.holder => Err(QueueError::Locked),
+            Some(Lifetime::Holder(holder)) if holder != ctx.holder => Err(QueueError::Locked),
             _ => Ok(id),
         }
     }
@@ -357,7 +358,7 @@ impl QueueOps<'_> {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
         let settings = self.journal.intern_settings(settings);
-        let (queue, lsn) = if settings.life == Life::Durable {
+        let (queue, lsn) = if settings.life == Lifetime::Durable {
             self.has_room_for_queues()?;
             let queue = Arc::new(Queue { id: PartitionId(self.journal.state().partition_next), name, settings });
             let lsn = self.journal.log(Record::QueuePut { namespace, queue: queue.clone() });
@@ -366,13 +367,13 @@ impl QueueOps<'_> {
             let queues = &mut *self.queues;
             let id = PartitionId(VOLATILE_FROM + queues.volatile_next);
             queues.volatile_next += 1;
-            if let Life::Holder(holder) = settings.life {
+            if let Lifetime::Holder(holder) = settings.life {
                 queues.consumer_table.holder(holder).owned.insert(id);
             }
             queues.volatile_names.entry(namespace).or_default().insert(name.clone(), id);
             let queue = Arc::new(Queue { id, name, settings });
             let live = LiveQueue::new(namespace, queue.clone());
-            queues.volatile.insert(id, Box::new(VolatileQueue { live, held: Held::default() }));
+            queues.volatile.insert(id, Box::new(VolatileQueue { live, held: VolatileRecords::default() }));
             (queue, Lsn(0))
         };
         let expires = queue.settings.unused_ms_max.is_some();
@@ -390,7 +391,7 @@ impl QueueOps<'_> {
         let Alter { name, seen, settings } = alter;
         may_use_queue(ctx, &name, Action::Alter)?;
         if settings.life != seen.life {
-            return Err(QueueError::NotForThis);
+            return Err(QueueError::Unsupported);
         }
         let id = self.queue_id(ctx.namespace, &name);
         let Some((id, live)) = id.and_then(|id| Some((id, self.queue(id)?))) else {
@@ -429,7 +430,7 @@ impl QueueOps<'_> {
 
     /// Deletes a queue and notifies its consumers. Returns the number of ready records and the frame of the deletion.
     fn remove_queue(&mut self, id: PartitionId) -> (u64, Lsn) {
-        self.bucket_gone(id);
+        self.unregister_bucket(id);
         let Some(live) = self.queue(id) else { return (0, Lsn(0)) };
         let ready = live.ledger.depth().ready;
         let consumer_table: Vec<_> = live.ledger.consumers().map(|(consumer_entry, _)| consumer_entry).collect();
@@ -439,12 +440,12 @@ impl QueueOps<'_> {
             if let Some(queue) = self.queues.volatile.remove(&id) {
                 self.queues.volatile_bytes -= queue.held.bytes;
                 self.queues.scratch.is_large(id, false);
-                self.forget_away(queue.held.all_away());
+                self.delete_scratch(queue.held.scratch_files());
             }
             if let Some(names) = self.queues.volatile_names.get_mut(&namespace) {
                 names.remove(&queue.name);
             }
-            if let Life::Holder(holder) = queue.settings.life {
+            if let Lifetime::Holder(holder) = queue.settings.life {
                 self.queues.consumer_table.disown(holder, id);
             }
             self.journal.unbind_queue(id, Vec::new())
@@ -479,6 +480,6 @@ fn may_use_queue(ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<(), Queue
 }
 
 /// Deliveries are logged, so consumers get records only while the log has room.
-fn may_give(journal: &Journal) -> bool {
+fn can_deliver(journal: &Journal) -> bool {
     !journal.has_failed() && journal.has_room_for_notes()
 }

@@ -13,13 +13,13 @@
 //! A ledger inspects its first record repeatedly, so the last lookup is cached.
 
 use crate::format::v1::entry::weigh;
-use crate::journal::{Away, LoggedRecords, RecordPlace, Where};
+use crate::journal::{LoggedRecords, RecordBytes, RecordPlace, ScratchFile};
 use crate::log::partition::RunRef;
 use crate::log::read::Walk;
 use crate::log::tail::{Tail, TailEntry};
 use crate::origin::Origin;
 use crate::record_meta::Times;
-use crate::subscription::{Look, Meta, Outcome, Records};
+use crate::subscription::{Meta, Outcome, RecordLookup, Records};
 use bytes::Bytes;
 use model::batch::{self, Header};
 use model::{LeaderEpoch, Lsn, Offset, PartitionId};
@@ -29,8 +29,8 @@ use std::ops::Range;
 
 /// The result of a record lookup.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
-    pub fields: Where,
+pub(super) struct FoundRecord {
+    pub fields: RecordBytes,
     pub timestamp_ms: i64,
     pub origin: Origin,
     /// The frame that holds the record, or 0 if the record is spilled or volatile.
@@ -40,7 +40,7 @@ pub(super) struct Found {
     meta: Meta,
 }
 
-impl Found {
+impl FoundRecord {
     pub(super) fn place(self) -> RecordPlace {
         RecordPlace { fields: self.fields, lsn: self.lsn, has_record_meta: self.has_record_meta }
     }
@@ -49,38 +49,38 @@ impl Found {
 /// A borrowed view of one queue's records.
 #[derive(Debug)]
 pub(super) struct QueueRecords<'a> {
-    place: Place<'a>,
-    last: RefCell<Option<(u64, Found)>>,
+    place: RecordSource<'a>,
+    last: RefCell<Option<(u64, FoundRecord)>>,
     /// Lets sequential lookups resume within a batch instead of rescanning it.
-    mark: Cell<Mark>,
+    mark: Cell<BatchCursor>,
 }
 
 /// The position after the last record found: the batch's first key, and the next record's index and byte position.
 #[derive(Clone, Copy, Debug, Default)]
-struct Mark {
+struct BatchCursor {
     base: u64,
     number: u32,
     at: usize,
 }
 
 #[derive(Debug)]
-enum Place<'a> {
+enum RecordSource<'a> {
     Logged {
         entries: &'a VecDeque<TailEntry>,
         runs: &'a [RunRef],
         frames: &'a Tail,
         /// The body of the open frame.
         open: &'a [u8],
-        piece: Option<&'a RefCell<Piece>>,
+        piece: Option<&'a RefCell<ColdRecords>>,
     },
     Volatile {
-        held: &'a Held,
-        piece: Option<&'a RefCell<Piece>>,
+        held: &'a VolatileRecords,
+        piece: Option<&'a RefCell<ColdRecords>>,
     },
 }
 
 /// A record in an uncompressed batch.
-struct Placed {
+struct RecordSpan {
     /// The range of the record's fields within the batch's record bytes.
     fields: Range<usize>,
     timestamp_ms: i64,
@@ -89,28 +89,28 @@ struct Placed {
     times: Option<Times>,
 }
 
-impl Placed {
-    /// `came_ms` is the arrival time according to the batch's storage.
-    fn found(self, fields: Where, origin: Origin, lsn: Lsn, came_ms: u64) -> Found {
-        let Placed { timestamp_ms, value_bytes, times, .. } = self;
+impl RecordSpan {
+    /// `arrival_ms` is the arrival time according to the batch's storage.
+    fn found(self, fields: RecordBytes, origin: Origin, lsn: Lsn, arrival_ms: u64) -> FoundRecord {
+        let RecordSpan { timestamp_ms, value_bytes, times, .. } = self;
         let expires_ms = times.and_then(|times| times.expires_ms);
-        let meta = Meta { bytes: value_bytes, came_ms, expires_ms };
-        Found { fields, timestamp_ms, origin, lsn, has_record_meta: times.is_some(), meta }
+        let meta = Meta { bytes: value_bytes, arrival_ms, expires_ms };
+        FoundRecord { fields, timestamp_ms, origin, lsn, has_record_meta: times.is_some(), meta }
     }
 }
 
 /// Finds the record `key` in a batch whose first key is `base`.
-fn record_at(records: &[u8], header: &Header, base: u64, key: u64, mark: &Cell<Mark>) -> Option<Placed> {
+fn record_at(records: &[u8], header: &Header, base: u64, key: u64, mark: &Cell<BatchCursor>) -> Option<RecordSpan> {
     let mut walk = batch::Records::of(records, header);
     let number = (key - base) as u32;
     let known = Some(mark.get()).filter(|known| known.base == base && known.number <= number).unwrap_or_default();
     walk.resume(known.number, known.at);
     walk.pass(number - known.number);
     let record = walk.next()?.ok()?;
-    mark.set(Mark { base, number: number + 1, at: walk.at(records) });
+    mark.set(BatchCursor { base, number: number + 1, at: walk.at(records) });
     // `fields` is a subslice of `records`.
     let start = record.fields.as_ptr() as usize - records.as_ptr() as usize;
-    Some(Placed {
+    Some(RecordSpan {
         fields: start..start + record.fields.len(),
         timestamp_ms: record.timestamp_ms,
         value_bytes: record.value.map_or(0, <[u8]>::len) as u32,
@@ -119,30 +119,30 @@ fn record_at(records: &[u8], header: &Header, base: u64, key: u64, mark: &Cell<M
 }
 
 impl<'a> QueueRecords<'a> {
-    pub(super) fn logged(records: LoggedRecords<'a>, piece: Option<&'a RefCell<Piece>>) -> QueueRecords<'a> {
+    pub(super) fn logged(records: LoggedRecords<'a>, piece: Option<&'a RefCell<ColdRecords>>) -> QueueRecords<'a> {
         let LoggedRecords { entries, runs, frames, open } = records;
-        QueueRecords::of(Place::Logged { entries, runs, frames, open, piece })
+        QueueRecords::of(RecordSource::Logged { entries, runs, frames, open, piece })
     }
 
-    pub(super) fn volatile(held: &'a Held, piece: Option<&'a RefCell<Piece>>) -> QueueRecords<'a> {
-        QueueRecords::of(Place::Volatile { held, piece })
+    pub(super) fn volatile(held: &'a VolatileRecords, piece: Option<&'a RefCell<ColdRecords>>) -> QueueRecords<'a> {
+        QueueRecords::of(RecordSource::Volatile { held, piece })
     }
 
-    fn of(place: Place<'a>) -> QueueRecords<'a> {
+    fn of(place: RecordSource<'a>) -> QueueRecords<'a> {
         QueueRecords { place, last: RefCell::new(None), mark: Cell::default() }
     }
 
     /// Looks up a record by key.
-    pub(super) fn find(&self, key: u64) -> Result<Found, Look> {
+    pub(super) fn find(&self, key: u64) -> Result<FoundRecord, RecordLookup> {
         match &self.place {
-            Place::Volatile { held, piece } => match held.find(key, &self.mark) {
-                Err(Look::Away) => match piece.filter(|piece| piece.borrow().holds(key)) {
+            RecordSource::Volatile { held, piece } => match held.find(key, &self.mark) {
+                Err(RecordLookup::Cold) => match piece.filter(|piece| piece.borrow().holds(key)) {
                     Some(piece) => piece.borrow_mut().find(key, &self.mark),
-                    None => Err(Look::Away),
+                    None => Err(RecordLookup::Cold),
                 },
                 found => found,
             },
-            Place::Logged { entries, runs, frames, open, piece } => {
+            RecordSource::Logged { entries, runs, frames, open, piece } => {
                 let at = entries.partition_point(|entry| entry.end().0 <= key);
                 match entries.get(at) {
                     Some(entry) if entry.base.0 <= key => in_frame(entry, frames, open, key, &self.mark),
@@ -150,7 +150,11 @@ impl<'a> QueueRecords<'a> {
                         Some(piece) => piece.borrow_mut().find(key, &self.mark),
                         None => {
                             let run = runs.get(runs.partition_point(|run| run.end.0 <= key));
-                            Err(if run.is_some_and(|run| run.first.0 <= key) { Look::Away } else { Look::Absent })
+                            Err(if run.is_some_and(|run| run.first.0 <= key) {
+                                RecordLookup::Cold
+                            } else {
+                                RecordLookup::Absent
+                            })
                         }
                     },
                 }
@@ -159,7 +163,7 @@ impl<'a> QueueRecords<'a> {
     }
 
     /// Returns a record that the ledger has just inspected, from the cache if possible.
-    pub(super) fn take(&self, key: u64) -> Option<Found> {
+    pub(super) fn take(&self, key: u64) -> Option<FoundRecord> {
         match self.last.take() {
             Some((last, found)) if last == key => Some(found),
             _ => self.find(key).ok(),
@@ -167,41 +171,47 @@ impl<'a> QueueRecords<'a> {
     }
 }
 
-fn in_frame(entry: &TailEntry, frames: &Tail, open: &[u8], key: u64, mark: &Cell<Mark>) -> Result<Found, Look> {
+fn in_frame(
+    entry: &TailEntry,
+    frames: &Tail,
+    open: &[u8],
+    key: u64,
+    mark: &Cell<BatchCursor>,
+) -> Result<FoundRecord, RecordLookup> {
     let lsn = frames.lsn(entry);
     let pos = entry.pos() as usize;
     let closed = frames.batch_as_logged(entry);
     let batch = match &closed {
         Some(batch) => batch,
-        None => open.get(pos..pos + entry.bytes as usize).ok_or(Look::Absent)?,
+        None => open.get(pos..pos + entry.bytes as usize).ok_or(RecordLookup::Absent)?,
     };
-    let header = Header::read(batch).ok_or(Look::Absent)?;
-    let (came_ms, origin) = match &closed {
+    let header = Header::read(batch).ok_or(RecordLookup::Absent)?;
+    let (arrival_ms, origin) = match &closed {
         Some(_) => (frames.appended_ms(entry).unwrap_or(0), frames.origin(entry)),
-        None => crate::log::tail::of_entry(open, pos).ok_or(Look::Absent)?,
+        None => crate::log::tail::of_entry(open, pos).ok_or(RecordLookup::Absent)?,
     };
-    let records = batch.get(batch::HEADER_BYTES..).ok_or(Look::Absent)?;
-    let placed = record_at(records, &header, entry.base.0, key, mark).ok_or(Look::Absent)?;
+    let records = batch.get(batch::HEADER_BYTES..).ok_or(RecordLookup::Absent)?;
+    let placed = record_at(records, &header, entry.base.0, key, mark).ok_or(RecordLookup::Absent)?;
     let (start, end) = (placed.fields.start + batch::HEADER_BYTES, placed.fields.end + batch::HEADER_BYTES);
     let fields = match &closed {
-        Some(batch) => Where::Here(batch.slice(start..end)),
-        None => Where::Open(pos + start..pos + end),
+        Some(batch) => RecordBytes::Here(batch.slice(start..end)),
+        None => RecordBytes::Open(pos + start..pos + end),
     };
-    Ok(placed.found(fields, origin, lsn, came_ms))
+    Ok(placed.found(fields, origin, lsn, arrival_ms))
 }
 
 impl Records for QueueRecords<'_> {
-    fn look(&self, _lane: u8, key: u64) -> Look {
+    fn look(&self, _lane: u8, key: u64) -> RecordLookup {
         if let Some((last, found)) = &*self.last.borrow()
             && *last == key
         {
-            return Look::Known(found.meta);
+            return RecordLookup::Known(found.meta);
         }
         match self.find(key) {
             Ok(found) => {
                 let meta = found.meta;
                 *self.last.borrow_mut() = Some((key, found));
-                Look::Known(meta)
+                RecordLookup::Known(meta)
             }
             Err(look) => look,
         }
@@ -210,7 +220,7 @@ impl Records for QueueRecords<'_> {
 
 /// Whole batches read from disk for a queue, covering the keys `from..end`.
 #[derive(Debug)]
-pub(super) struct Piece {
+pub(super) struct ColdRecords {
     from: u64,
     end: u64,
     bytes: Bytes,
@@ -220,43 +230,43 @@ pub(super) struct Piece {
     opened: Option<(usize, Header, Bytes)>,
 }
 
-impl Piece {
+impl ColdRecords {
     /// Indexes verified bytes that cover all keys up to `end`, or up to the last batch if `end` is `None`.
-    pub(super) fn new(from: u64, end: Option<u64>, bytes: Bytes) -> Piece {
+    pub(super) fn new(from: u64, end: Option<u64>, bytes: Bytes) -> ColdRecords {
         let mut batches = Vec::new();
         let mut last = from;
         for (pos, header) in Walk::of(&bytes).map_while(Result::ok) {
             batches.push((header.base_offset.0, pos));
             last = header.next_offset().0;
         }
-        Piece { from, end: end.unwrap_or(last), bytes, batches, opened: None }
+        ColdRecords { from, end: end.unwrap_or(last), bytes, batches, opened: None }
     }
 
     fn holds(&self, key: u64) -> bool {
         self.from <= key && key < self.end
     }
 
-    fn find(&mut self, key: u64, mark: &Cell<Mark>) -> Result<Found, Look> {
-        let at = self.batches.partition_point(|(base, _)| *base <= key).checked_sub(1).ok_or(Look::Absent)?;
+    fn find(&mut self, key: u64, mark: &Cell<BatchCursor>) -> Result<FoundRecord, RecordLookup> {
+        let at = self.batches.partition_point(|(base, _)| *base <= key).checked_sub(1).ok_or(RecordLookup::Absent)?;
         if self.opened.as_ref().is_none_or(|(opened, ..)| *opened != at) {
             let (_, pos) = self.batches[at];
-            let header = Header::read(&self.bytes[pos..]).ok_or(Look::Absent)?;
+            let header = Header::read(&self.bytes[pos..]).ok_or(RecordLookup::Absent)?;
             let batch = self.bytes.slice(pos..pos + header.bytes);
-            let records = batch::inflate(&batch, &header).map_err(|_| Look::Absent)?;
+            let records = batch::inflate(&batch, &header).map_err(|_| RecordLookup::Absent)?;
             self.opened = Some((at, header, records));
         }
-        let Some((_, header, records)) = &self.opened else { return Err(Look::Absent) };
-        let placed = record_at(records, header, header.base_offset.0, key, mark).ok_or(Look::Absent)?;
-        let came_ms = placed.times.and_then(|times| times.came_ms).unwrap_or(placed.timestamp_ms.max(0) as u64);
-        let fields = Where::Here(records.slice(placed.fields.clone()));
-        Ok(placed.found(fields, Origin::of_stored(header), Lsn(0), came_ms))
+        let Some((_, header, records)) = &self.opened else { return Err(RecordLookup::Absent) };
+        let placed = record_at(records, header, header.base_offset.0, key, mark).ok_or(RecordLookup::Absent)?;
+        let arrival_ms = placed.times.and_then(|times| times.arrival_ms).unwrap_or(placed.timestamp_ms.max(0) as u64);
+        let fields = RecordBytes::Here(records.slice(placed.fields.clone()));
+        Ok(placed.found(fields, Origin::of_stored(header), Lsn(0), arrival_ms))
     }
 }
 
 /// The read cache, with one entry per queue. Beyond [`PIECES_BYTES_MAX`] the oldest entry is evicted.
 #[derive(Debug, Default)]
-pub(super) struct Pieces {
-    by_queue: BTreeMap<PartitionId, (u64, RefCell<Piece>)>,
+pub(super) struct ColdRecordCache {
+    by_queue: BTreeMap<PartitionId, (u64, RefCell<ColdRecords>)>,
     by_age: BTreeMap<u64, PartitionId>,
     bytes: u64,
     number: u64,
@@ -264,12 +274,12 @@ pub(super) struct Pieces {
 
 const PIECES_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-impl Pieces {
-    pub(super) fn get(&self, queue: PartitionId) -> Option<&RefCell<Piece>> {
+impl ColdRecordCache {
+    pub(super) fn get(&self, queue: PartitionId) -> Option<&RefCell<ColdRecords>> {
         if self.by_queue.is_empty() { None } else { self.by_queue.get(&queue).map(|(_, piece)| piece) }
     }
 
-    pub(super) fn put(&mut self, queue: PartitionId, piece: Piece) {
+    pub(super) fn put(&mut self, queue: PartitionId, piece: ColdRecords) {
         self.remove(queue);
         self.bytes += piece.bytes.len() as u64;
         self.number += 1;
@@ -299,8 +309,8 @@ impl Pieces {
 
 /// The records of a volatile queue.
 #[derive(Debug, Default)]
-pub(super) struct Held {
-    batches: VecDeque<HeldBatch>,
+pub(super) struct VolatileRecords {
+    batches: VecDeque<VolatileBatch>,
     next: u64,
     /// Memory used by the batches.
     pub bytes: u64,
@@ -308,40 +318,40 @@ pub(super) struct Held {
 
 /// Consecutive records that arrived together or share one scratch file.
 #[derive(Debug)]
-struct HeldBatch {
+struct VolatileBatch {
     base: u64,
     count: u32,
     /// Length of the settled prefix.
     done: u32,
     origin: Origin,
-    came_ms: u64,
-    rest: Rest,
+    arrival_ms: u64,
+    rest: BatchStorage,
 }
 
 #[derive(Debug)]
-enum Rest {
+enum BatchStorage {
     Here(Bytes),
-    Away(Away),
+    Away(ScratchFile),
     /// All records are settled.
     Settled,
 }
 
 /// Bytes charged per batch in addition to its contents.
-const HELD_OVERHEAD_BYTES: u64 = size_of::<HeldBatch>() as u64;
+const HELD_OVERHEAD_BYTES: u64 = size_of::<VolatileBatch>() as u64;
 
-impl Held {
+impl VolatileRecords {
     /// The memory that storing this batch takes.
     pub(super) fn need(batch: &batch::Batch) -> u64 {
         batch.bytes().len() as u64 + HELD_OVERHEAD_BYTES
     }
 
     /// Appends a batch. Returns the outcome for the ledger, and whether any record has its own TTL.
-    pub(super) fn push(&mut self, came_ms: u64, origin: Origin, lane: u8, batch: &batch::Batch) -> (Outcome, bool) {
+    pub(super) fn push(&mut self, arrival_ms: u64, origin: Origin, lane: u8, batch: &batch::Batch) -> (Outcome, bool) {
         let (base, count) = (self.next, batch.header().last_offset_delta.max(0) as u32 + 1);
         self.next += u64::from(count);
-        self.bytes += Held::need(batch);
-        let rest = Rest::Here(batch.bytes().clone());
-        self.batches.push_back(HeldBatch { base, count, done: 0, origin, came_ms, rest });
+        self.bytes += VolatileRecords::need(batch);
+        let rest = BatchStorage::Here(batch.bytes().clone());
+        self.batches.push_back(VolatileBatch { base, count, done: 0, origin, arrival_ms, rest });
         let (bytes, expires) = weigh(origin, batch.bytes(), batch.header());
         (Outcome::Appended { lane, first: base, count, bytes: bytes.into() }, expires)
     }
@@ -350,49 +360,54 @@ impl Held {
         self.batches.partition_point(|batch| batch.base + u64::from(batch.count) <= key)
     }
 
-    fn find(&self, key: u64, mark: &Cell<Mark>) -> Result<Found, Look> {
-        let batch = self.batches.get(self.index(key)).filter(|batch| batch.base <= key).ok_or(Look::Absent)?;
+    fn find(&self, key: u64, mark: &Cell<BatchCursor>) -> Result<FoundRecord, RecordLookup> {
+        let batch = self.batches.get(self.index(key)).filter(|batch| batch.base <= key).ok_or(RecordLookup::Absent)?;
         let bytes = match &batch.rest {
-            Rest::Here(bytes) => bytes,
-            Rest::Away(_) => return Err(Look::Away),
-            Rest::Settled => return Err(Look::Absent),
+            BatchStorage::Here(bytes) => bytes,
+            BatchStorage::Away(_) => return Err(RecordLookup::Cold),
+            BatchStorage::Settled => return Err(RecordLookup::Absent),
         };
-        let header = Header::read(bytes).ok_or(Look::Absent)?;
+        let header = Header::read(bytes).ok_or(RecordLookup::Absent)?;
         let records = bytes.slice(batch::HEADER_BYTES..);
-        let placed = record_at(&records, &header, batch.base, key, mark).ok_or(Look::Absent)?;
-        let fields = Where::Here(records.slice(placed.fields.clone()));
-        Ok(placed.found(fields, batch.origin, Lsn(0), batch.came_ms))
+        let placed = record_at(&records, &header, batch.base, key, mark).ok_or(RecordLookup::Absent)?;
+        let fields = RecordBytes::Here(records.slice(placed.fields.clone()));
+        Ok(placed.found(fields, batch.origin, Lsn(0), batch.arrival_ms))
     }
 
     /// The scratch file that holds the record `key`.
-    pub(super) fn away(&self, key: u64) -> Option<Away> {
+    pub(super) fn away(&self, key: u64) -> Option<ScratchFile> {
         match &self.batches.get(self.index(key))?.rest {
-            Rest::Away(away) => Some(*away),
-            Rest::Here(_) | Rest::Settled => None,
+            BatchStorage::Away(away) => Some(*away),
+            BatchStorage::Here(_) | BatchStorage::Settled => None,
         }
     }
 
-    pub(super) fn all_away(&self) -> Vec<Away> {
-        let away = |batch: &HeldBatch| if let Rest::Away(away) = &batch.rest { Some(*away) } else { None };
+    pub(super) fn scratch_files(&self) -> Vec<ScratchFile> {
+        let away = |batch: &VolatileBatch| if let BatchStorage::Away(away) = &batch.rest { Some(*away) } else { None };
         self.batches.iter().filter_map(away).collect()
     }
 
     /// Evicts at least `bytes_min` of the newest batches and returns them concatenated, as in a segment. They become
     /// one entry. `None` if fewer bytes follow the last scratch file.
-    pub(super) fn put_away(&mut self, queue: PartitionId, number: u64, bytes_min: u64) -> Option<(Away, Bytes)> {
+    pub(super) fn evict_newest(
+        &mut self,
+        queue: PartitionId,
+        number: u64,
+        bytes_min: u64,
+    ) -> Option<(ScratchFile, Bytes)> {
         let (mut first, mut bytes) = (self.batches.len(), 0);
         while bytes < bytes_min {
             first = first.checked_sub(1)?;
             match &self.batches[first].rest {
-                Rest::Here(here) => bytes += here.len() as u64,
-                Rest::Away(_) => return None,
-                Rest::Settled => {}
+                BatchStorage::Here(here) => bytes += here.len() as u64,
+                BatchStorage::Away(_) => return None,
+                BatchStorage::Settled => {}
             }
         }
         let mut out = Vec::with_capacity(bytes as usize);
         let taken = self.batches.split_off(first);
         for batch in &taken {
-            if let Rest::Here(bytes) = &batch.rest {
+            if let BatchStorage::Here(bytes) = &batch.rest {
                 let at = out.len();
                 out.extend_from_slice(bytes);
                 batch::patch(&mut out[at..], Offset(batch.base), LeaderEpoch(0));
@@ -400,16 +415,16 @@ impl Held {
         }
         self.bytes -= bytes + (taken.len() as u64 - 1) * HELD_OVERHEAD_BYTES;
         let count = taken.iter().map(|batch| batch.count).sum();
-        let mut whole = HeldBatch { count, ..taken.into_iter().next()? };
+        let mut whole = VolatileBatch { count, ..taken.into_iter().next()? };
         let (from, end) = (whole.base, whole.base + u64::from(whole.count));
-        let away = Away { queue, number, bytes: out.len() as u32, from, end };
-        whole.rest = Rest::Away(away);
+        let away = ScratchFile { queue, number, bytes: out.len() as u32, from, end };
+        whole.rest = BatchStorage::Away(away);
         self.batches.push_back(whole);
         Some((away, out.into()))
     }
 
     /// Frees every fully settled batch, even behind unsettled ones. Returns the scratch files to delete.
-    pub(super) fn let_go(&mut self, decided: &[Outcome], is_settled: impl Fn(u64) -> bool) -> Vec<Away> {
+    pub(super) fn free_settled(&mut self, decided: &[Outcome], is_settled: impl Fn(u64) -> bool) -> Vec<ScratchFile> {
         let before = self.bytes;
         let mut gone = Vec::new();
         for outcome in decided {
@@ -424,15 +439,15 @@ impl Held {
                     if batch.done < batch.count {
                         continue;
                     }
-                    match std::mem::replace(&mut batch.rest, Rest::Settled) {
-                        Rest::Here(bytes) => self.bytes -= bytes.len() as u64,
-                        Rest::Away(away) => gone.push(away),
-                        Rest::Settled => {}
+                    match std::mem::replace(&mut batch.rest, BatchStorage::Settled) {
+                        BatchStorage::Here(bytes) => self.bytes -= bytes.len() as u64,
+                        BatchStorage::Away(away) => gone.push(away),
+                        BatchStorage::Settled => {}
                     }
                 }
             }
         }
-        while self.batches.front().is_some_and(|batch| matches!(batch.rest, Rest::Settled)) {
+        while self.batches.front().is_some_and(|batch| matches!(batch.rest, BatchStorage::Settled)) {
             self.batches.pop_front();
             self.bytes -= HELD_OVERHEAD_BYTES;
         }

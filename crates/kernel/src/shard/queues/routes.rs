@@ -27,7 +27,7 @@ const ROUTED_TOPICS_MAX: usize = 1_000_000;
 
 /// The publisher of a record.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum By<'a> {
+pub(super) enum Publisher<'a> {
     Client(&'a Ctx),
     /// The shard itself, for dead letters and delayed records.
     Shard,
@@ -92,7 +92,7 @@ impl QueueOps<'_> {
         self.decides()?;
         let DeclareRoutedTopic { id, name, settings, by_policy, is_given } = declare;
         if name.is_empty() {
-            return Err(QueueError::NotForThis);
+            return Err(QueueError::Unsupported);
         }
         // A passive declare needs no create permission.
         let action = if settings.is_some() { Action::Create } else { Action::Describe };
@@ -119,7 +119,7 @@ impl QueueOps<'_> {
         }
         // Ids are random, so a collision is never intended.
         if id == TopicId::NONE || self.journal.state().routes.get(id).is_some() {
-            return Err(QueueError::NotForThis);
+            return Err(QueueError::Unsupported);
         }
         if self.journal.state().routes.len() >= ROUTED_TOPICS_MAX {
             return Err(QueueError::Overloaded { retry_after_ms: None });
@@ -135,7 +135,7 @@ impl QueueOps<'_> {
         let Alter { name, seen, settings } = alter;
         self.may_use_topic(ctx, &name, Action::Alter)?;
         if settings.life != seen.life {
-            return Err(QueueError::NotForThis);
+            return Err(QueueError::Unsupported);
         }
         let routed_topic = self
             .journal
@@ -152,7 +152,7 @@ impl QueueOps<'_> {
     pub(super) fn delete_routed_topic(&mut self, ctx: &Ctx, name: &Arc<str>, if_unused: bool) -> Outcome<u64> {
         self.decides()?;
         if name.is_empty() {
-            return Err(QueueError::NotForThis);
+            return Err(QueueError::Unsupported);
         }
         self.may_use_topic(ctx, name, Action::Delete)?;
         let routed_topic = self.routed_topic_named(ctx, name)?;
@@ -164,7 +164,7 @@ impl QueueOps<'_> {
 
     /// The deletion of a topic and the auto-deletes that it triggers.
     fn deletes(&self, id: TopicId) -> Vec<RouteChange> {
-        let along = self.journal.state().routes.goes_along(Destination::Topic(id));
+        let along = self.journal.state().routes.cascading_deletes(Destination::Topic(id));
         [id].into_iter().chain(along).map(RouteChange::Delete).collect()
     }
 
@@ -232,7 +232,7 @@ impl QueueOps<'_> {
     fn ends_of(&self, ctx: &Ctx, bind: &Bind) -> Result<(Arc<RoutedTopic>, Destination), QueueError> {
         self.decides()?;
         if bind.source.is_empty() || matches!(&bind.destination, BindTo::Topic(name) if name.is_empty()) {
-            return Err(QueueError::NotForThis);
+            return Err(QueueError::Unsupported);
         }
         let destination = match &bind.destination {
             BindTo::Queue(name) => Destination::Queue(match self.find_queue(ctx, name, Action::Write) {
@@ -252,10 +252,10 @@ impl QueueOps<'_> {
     }
 
     /// The queues and logs that receive a record, sorted and unique.
-    pub(super) fn queues_by(
+    pub(super) fn destinations_of(
         &mut self,
         namespace: NamespaceId,
-        by: By<'_>,
+        by: Publisher<'_>,
         topic: &Arc<str>,
         keys: &[Bytes],
         attributes: Option<&Attributes>,
@@ -272,12 +272,12 @@ impl QueueOps<'_> {
             }
             queues
         } else if let Some(routed_topic) = self.journal.state().routes.named(namespace, topic) {
-            if routed_topic.settings.internal && matches!(by, By::Client(_)) {
-                return Err(QueueError::NotForThis);
+            if routed_topic.settings.internal && matches!(by, Publisher::Client(_)) {
+                return Err(QueueError::Unsupported);
             }
             let topic = routed_topic.id;
             let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-            self.set_by(topic, &keys, attributes.unwrap_or(&Attributes::default()))?.queues.to_vec()
+            self.route_set(topic, &keys, attributes.unwrap_or(&Attributes::default()))?.queues.to_vec()
         } else {
             vec![self.journal.state().topics.catalog.routed_log(namespace, topic).ok_or(QueueError::NoTopic)?]
         };
@@ -285,7 +285,7 @@ impl QueueOps<'_> {
     }
 
     /// Routes through a topic that is already resolved.
-    pub(super) fn set_by(
+    pub(super) fn route_set(
         &mut self,
         topic: TopicId,
         keys: &[&[u8]],

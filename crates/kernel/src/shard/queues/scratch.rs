@@ -14,10 +14,10 @@
 //! Bounds: `PUTS_MAX` writes in flight and `ShardConfig::scratch_bytes_max` in total. At these limits, or if writes
 //! fail, memory fills up and publishes are rejected.
 
-use crate::journal::{Away, QueueRead};
+use crate::journal::{QueueRead, ScratchFile};
 use crate::log::read::Walk;
 use crate::shard::queues::QueueOps;
-use crate::shard::queues::records::Piece;
+use crate::shard::queues::records::ColdRecords;
 use bytes::Bytes;
 use model::batch::{CRC_START, Header};
 use model::media::MediaError;
@@ -37,7 +37,7 @@ const LOOK_AGAIN_MS: u64 = 10;
 pub(super) struct Scratch {
     number_next: u64,
     /// Unfinished writes by file number.
-    going: BTreeMap<u64, Going>,
+    going: BTreeMap<u64, PendingWrite>,
     /// Total size of the written files.
     bytes: u64,
     /// Queues large enough to evict from.
@@ -46,8 +46,8 @@ pub(super) struct Scratch {
 }
 
 #[derive(Debug)]
-struct Going {
-    away: Away,
+struct PendingWrite {
+    away: ScratchFile,
     bytes: Bytes,
     /// The write is in flight.
     is_asked: bool,
@@ -79,7 +79,7 @@ impl QueueOps<'_> {
 
     /// Called after a volatile queue grew by `more_bytes` to `held_bytes`. Above half of the memory budget, evicts the
     /// largest queue's newest records.
-    pub(super) fn make_memory(&mut self, now: Now, queue: PartitionId, (held_bytes, more_bytes): (u64, u64)) {
+    pub(super) fn evict_to_scratch(&mut self, now: Now, queue: PartitionId, (held_bytes, more_bytes): (u64, u64)) {
         if self.journal.config().scratch_bytes_max == 0 {
             return;
         }
@@ -95,7 +95,7 @@ impl QueueOps<'_> {
         // Retry failed writes.
         let going = &self.queues.scratch.going;
         let again: Vec<u64> = going.iter().filter(|(_, going)| !going.is_asked).map(|(number, _)| *number).collect();
-        again.into_iter().for_each(|number| self.put_out(number));
+        again.into_iter().for_each(|number| self.write_scratch(number));
         let Scratch { going, bytes, .. } = &self.queues.scratch;
         let going_bytes: u64 = going.values().map(|going| u64::from(going.away.bytes)).sum();
         let has_room = bytes + going_bytes + file_bytes <= self.journal.config().scratch_bytes_max;
@@ -114,21 +114,21 @@ impl QueueOps<'_> {
             let number = self.queues.scratch.number_next;
             let Some(queue) = self.queues.volatile.get_mut(&id) else { continue };
             let before = queue.held.bytes;
-            let Some((away, bytes)) = queue.held.put_away(id, number, file_bytes) else { continue };
+            let Some((away, bytes)) = queue.held.evict_newest(id, number, file_bytes) else { continue };
             // The records count as memory until the write completes.
             self.queues.volatile_bytes -= before - queue.held.bytes;
             self.queues.volatile_bytes += u64::from(away.bytes);
             let scratch = &mut self.queues.scratch;
             scratch.number_next += 1;
-            let going = Going { away, bytes, is_asked: false, is_wanted: false, is_settled: false };
+            let going = PendingWrite { away, bytes, is_asked: false, is_wanted: false, is_settled: false };
             scratch.going.insert(number, going);
-            return self.put_out(number);
+            return self.write_scratch(number);
         }
         // No queue has enough records after its last scratch file.
         self.queues.scratch.again_us = now.mono_us_after_ms(LOOK_AGAIN_MS);
     }
 
-    fn put_out(&mut self, number: u64) {
+    fn write_scratch(&mut self, number: u64) {
         if let Some(going) = self.queues.scratch.going.get_mut(&number)
             && !std::mem::replace(&mut going.is_asked, true)
         {
@@ -137,13 +137,13 @@ impl QueueOps<'_> {
     }
 
     /// Handles the completion or failure of a scratch write.
-    pub(super) fn went_out(&mut self, now: Now, number: u64, is_out: bool) {
+    pub(super) fn scratch_written(&mut self, now: Now, number: u64, is_out: bool) {
         let scratch = &mut self.queues.scratch;
         let Some(going) = scratch.going.get_mut(&number) else { return };
         going.is_asked = false;
         let away = going.away;
-        let piece =
-            std::mem::take(&mut going.is_wanted).then(|| Piece::new(away.from, Some(away.end), going.bytes.clone()));
+        let piece = std::mem::take(&mut going.is_wanted)
+            .then(|| ColdRecords::new(away.from, Some(away.end), going.bytes.clone()));
         let is_settled = going.is_settled;
         if is_out || is_settled {
             scratch.going.remove(&number);
@@ -155,23 +155,23 @@ impl QueueOps<'_> {
             self.queues.scratch.again_us = now.mono_us_after_ms(AGAIN_MS);
         }
         if is_out && is_settled {
-            self.forget_away(vec![away]);
+            self.delete_scratch(vec![away]);
         }
         // Wake a waiting ledger even if all the records are settled by now.
         if let Some(piece) = piece {
-            self.piece_is_here(now, away.queue, piece);
+            self.resume_with_records(now, away.queue, piece);
         }
     }
 
     /// Starts reading the scratch file that holds `key`.
-    pub(super) fn read_away(&mut self, id: PartitionId, key: u64) -> QueueRead {
+    pub(super) fn read_scratch(&mut self, id: PartitionId, key: u64) -> QueueRead {
         let Some(away) = self.queues.volatile.get(&id).and_then(|queue| queue.held.away(key)) else {
             return QueueRead::NothingStored;
         };
         match self.queues.scratch.going.get_mut(&away.number) {
             Some(going) => {
                 going.is_wanted = true;
-                self.put_out(away.number);
+                self.write_scratch(away.number);
             }
             None => self.journal.get_scratch(away),
         }
@@ -179,21 +179,23 @@ impl QueueOps<'_> {
     }
 
     /// Handles a finished scratch read. Batches with a wrong checksum are never served.
-    pub(super) fn came_back(&mut self, now: Now, away: &Away, got: Result<Bytes, MediaError>) {
+    pub(super) fn scratch_read(&mut self, now: Now, away: &ScratchFile, got: Result<Bytes, MediaError>) {
         let is_whole = |bytes: &Bytes, at: usize, header: Header| {
             header.crc == crc::crc32c(&bytes[at + CRC_START..at + header.bytes])
         };
         let is_good =
             |bytes: &Bytes| Walk::of(bytes).all(|batch| batch.is_ok_and(|(at, header)| is_whole(bytes, at, header)));
         match got.ok().filter(is_good) {
-            Some(bytes) => self.piece_is_here(now, away.queue, Piece::new(away.from, Some(away.end), bytes)),
-            None => self.piece_failed(away.queue),
+            Some(bytes) => {
+                self.resume_with_records(now, away.queue, ColdRecords::new(away.from, Some(away.end), bytes))
+            }
+            None => self.handle_failed_read(away.queue),
         }
     }
 
     /// Deletes scratch files whose records are settled or whose queue is gone.
-    pub(super) fn forget_away(&mut self, settled: Vec<Away>) {
-        for Away { number, bytes, .. } in settled {
+    pub(super) fn delete_scratch(&mut self, settled: Vec<ScratchFile>) {
+        for ScratchFile { number, bytes, .. } in settled {
             match self.queues.scratch.going.get_mut(&number) {
                 Some(going) if going.is_asked => going.is_settled = true,
                 Some(_) => {

@@ -83,7 +83,7 @@ fn a_new_base_leaves_the_earlier_chain_behind() {
 }
 
 #[test]
-fn a_damaged_newest_one_is_passed_over_and_named() {
+fn a_damaged_newest_checkpoint_is_skipped_and_reported() {
     let mut blobs = three();
     let whole = blobs.files[&name(5)].clone();
     for length in 0..whole.len() {
@@ -114,7 +114,7 @@ fn damage_below_the_newest_refuses_the_start() {
         let mut blobs = three();
         blobs.files.remove(&name(number));
         let Err(OpenError::Corrupt(corrupt)) = load(&mut blobs, SHARD) else { panic!("{number} is missing") };
-        assert!(corrupt.why.contains("not there"), "{corrupt}");
+        assert!(corrupt.why.contains("which is missing"), "{corrupt}");
 
         // Only the newest file may be skipped, so two damaged files fail the start.
         let mut blobs = three();
@@ -125,7 +125,7 @@ fn damage_below_the_newest_refuses_the_start() {
 }
 
 #[test]
-fn files_that_changed_places_are_damage() {
+fn swapped_files_are_detected() {
     let mut blobs = three();
     let (second, third) = (blobs.files[&name(2)].clone(), blobs.files[&name(3)].clone());
     blobs.files.insert(name(2), third);
@@ -135,7 +135,7 @@ fn files_that_changed_places_are_damage() {
 }
 
 #[test]
-fn a_newer_newest_one_is_refused_not_passed_over() {
+fn a_checkpoint_of_a_newer_version_is_rejected_not_skipped() {
     let mut blobs = three();
     let file = blobs.files.get_mut(&name(5)).unwrap();
     file[8] = 2;

@@ -97,7 +97,7 @@ fn damage_names_the_file_and_the_byte() {
 }
 
 #[test]
-fn batches_stand_where_they_are_said_to() {
+fn batch_positions_match_the_file() {
     let WorkDone::Segment { parts, index, .. } = Work::BuildSegment(plan(&[9, 1], 5)).run() else { panic!("asked so") };
     let file = Bytes::from(parts.concat());
     for (number, run) in index.runs.iter().enumerate() {

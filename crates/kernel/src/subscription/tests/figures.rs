@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Ledger measurements: `cargo test --release -p kernel ledger_figures -- --ignored --nocapture`.
 
-use super::super::lane::{Busy, Lane};
+use super::super::lane::{KeyStates, Lane};
 use super::super::*;
 use crate::tests::measured::{Started, resident_bytes};
 use model::{HolderId, Now};
@@ -10,8 +10,8 @@ use std::sync::Arc;
 struct Plenty;
 
 impl Records for Plenty {
-    fn look(&self, _lane: u8, _key: u64) -> Look {
-        Look::Known(Meta { bytes: 100, came_ms: 0, expires_ms: None })
+    fn look(&self, _lane: u8, _key: u64) -> RecordLookup {
+        RecordLookup::Known(Meta { bytes: 100, arrival_ms: 0, expires_ms: None })
     }
 }
 
@@ -39,7 +39,7 @@ fn attach(records_max: Option<u32>) -> Attach {
 #[test]
 #[ignore = "a measurement"]
 fn ledger_figures() {
-    let (ledger, lane, busy) = (size_of::<Ledger>(), size_of::<(u8, Lane)>(), size_of::<Busy>());
+    let (ledger, lane, busy) = (size_of::<Ledger>(), size_of::<(u8, Lane)>(), size_of::<KeyStates>());
     println!("a ledger {ledger} B, its first lane {lane} B, what only a busy lane has {busy} B");
     let before = resident_bytes();
     let idle: Vec<Ledger> = (0..1_000_000)
@@ -99,7 +99,7 @@ fn ledger_figures() {
     let mut ledger = filled(COUNT);
     let started = Started::now();
     for key in (1..COUNT).step_by(2) {
-        ledger.apply(&Outcome::Settled { lane: 0, why: Why::Acked, ranges: vec![(key, key + 1)], bytes: 100 });
+        ledger.apply(&Outcome::Settled { lane: 0, why: SettleReason::Acked, ranges: vec![(key, key + 1)], bytes: 100 });
     }
     let settled = ledger.lane(0).and_then(|lane| lane.busy.as_ref()).map_or(0, |busy| busy.settled.bytes());
     let mut encoded = Vec::new();

@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub enum State {
     Ready,
     Leased { consumer: Option<ConsumerId>, holder: HolderId, since_us: u64, told_late: bool, order: u64 },
-    Leaving(Why),
+    Leaving(SettleReason),
     Waiting(u64),
     Half,
     Settled,
@@ -69,7 +69,7 @@ pub enum Seen {
     Leave {
         lane: u8,
         key: u64,
-        why: Why,
+        why: SettleReason,
     },
     Late {
         holder: HolderId,
@@ -305,7 +305,7 @@ impl Plain {
     }
 
     fn expires_ms(&self, meta: &Meta) -> Option<u64> {
-        let by_queue = self.settings.ttl_ms.map(|ttl_ms| meta.came_ms + ttl_ms);
+        let by_queue = self.settings.ttl_ms.map(|ttl_ms| meta.arrival_ms + ttl_ms);
         by_queue.into_iter().chain(meta.expires_ms).min()
     }
 
@@ -334,17 +334,17 @@ impl Plain {
             let is_over = self.settings.records_max.is_some_and(|max| depth.ready > max)
                 || self.settings.bytes_max.is_some_and(|max| depth.ready_bytes > max);
             let why = if expires_ms.is_some_and(|expires_ms| expires_ms <= now.wall_ms) {
-                Why::Expired
+                SettleReason::Expired
             } else if !first_only && self.settings.overflow == Overflow::DropHead && is_over {
-                Why::Dropped
+                SettleReason::Dropped
             } else {
                 return None;
             };
-            self.put_away(place, why);
+            self.discard(place, why);
         }
     }
 
-    fn put_away(&mut self, place: (u8, u64), why: Why) {
+    fn discard(&mut self, place: (u8, u64), why: SettleReason) {
         if self.settings.has_dead_letters {
             self.end_lease(place, State::Leaving(why));
             // The ledger assigns the number and reports it with the step.
@@ -451,7 +451,7 @@ impl Plain {
         if release.counts && self.settings.counts_failures {
             record.failures += 1;
             if self.settings.failures_max.is_some_and(|max| record.failures > max) {
-                return self.put_away(place, Why::Failed);
+                return self.discard(place, SettleReason::Failed);
             }
         }
         let after = match release.due_ms {
@@ -466,7 +466,7 @@ impl Plain {
 
     pub fn reject(&mut self, handle: Handle) -> Result<(), SettleError> {
         let place = self.held(handle)?;
-        self.put_away(place, Why::Rejected);
+        self.discard(place, SettleReason::Rejected);
         Ok(())
     }
 

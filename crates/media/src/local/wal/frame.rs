@@ -73,7 +73,7 @@ pub struct FrameHeader {
 
 /// A frame's location, which its checksum covers.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
+pub struct FrameLocation<'a> {
     pub cluster_id: &'a [u8; 16],
     pub slot: u32,
     pub at: u64,
@@ -119,7 +119,7 @@ impl Frame {
 }
 
 /// Encodes a header and returns it with the frame's checksum.
-pub fn encode(header: &FrameHeader, place: Place<'_>, body: &[u8]) -> ([u8; HEADER_BYTES], u32) {
+pub fn encode(header: &FrameHeader, place: FrameLocation<'_>, body: &[u8]) -> ([u8; HEADER_BYTES], u32) {
     let mut bytes = [0; HEADER_BYTES];
     bytes[0..4].copy_from_slice(&MAGIC);
     bytes[4] = FORMAT;
@@ -141,7 +141,7 @@ pub fn encode(header: &FrameHeader, place: Place<'_>, body: &[u8]) -> ([u8; HEAD
 }
 
 /// Decodes the frame at the start of `bytes`, which extend to the end of the slot.
-pub fn decode(place: Place<'_>, shard: ShardId, bytes: &[u8]) -> Result<Frame, FrameFault> {
+pub fn decode(place: FrameLocation<'_>, shard: ShardId, bytes: &[u8]) -> Result<Frame, FrameFault> {
     let Some(head) = bytes.first_chunk::<HEADER_BYTES>() else { return Err(FrameFault::NoMagic) };
     if head[0..4] != MAGIC {
         return Err(FrameFault::NoMagic);
@@ -190,7 +190,7 @@ fn life_at(head: &[u8; HEADER_BYTES]) -> Life {
     Life { epoch: ShardEpoch(u32_at(head, 16)), turn: u32_at(head, 20), nonce: u64_at(head, 40) }
 }
 
-fn checksum(place: Place<'_>, header: &[u8], body: &[u8]) -> u32 {
+fn checksum(place: FrameLocation<'_>, header: &[u8], body: &[u8]) -> u32 {
     crc32c_of([place.cluster_id.as_slice(), &place.slot.to_le_bytes(), &place.at.to_le_bytes(), header, body])
 }
 
@@ -222,7 +222,7 @@ mod tests {
     }
 
     fn written(body: &[u8], at: u64) -> Vec<u8> {
-        let (head, _) = encode(&header(body), Place { cluster_id: &CLUSTER, slot: 2, at }, body);
+        let (head, _) = encode(&header(body), FrameLocation { cluster_id: &CLUSTER, slot: 2, at }, body);
         let mut bytes = head.to_vec();
         bytes.extend_from_slice(body);
         bytes
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn a_frame_reads_back_as_it_was_written() {
         let bytes = written(b"a body", 8192);
-        let place = Place { cluster_id: &CLUSTER, slot: 2, at: 8192 };
+        let place = FrameLocation { cluster_id: &CLUSTER, slot: 2, at: 8192 };
         let frame = decode(place, ShardId(3), &bytes).unwrap();
         assert_eq!(frame.header, header(b"a body"));
         assert_eq!(frame.body(&bytes), b"a body");
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_seen() {
         let good = written(b"sixteen bytes...", 4096);
-        let place = Place { cluster_id: &CLUSTER, slot: 2, at: 4096 };
+        let place = FrameLocation { cluster_id: &CLUSTER, slot: 2, at: 4096 };
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
@@ -252,23 +252,23 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_elsewhere_than_written_is_no_frame() {
+    fn a_misplaced_frame_is_rejected() {
         let bytes = written(b"x", 4096);
         let other = [8; 16];
         for place in [
-            Place { cluster_id: &CLUSTER, slot: 2, at: 8192 },
-            Place { cluster_id: &CLUSTER, slot: 1, at: 4096 },
-            Place { cluster_id: &other, slot: 2, at: 4096 },
+            FrameLocation { cluster_id: &CLUSTER, slot: 2, at: 8192 },
+            FrameLocation { cluster_id: &CLUSTER, slot: 1, at: 4096 },
+            FrameLocation { cluster_id: &other, slot: 2, at: 4096 },
         ] {
             assert_eq!(decode(place, ShardId(3), &bytes), Err(FrameFault::Crc));
         }
-        let place = Place { cluster_id: &CLUSTER, slot: 2, at: 4096 };
+        let place = FrameLocation { cluster_id: &CLUSTER, slot: 2, at: 4096 };
         assert_eq!(decode(place, ShardId(2), &bytes), Err(FrameFault::Shard));
     }
 
     #[test]
-    fn what_a_newer_version_wrote_is_named() {
-        let place = Place { cluster_id: &CLUSTER, slot: 2, at: 4096 };
+    fn an_unknown_entry_kind_is_named() {
+        let place = FrameLocation { cluster_id: &CLUSTER, slot: 2, at: 4096 };
         for (at, value, name) in [(4, 2, "frame format 2"), (5, 9, "frame kind 9"), (6, 1, "frame flags 0x0001")] {
             let mut bytes = written(b"", 4096);
             bytes[at] = value;
@@ -282,7 +282,7 @@ mod tests {
     fn an_announced_length_is_not_believed() {
         let mut bytes = written(b"short", 4096);
         bytes[12..16].copy_from_slice(&u32::MAX.to_le_bytes());
-        let place = Place { cluster_id: &CLUSTER, slot: 2, at: 4096 };
+        let place = FrameLocation { cluster_id: &CLUSTER, slot: 2, at: 4096 };
         assert_eq!(decode(place, ShardId(3), &bytes), Err(FrameFault::Length));
     }
 }

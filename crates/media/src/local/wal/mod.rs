@@ -135,7 +135,7 @@ impl fmt::Display for WalOpenError {
         match self {
             WalOpenError::Corrupt(corrupt) => corrupt.fmt(f),
             WalOpenError::Newer { name, feature } => {
-                write!(f, "{name} was written by a newer version: {feature} is not known to this one")
+                write!(f, "{name} was written by a newer version: {feature} is not supported")
             }
             WalOpenError::Foreign { name, why } => write!(f, "{name} does not belong here: {why}"),
             WalOpenError::Media(error) => error.fmt(f),
@@ -330,7 +330,7 @@ impl<D: Disk> LocalWal<D> {
             _ => false,
         };
         let mut wanted: Vec<(Lsn, u32)> =
-            self.near().filter(|(_, slot)| is_wanted(slot)).map(|(number, slot)| (slot.base, number)).collect();
+            self.local_slots().filter(|(_, slot)| is_wanted(slot)).map(|(number, slot)| (slot.base, number)).collect();
         wanted.sort_unstable();
         for (_, number) in wanted.into_iter().take(spare) {
             let slot = &mut self.slots[number as usize];
@@ -361,7 +361,7 @@ impl<D: Disk> LocalWal<D> {
     }
 
     /// The slots in `at_hand`, in ascending order.
-    fn near(&self) -> impl DoubleEndedIterator<Item = (u32, &Slot)> {
+    fn local_slots(&self) -> impl DoubleEndedIterator<Item = (u32, &Slot)> {
         self.at_hand.iter().map(|number| (*number, &self.slots[*number as usize]))
     }
 
@@ -396,7 +396,7 @@ impl<D: Disk> LocalWal<D> {
         }
         if lsn != self.appended.next() || body.len() > FRAME_BODY_BYTES_MAX {
             let why = format!(
-                "frame {lsn} of {} bytes was given where frame {} of at most {FRAME_BODY_BYTES_MAX} was due",
+                "got frame {lsn} of {} bytes, expected frame {} of at most {FRAME_BODY_BYTES_MAX}",
                 body.len(),
                 self.appended.next()
             );

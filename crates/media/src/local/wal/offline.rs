@@ -10,9 +10,9 @@
 //! checkpoint.
 
 use super::WalOpenError;
-use super::frame::{self, FrameFault, FrameKind, Life, PAGE, Place};
+use super::frame::{self, FrameFault, FrameKind, FrameLocation, Life, PAGE};
 use super::slot::{self, SlotHeader, SlotPage};
-use super::survey::{Item, Question, scan, survey};
+use super::survey::{ScannedFrame, SurveyRequest, scan, survey};
 use crate::disk::{DirName, Disk, FileName, list, read_all};
 use bytes::Bytes;
 use model::media::MediaError;
@@ -58,20 +58,20 @@ pub struct SlotReport {
 
 /// A slot's identity, supplied by the caller when the header is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SlotOf {
+pub struct SlotIdentity {
     pub cluster_id: [u8; 16],
     pub shard: ShardId,
     pub slot: u32,
 }
 
 /// Inspects one slot. Without a valid header, `of` is needed to verify frame checksums.
-pub fn inspect_slot(bytes: &[u8], of: Option<SlotOf>) -> SlotReport {
+pub fn inspect_slot(bytes: &[u8], of: Option<SlotIdentity>) -> SlotReport {
     let page = slot::decode(bytes.get(..PAGE as usize).unwrap_or(bytes));
     let header = match &page {
         SlotPage::Header(header, _) => Some(*header),
         _ => None,
     };
-    let of = header.map(|h| SlotOf { cluster_id: h.cluster_id, shard: h.shard, slot: h.slot }).or(of);
+    let of = header.map(|h| SlotIdentity { cluster_id: h.cluster_id, shard: h.shard, slot: h.slot }).or(of);
     let mut frames = Vec::new();
     if let Some(of) = of {
         let life = header.map(|header| header.life).or_else(|| frame::claimed_life(bytes.get(PAGE as usize..)?));
@@ -81,14 +81,14 @@ pub fn inspect_slot(bytes: &[u8], of: Option<SlotOf>) -> SlotReport {
     SlotReport { page, file_bytes: bytes.len() as u64, frames }
 }
 
-fn reports(bytes: &[u8], of: SlotOf, life: Option<Life>, base: Lsn) -> Vec<FrameReport> {
+fn reports(bytes: &[u8], of: SlotIdentity, life: Option<Life>, base: Lsn) -> Vec<FrameReport> {
     let mut frames: Vec<FrameReport> = Vec::new();
     let mut due = base;
     let mut at = PAGE;
     // The position where a frame of this life was expected but not found.
     let mut hole: Option<FrameReport> = None;
     while let Some(rest) = bytes.get(at as usize..).filter(|rest| !rest.is_empty()) {
-        let place = Place { cluster_id: &of.cluster_id, slot: of.slot, at };
+        let place = FrameLocation { cluster_id: &of.cluster_id, slot: of.slot, at };
         let begun = frame::claimed_life(rest);
         match frame::decode(place, of.shard, rest) {
             Ok(frame) => {
@@ -160,7 +160,7 @@ pub struct Verified {
 }
 
 /// Reads the WAL as recovery would, and returns the error that would fail startup.
-pub fn verify(disk: &mut dyn Disk, question: Question<'_>) -> Result<Verified, WalOpenError> {
+pub fn verify(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Verified, WalOpenError> {
     let found = survey(disk, question)?;
     Ok(Verified {
         first: question.from.max(Lsn(1)),
@@ -195,7 +195,7 @@ pub struct Lost {
 struct Readable {
     slot: u32,
     header: Option<SlotHeader>,
-    items: Vec<Item>,
+    items: Vec<ScannedFrame>,
 }
 
 impl Readable {
@@ -214,7 +214,7 @@ impl Readable {
 }
 
 /// Takes every good frame from `question.from` on. Fails only where nothing can be read at all.
-pub fn read_for_salvage(disk: &mut dyn Disk, question: Question<'_>) -> Result<Salvaged, WalOpenError> {
+pub fn read_for_salvage(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Salvaged, WalOpenError> {
     let from = question.from.max(Lsn(1));
     let dir = DirName::Wal(question.shard);
     let mut salvaged = Salvaged::default();
@@ -241,7 +241,7 @@ pub fn read_for_salvage(disk: &mut dyn Disk, question: Question<'_>) -> Result<S
             }
             SlotPage::Header(header, _) if header.shard == question.shard && header.slot == slot => Some(header),
             SlotPage::Header(header, _) => {
-                note(0, format!("its header is that of slot {} of shard {}", header.slot, header.shard));
+                note(0, format!("the header belongs to slot {} of shard {}", header.slot, header.shard));
                 None
             }
             SlotPage::Newer(feature) => return Err(WalOpenError::Newer { name: file.to_string(), feature }),
@@ -252,7 +252,7 @@ pub fn read_for_salvage(disk: &mut dyn Disk, question: Question<'_>) -> Result<S
             SlotPage::Blank => None,
         };
         if header.is_some_and(|header| header.slot_bytes > length) {
-            note(length, "the file ends before its header says".into());
+            note(length, "the file is shorter than its header states".into());
         }
         let header = header.filter(|header| header.life != Life::NONE);
         // A first frame from a newer life means that the header write was lost.
@@ -260,7 +260,7 @@ pub fn read_for_salvage(disk: &mut dyn Disk, question: Question<'_>) -> Result<S
         let outlived = first > header.map(|header| header.life);
         let header = header.filter(|_| !outlived);
         let lives: Vec<Life> = header.map(|header| header.life).or(first).into_iter().collect();
-        let items = scan(&bytes, Question { from, ..question }, slot, &lives, true)?;
+        let items = scan(&bytes, SurveyRequest { from, ..question }, slot, &lives, true)?;
         if !items.is_empty() || header.is_some() {
             readable.push(Readable { slot, header, items });
         }
@@ -301,9 +301,9 @@ pub fn read_for_salvage(disk: &mut dyn Disk, question: Question<'_>) -> Result<S
     Ok(salvaged)
 }
 
-fn first_life(bytes: &[u8], question: Question<'_>, slot: u32) -> Option<Life> {
+fn first_life(bytes: &[u8], question: SurveyRequest<'_>, slot: u32) -> Option<Life> {
     let rest = bytes.get(PAGE as usize..)?;
-    let place = Place { cluster_id: &question.cluster_id, slot, at: PAGE };
+    let place = FrameLocation { cluster_id: &question.cluster_id, slot, at: PAGE };
     match frame::decode(place, question.shard, rest) {
         Ok(frame) => Some(frame.header.life),
         Err(FrameFault::Crc | FrameFault::Length) => frame::claimed_life(rest),
@@ -318,7 +318,7 @@ fn lost(readable: &[Readable], shard: ShardId, first: Lsn, last: Lsn) -> Lost {
             let before = owner.items.iter().take_while(|item| item.frame.header.lsn < first).last();
             Corrupt {
                 name: FileName::WalSlot { shard, slot: owner.slot }.to_string(),
-                at: before.map_or(PAGE, Item::end),
+                at: before.map_or(PAGE, ScannedFrame::end),
                 why: format!("frames {first} to {last} were durable and are damaged"),
             }
         }

@@ -52,7 +52,7 @@ pub struct SlotPreparation {
     named: u32,
     /// The current stage's position within the group.
     at: u32,
-    how: How,
+    how: PrepareMode,
     filled: u64,
     /// The file already existed. A failed sync may have left its length non-durable, which only rewriting can fix.
     is_old: bool,
@@ -60,7 +60,7 @@ pub struct SlotPreparation {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum How {
+pub(super) enum PrepareMode {
     Fill,
     /// Falls back to `Fill` if the disk cannot allocate.
     Allocate,
@@ -68,16 +68,16 @@ pub(super) enum How {
     CutDown,
 }
 
-impl How {
+impl PrepareMode {
     /// The first stage once the file exists.
     fn first(self) -> Stage {
-        if self == How::Allocate { Stage::Allocate } else { Stage::Fill }
+        if self == PrepareMode::Allocate { Stage::Allocate } else { Stage::Fill }
     }
 }
 
 /// The existing state of a slot to prepare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum There {
+pub(super) enum ExistingFile {
     Nothing,
     /// A file of this size with a missing or unread header, such as a slot lent before the restart. A valid header
     /// makes preparation unnecessary.
@@ -108,25 +108,29 @@ enum Stage {
 
 impl SlotPreparation {
     /// Prepares `header.slot` up to `header.slot_bytes`.
-    pub(super) fn new(header: SlotHeader, there: There, how: How) -> SlotPreparation {
+    pub(super) fn new(header: SlotHeader, there: ExistingFile, how: PrepareMode) -> SlotPreparation {
         let header = SlotHeader { life: Life::NONE, base: Lsn(0), copies_through: Lsn(0), previous_crc: 0, ..header };
         let (stage, filled) = match there {
-            There::Nothing => (Stage::Create, 0),
-            There::Blank(bytes) => (Stage::Look, bytes),
-            There::Small(bytes) => (how.first(), bytes),
+            ExistingFile::Nothing => (Stage::Create, 0),
+            ExistingFile::Blank(bytes) => (Stage::Look, bytes),
+            ExistingFile::Small(bytes) => (how.first(), bytes),
         };
-        let is_old = there != There::Nothing;
+        let is_old = there != ExistingFile::Nothing;
         SlotPreparation { header, count: 1, named: u32::from(is_old), at: 0, how, filled, is_old, stage }
     }
 
     /// Shrinks a slot to one page.
     pub(super) fn cut_down(header: SlotHeader) -> SlotPreparation {
-        SlotPreparation::new(SlotHeader { slot_bytes: CUT_BYTES, ..header }, There::Nothing, How::CutDown)
+        SlotPreparation::new(
+            SlotHeader { slot_bytes: CUT_BYTES, ..header },
+            ExistingFile::Nothing,
+            PrepareMode::CutDown,
+        )
     }
 
     /// Extends the preparation to `count` slots, if they are new and only allocated.
     pub(super) fn together(mut self, count: u32) -> SlotPreparation {
-        if self.how == How::Allocate && !self.is_old {
+        if self.how == PrepareMode::Allocate && !self.is_old {
             self.count = count.clamp(1, TOGETHER_MAX);
         }
         self
@@ -156,8 +160,8 @@ impl SlotPreparation {
     fn file(&self) -> FileName {
         let (shard, slot) = (self.header.shard, self.header.slot + self.at);
         match self.how {
-            How::CutDown => FileName::WalSlotNew { shard, slot },
-            How::Fill | How::Allocate => FileName::WalSlot { shard, slot },
+            PrepareMode::CutDown => FileName::WalSlotNew { shard, slot },
+            PrepareMode::Fill | PrepareMode::Allocate => FileName::WalSlot { shard, slot },
         }
     }
 
@@ -198,17 +202,17 @@ impl SlotPreparation {
     }
 
     /// Handles the result of `next_op`. The preparation can be resumed after an error.
-    pub(super) fn took(&mut self, outcome: Result<DiskDone, DiskError>) -> Result<(), MediaError> {
+    pub(super) fn handle_done(&mut self, outcome: Result<DiskDone, DiskError>) -> Result<(), MediaError> {
         match (self.stage, outcome) {
-            (Stage::Look, outcome) => self.looked(outcome),
-            (_, Ok(_)) | (Stage::Remove, Err(DiskError::Missing)) => self.go_on(),
-            (_, Err(error)) => return self.fell(error),
+            (Stage::Look, outcome) => self.check_header(outcome),
+            (_, Ok(_)) | (Stage::Remove, Err(DiskError::Missing)) => self.advance(),
+            (_, Err(error)) => return self.handle_error(error),
         }
         Ok(())
     }
 
     /// Accepts a valid header, which proves that the file's length is durable. Otherwise prepares the whole slot.
-    fn looked(&mut self, page: Result<DiskDone, DiskError>) {
+    fn check_header(&mut self, page: Result<DiskDone, DiskError>) {
         let SlotHeader { cluster_id, shard, slot, .. } = self.header;
         if let Ok(DiskDone::Read(page)) = page
             && let SlotPage::Header(header, _) = decode(&page)
@@ -223,7 +227,7 @@ impl SlotPreparation {
     }
 
     /// Advances to the next slot of the group, or to the next stage.
-    fn go_on(&mut self) {
+    fn advance(&mut self) {
         let is_each = !matches!(self.stage, Stage::SyncName | Stage::SyncRename);
         if is_each && self.at + 1 < self.count {
             self.at += 1;
@@ -232,7 +236,7 @@ impl SlotPreparation {
         self.at = 0;
         self.stage = match (self.stage, self.how) {
             (Stage::Remove, _) => Stage::Create,
-            (Stage::Create, How::CutDown) => Stage::Fill,
+            (Stage::Create, PrepareMode::CutDown) => Stage::Fill,
             (Stage::Create, _) => Stage::SyncName,
             (Stage::SyncName, how) => {
                 self.named = self.count;
@@ -249,15 +253,15 @@ impl SlotPreparation {
             }
             (Stage::SyncFill, _) if self.filled < self.header.slot_bytes => Stage::Fill,
             (Stage::SyncFill, _) => Stage::Header,
-            (Stage::Header, How::Allocate) => Stage::Ready,
+            (Stage::Header, PrepareMode::Allocate) => Stage::Ready,
             (Stage::Header, _) => Stage::SyncHeader,
-            (Stage::SyncHeader, How::CutDown) => Stage::Rename,
+            (Stage::SyncHeader, PrepareMode::CutDown) => Stage::Rename,
             (Stage::Rename, _) => Stage::SyncRename,
             (Stage::Look | Stage::SyncHeader | Stage::SyncRename | Stage::Ready, _) => Stage::Ready,
         };
     }
 
-    fn fell(&mut self, error: DiskError) -> Result<(), MediaError> {
+    fn handle_error(&mut self, error: DiskError) -> Result<(), MediaError> {
         let file = self.file();
         if self.at > 0 && self.stage != Stage::Remove {
             // Continue with the earlier slots. The next preparation will hit this slot's error again, except for a
@@ -265,25 +269,25 @@ impl SlotPreparation {
             self.count = self.at;
             self.at -= 1;
             let is_told = self.stage != Stage::SyncFill;
-            self.go_on();
+            self.advance();
             return if is_told { Ok(()) } else { Err(error.on(file)) };
         }
         match (self.stage, error) {
             // An interrupted run left the file behind.
             (Stage::Create, DiskError::Exists) => {
                 (self.count, self.is_old) = (1, true);
-                self.go_on();
+                self.advance();
                 Ok(())
             }
             (Stage::Allocate, error) if error != DiskError::NoSpace => {
-                (self.how, self.stage, self.count) = (How::Fill, Stage::Fill, 1);
+                (self.how, self.stage, self.count) = (PrepareMode::Fill, Stage::Fill, 1);
                 Ok(())
             }
             // After a failed sync, a second sync proves nothing, so rewrite everything.
             (Stage::SyncFill | Stage::SyncHeader, error) => {
                 (self.filled, self.stage, self.count) = (0, Stage::Fill, 1);
-                if self.how == How::Allocate {
-                    self.how = How::Fill;
+                if self.how == PrepareMode::Allocate {
+                    self.how = PrepareMode::Fill;
                 }
                 Err(error.on(file))
             }
@@ -305,7 +309,7 @@ impl SlotPreparation {
             let Some(op) = self.next_op() else { return Ok(true) };
             let synced = matches!(op, DiskOp::Sync { .. } | DiskOp::SyncDir { .. });
             let outcome = run(disk, op);
-            self.took(outcome)?;
+            self.handle_done(outcome)?;
             if synced {
                 return Ok(self.ready());
             }
@@ -337,7 +341,7 @@ mod tests {
         for failing in [2, 4, 6] {
             let disk = TestDisk::new();
             let header = SlotHeader { slot_bytes: 2 * STEP_BYTES, ..header() };
-            let mut preparation = SlotPreparation::new(header, There::Nothing, How::Fill);
+            let mut preparation = SlotPreparation::new(header, ExistingFile::Nothing, PrepareMode::Fill);
             let mut syncs = 0;
             disk.fail(move |op| {
                 syncs += u32::from(matches!(op, DiskOp::Sync { .. }));
@@ -358,29 +362,29 @@ mod tests {
 
     #[test]
     fn a_length_that_a_failed_sync_has_left_behind_is_not_relied_on() {
-        for made_as in [How::Allocate, How::CutDown] {
+        for made_as in [PrepareMode::Allocate, PrepareMode::CutDown] {
             let disk = TestDisk::new();
             let header = SlotHeader { slot_bytes: 2 * STEP_BYTES, ..header() };
             let mut earlier = match made_as {
-                How::CutDown => SlotPreparation::cut_down(header),
-                _ => SlotPreparation::new(header, There::Nothing, made_as),
+                PrepareMode::CutDown => SlotPreparation::cut_down(header),
+                _ => SlotPreparation::new(header, ExistingFile::Nothing, made_as),
             };
             disk.fail(|op| matches!(op, DiskOp::Sync { .. }).then(|| DiskError::Io("input/output error".into())));
             while earlier.step(&mut disk.clone()).is_ok() {}
             disk.heal();
             disk.kill();
-            let there = (made_as == How::CutDown).then(|| {
+            let there = (made_as == PrepareMode::CutDown).then(|| {
                 while earlier.step(&mut disk.clone()) != Ok(true) {}
                 // Another run grows the slot and dies after its sync fails.
                 disk.fail(|op| matches!(op, DiskOp::Sync { .. }).then(|| DiskError::Io("input/output error".into())));
-                let small = There::Small(CUT_BYTES);
-                SlotPreparation::new(header, small, How::Allocate).step(&mut disk.clone()).unwrap_err();
+                let small = ExistingFile::Small(CUT_BYTES);
+                SlotPreparation::new(header, small, PrepareMode::Allocate).step(&mut disk.clone()).unwrap_err();
                 disk.heal();
                 disk.kill();
                 small
             });
-            for there in [there.unwrap_or(There::Nothing), There::Blank(0)] {
-                let mut preparation = SlotPreparation::new(header, there, How::Allocate);
+            for there in [there.unwrap_or(ExistingFile::Nothing), ExistingFile::Blank(0)] {
+                let mut preparation = SlotPreparation::new(header, there, PrepareMode::Allocate);
                 let disk = disk.clone();
                 while preparation.step(&mut disk.clone()) != Ok(true) {}
                 disk.cut_power(|_| 0);
@@ -392,8 +396,11 @@ mod tests {
     #[test]
     fn after_a_failed_sync_of_its_directory_a_slot_is_made_anew() {
         let disk = TestDisk::new();
-        let mut preparation =
-            SlotPreparation::new(SlotHeader { slot_bytes: STEP_BYTES, ..header() }, There::Nothing, How::Fill);
+        let mut preparation = SlotPreparation::new(
+            SlotHeader { slot_bytes: STEP_BYTES, ..header() },
+            ExistingFile::Nothing,
+            PrepareMode::Fill,
+        );
         let (mut failed, mut made_anew) = (false, false);
         let again = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
         let told = again.clone();
@@ -415,10 +422,10 @@ mod tests {
     fn a_slot_that_grows_keeps_its_name_whatever_fails() {
         let disk = TestDisk::new();
         let header = SlotHeader { slot_bytes: STEP_BYTES, ..header() };
-        let mut made = SlotPreparation::new(header, There::Nothing, How::Fill);
+        let mut made = SlotPreparation::new(header, ExistingFile::Nothing, PrepareMode::Fill);
         while made.step(&mut disk.clone()) != Ok(true) {}
         let header = SlotHeader { slot_bytes: 2 * STEP_BYTES, ..header };
-        let mut grown = SlotPreparation::new(header, There::Small(STEP_BYTES), How::Fill);
+        let mut grown = SlotPreparation::new(header, ExistingFile::Small(STEP_BYTES), PrepareMode::Fill);
         let mut syncs = 0;
         disk.fail(move |op| {
             assert!(!matches!(op, DiskOp::Remove { .. }), "later slots stand behind this one");
@@ -440,7 +447,7 @@ mod tests {
     /// Prepares a group from slot 6 on. Returns each resulting slot and whether it is usable.
     fn together(disk: &TestDisk) -> Vec<(u32, bool)> {
         let header = SlotHeader { slot_bytes: 2 * STEP_BYTES, ..header() };
-        let mut preparation = SlotPreparation::new(header, There::Nothing, How::Allocate).together(5);
+        let mut preparation = SlotPreparation::new(header, ExistingFile::Nothing, PrepareMode::Allocate).together(5);
         while preparation.step(&mut disk.clone()) != Ok(true) {}
         preparation.slots().collect()
     }
@@ -465,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_fails_those_that_can_be_used_have_their_length_for_good_and_no_file_has_a_byte_before_all_names_last() {
+    fn names_then_lengths_become_durable_despite_any_failure() {
         for failing in 0..24 {
             for error in [DiskError::NoSpace, DiskError::Io("input/output error".into())] {
                 let disk = TestDisk::new();

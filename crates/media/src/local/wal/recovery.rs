@@ -12,9 +12,9 @@
 //! frees old slots cheaply.
 
 use super::frame::{self, FrameKind, Life, PAGE};
-use super::preparation::There;
+use super::preparation::ExistingFile;
 use super::slot::SlotPage;
-use super::survey::{Question, Survey, corrupt, survey};
+use super::survey::{Survey, SurveyRequest, corrupt, survey};
 use super::writer::FrameWriter;
 use super::{LocalWal, Slot, Usage, WalOpenError, WalOptions};
 use crate::disk::{DirName, Disk, DiskOp, run};
@@ -27,7 +27,7 @@ impl<D: Disk> LocalWal<D> {
     /// Opens a shard's WAL and returns the frames from `from` on, all of them durable. Prepares only one slot;
     /// [`LocalWal::prepare_step`] prepares the rest.
     pub fn open(mut disk: D, options: WalOptions, from: Lsn) -> Result<(LocalWal<D>, WalOpened), WalOpenError> {
-        let question = Question {
+        let question = SurveyRequest {
             shard: options.shard,
             cluster_id: options.cluster_id,
             from: from.max(Lsn(1)),
@@ -42,11 +42,11 @@ impl<D: Disk> LocalWal<D> {
             run(&mut disk, DiskOp::SyncDir { dir }).map_err(|error| WalOpenError::Media(error.on(dir)))?;
         }
         if let Some(missing) = options.lent.range(found.slots.len() as u32..).next() {
-            let why = "the file is missing, though what stands in it is needed".into();
+            let why = "the file is missing, but a segment needs its records".into();
             return Err(corrupt(options.shard, *missing, 0, why));
         }
         let Some(epoch) = found.epoch_max.max(options.epoch_min).0.checked_add(1) else {
-            return Err(corrupt(options.shard, 0, 0, "the last epoch there can be was used".into()));
+            return Err(corrupt(options.shard, 0, 0, "the epoch counter is exhausted".into()));
         };
         let mut wal = LocalWal {
             disk,
@@ -155,10 +155,10 @@ impl<D: Disk> LocalWal<D> {
         let free = self.slots.iter().position(|slot| slot.usage == Usage::Free);
         let blank = self.slots.iter().position(|slot| slot.usage == Usage::Blank);
         let mut preparation = match (free, blank) {
-            (Some(slot), _) => self.preparation(slot as u32, bytes, There::Small(self.slots[slot].bytes)),
-            (None, Some(slot)) => self.preparation(slot as u32, bytes, There::Blank(self.slots[slot].bytes)),
+            (Some(slot), _) => self.preparation(slot as u32, bytes, ExistingFile::Small(self.slots[slot].bytes)),
+            (None, Some(slot)) => self.preparation(slot as u32, bytes, ExistingFile::Blank(self.slots[slot].bytes)),
             // Exceed `slot_count_max` if necessary, because that limit must not fail startup.
-            (None, None) => self.preparation(self.slots.len() as u32, bytes, There::Nothing),
+            (None, None) => self.preparation(self.slots.len() as u32, bytes, ExistingFile::Nothing),
         };
         while !preparation.step(&mut self.disk).map_err(WalOpenError::Media)? {}
         self.prepared(&preparation);

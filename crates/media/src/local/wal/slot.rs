@@ -87,19 +87,19 @@ pub fn decode(page: &[u8]) -> SlotPage {
         return if page.iter().all(|byte| *byte == 0) {
             SlotPage::Blank
         } else {
-            SlotPage::Bad("it is cut short".into())
+            SlotPage::Bad("the slot header is truncated".into())
         };
     };
     if head.iter().all(|byte| *byte == 0) {
         return SlotPage::Blank;
     }
     if head[0..4] != MAGIC {
-        return SlotPage::Bad("its first bytes are not those of a slot".into());
+        return SlotPage::Bad("invalid magic number for a slot".into());
     }
     let crc = u32_at(head, CRC_AT);
     let computed = crc32c(&head[..CRC_AT]);
     if crc != computed {
-        return SlotPage::Bad(format!("its header's checksum is {computed:08x}, written was {crc:08x}"));
+        return SlotPage::Bad(format!("the header checksum is {computed:08x}, expected {crc:08x}"));
     }
     let format = u16::from_le_bytes([head[4], head[5]]);
     if format != FORMAT {

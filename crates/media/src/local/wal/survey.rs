@@ -17,7 +17,7 @@
 //!   later end was never acknowledged, and is truncated as torn.
 
 use super::WalOpenError;
-use super::frame::{self, Frame, FrameFault, FrameKind, Life, PAGE, Place};
+use super::frame::{self, Frame, FrameFault, FrameKind, FrameLocation, Life, PAGE};
 use super::slot::{self, SlotHeader, SlotPage};
 use crate::disk::{DirName, Disk, FileName, list, read_all};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ use std::collections::BTreeSet;
 
 /// A recovered frame and its slot.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct RecoveredFrame {
     pub lsn: Lsn,
     pub body: Bytes,
     pub crc: u32,
@@ -51,7 +51,7 @@ pub struct SlotFound {
 pub struct Survey {
     pub slots: Vec<SlotFound>,
     /// From `from` to `end`, without holes.
-    pub frames: Vec<Found>,
+    pub frames: Vec<RecoveredFrame>,
     pub end: Lsn,
     /// Everything up to here was proven durable.
     pub proven: Lsn,
@@ -63,7 +63,7 @@ pub struct Survey {
 
 /// The parameters of a survey.
 #[derive(Clone, Copy, Debug)]
-pub struct Question<'a> {
+pub struct SurveyRequest<'a> {
     pub shard: ShardId,
     pub cluster_id: [u8; 16],
     pub from: Lsn,
@@ -75,13 +75,13 @@ pub struct Question<'a> {
 
 /// A valid frame in a slot.
 #[derive(Clone, Debug)]
-pub(super) struct Item {
+pub(super) struct ScannedFrame {
     pub at: u64,
     pub frame: Frame,
     pub body: Bytes,
 }
 
-impl Item {
+impl ScannedFrame {
     pub(super) fn end(&self) -> u64 {
         self.at + self.frame.bytes()
     }
@@ -110,7 +110,7 @@ enum Copies {
 struct Read {
     slot: u32,
     header: Option<(SlotHeader, u32)>,
-    items: Vec<Item>,
+    items: Vec<ScannedFrame>,
     /// Set if a torn frame of this life starts where the valid frames end.
     begun_at: Option<u64>,
     /// For a planted bug only: stale bodies after the last frame.
@@ -152,12 +152,12 @@ impl Read {
 
     /// The expected position of frame `lsn`.
     fn place_of(&self, lsn: Lsn) -> u64 {
-        self.items.iter().take_while(|item| item.lsn() < lsn).last().map_or(PAGE, Item::end)
+        self.items.iter().take_while(|item| item.lsn() < lsn).last().map_or(PAGE, ScannedFrame::end)
     }
 }
 
 /// Reads the WAL from `question.from` on. Falls back to unproven copies if the WAL is incomplete without them.
-pub fn survey(disk: &mut dyn Disk, question: Question<'_>) -> Result<Survey, WalOpenError> {
+pub fn survey(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Survey, WalOpenError> {
     let mut passed_over = false;
     match survey_slots(disk, question, Copies::Synced, &mut passed_over) {
         Err(WalOpenError::Corrupt(_)) if passed_over => survey_slots(disk, question, Copies::Seen, &mut passed_over),
@@ -169,7 +169,7 @@ pub fn survey(disk: &mut dyn Disk, question: Question<'_>) -> Result<Survey, Wal
 /// copies.
 fn survey_slots(
     disk: &mut dyn Disk,
-    question: Question<'_>,
+    question: SurveyRequest<'_>,
     wanted: Copies,
     passed_over: &mut bool,
 ) -> Result<Survey, WalOpenError> {
@@ -189,9 +189,9 @@ fn survey_slots(
         let missing = if anchored { Lsn(end + 1) } else { Lsn(from) };
         let (slot, at) = evidence.place_of(missing);
         let why = if proven >= missing {
-            format!("frame {missing} was durable and is damaged or missing (frames up to {proven} were)")
+            format!("frame {missing} was durable and is damaged or missing (durable through {proven})")
         } else {
-            format!("the log does not reach frame {}, on which the checkpoint lies", from - 1)
+            format!("the log does not reach frame {}, where the checkpoint ends", from - 1)
         };
         return Err(corrupt(question.shard, slot, at, why));
     }
@@ -204,7 +204,7 @@ fn survey_slots(
 }
 
 /// The good headers of used slots, each with its checksum, youngest first.
-fn used_slots(question: Question<'_>, slots: &[SlotFound]) -> Result<Vec<(SlotHeader, u32)>, WalOpenError> {
+fn used_slots(question: SurveyRequest<'_>, slots: &[SlotFound]) -> Result<Vec<(SlotHeader, u32)>, WalOpenError> {
     let mut used: Vec<(SlotHeader, u32)> = slots
         .iter()
         .filter_map(|found| match found.page {
@@ -216,7 +216,7 @@ fn used_slots(question: Question<'_>, slots: &[SlotFound]) -> Result<Vec<(SlotHe
     for pair in used.windows(2) {
         let ((younger, _), (older, _)) = (pair[0], pair[1]);
         if (younger.life.epoch, younger.life.turn) == (older.life.epoch, older.life.turn) {
-            let why = format!("it bears the same epoch and turn as slot {}", older.slot);
+            let why = format!("the slot has the same epoch and turn as slot {}", older.slot);
             return Err(corrupt(question.shard, younger.slot, 0, why));
         }
     }
@@ -243,7 +243,7 @@ impl Evidence {
     fn read_covers(
         &mut self,
         disk: &mut dyn Disk,
-        question: Question<'_>,
+        question: SurveyRequest<'_>,
         slots: &[SlotFound],
         wanted: Copies,
         passed_over: &mut bool,
@@ -290,7 +290,7 @@ impl Evidence {
     fn read_witnesses(
         &mut self,
         disk: &mut dyn Disk,
-        question: Question<'_>,
+        question: SurveyRequest<'_>,
         slots: &[SlotFound],
     ) -> Result<(), WalOpenError> {
         for found in slots {
@@ -312,14 +312,15 @@ impl Evidence {
             let first = first_life(disk, question, found)?;
             let all = read_slot(disk, question, found, None, &[], false)?;
             let life = all.items.first().filter(|item| item.at == PAGE).map(|item| item.frame.header.life).or(first);
-            let items: Vec<Item> = match life {
+            let items: Vec<ScannedFrame> = match life {
                 Some(life) if all.items.iter().any(|item| item.frame.header.life == life) => {
                     all.items.into_iter().filter(|item| item.frame.header.life == life).collect()
                 }
                 _ if header_life != Life::NONE => Vec::new(),
                 _ => all.items,
             };
-            let items: Vec<Item> = items.into_iter().filter(|item| item.frame.header.life > header_life).collect();
+            let items: Vec<ScannedFrame> =
+                items.into_iter().filter(|item| item.frame.header.life > header_life).collect();
             for item in &items {
                 self.epoch_max = self.epoch_max.max(item.frame.header.life.epoch);
             }
@@ -344,7 +345,7 @@ impl Evidence {
         match owner {
             // For incomplete copies, report the first missing frame.
             Some(read) if self.excluded.iter().any(|other| other.slot == read.slot) => {
-                (read.slot, read.items[..read.run()].last().map_or(PAGE, Item::end))
+                (read.slot, read.items[..read.run()].last().map_or(PAGE, ScannedFrame::end))
             }
             Some(read) => (read.slot, read.place_of(lsn)),
             None => (self.used.last().map_or(0, |(header, _)| header.slot), 0),
@@ -355,7 +356,7 @@ impl Evidence {
 /// The walk along the chain of frames, from the first frame wanted to the end of the log.
 #[derive(Default)]
 struct Walk {
-    frames: Vec<Found>,
+    frames: Vec<RecoveredFrame>,
     /// The number of the last frame taken.
     end: u64,
     /// True once the WAL is known to reach `from`.
@@ -366,7 +367,7 @@ struct Walk {
 }
 
 impl Walk {
-    fn over(question: Question<'_>, evidence: &Evidence) -> Result<Walk, WalOpenError> {
+    fn over(question: SurveyRequest<'_>, evidence: &Evidence) -> Result<Walk, WalOpenError> {
         let (from, covers) = (question.from.0.max(1), &evidence.covers);
         let mut walk = Walk { end: from - 1, anchored: evidence.used.is_empty(), ..Walk::default() };
         let start = covers
@@ -382,7 +383,12 @@ impl Walk {
             if planted(Bug::StaleFrameAccepted) && *limit == Lsn(u64::MAX) {
                 for body in &read.stale {
                     walk.end += 1;
-                    walk.frames.push(Found { lsn: Lsn(walk.end), body: body.clone(), crc: 0, slot: read.slot });
+                    walk.frames.push(RecoveredFrame {
+                        lsn: Lsn(walk.end),
+                        body: body.clone(),
+                        crc: 0,
+                        slot: read.slot,
+                    });
                 }
             }
             if walk.end + 1 < limit.0 {
@@ -395,7 +401,7 @@ impl Walk {
     /// Takes the frames of one slot that continue the chain and lie below `limit`.
     fn take_slot(
         &mut self,
-        question: Question<'_>,
+        question: SurveyRequest<'_>,
         read: &Read,
         header: SlotHeader,
         limit: Lsn,
@@ -427,7 +433,7 @@ impl Walk {
             if !(first_after_gap || read.chained(index)) || item.lsn().0 != expected {
                 // No number is missing, so the damaged frame was a proof, which is synced before any later write.
                 if item.is_data() && item.lsn().0 == self.end + 1 {
-                    let why = "a frame that was durable is damaged (no record stood in it)".into();
+                    let why = "a durable proof frame is damaged (it held no records)".into();
                     return Err(corrupt(question.shard, read.slot, last_end, why));
                 }
                 broken = true;
@@ -438,7 +444,7 @@ impl Walk {
                 self.anchored = true;
                 self.end += 1;
                 self.before_crc = item.frame.crc;
-                self.frames.push(Found {
+                self.frames.push(RecoveredFrame {
                     lsn: Lsn(self.end),
                     body: item.body.clone(),
                     crc: item.frame.crc,
@@ -453,12 +459,12 @@ impl Walk {
 }
 
 /// The highest durable mark among the frames.
-fn mark(items: &[Item]) -> Lsn {
+fn mark(items: &[ScannedFrame]) -> Lsn {
     items.iter().map(|item| item.frame.header.durable).max().unwrap_or(Lsn(0))
 }
 
 /// Lists the slots and reads the headers of those that are not lent. `slots[n]` is slot n.
-pub(super) fn find_slots(disk: &mut dyn Disk, question: Question<'_>) -> Result<Vec<SlotFound>, WalOpenError> {
+pub(super) fn find_slots(disk: &mut dyn Disk, question: SurveyRequest<'_>) -> Result<Vec<SlotFound>, WalOpenError> {
     let dir = DirName::Wal(question.shard);
     let files = list(disk, dir).map_err(|error| WalOpenError::Media(error.on(dir)))?;
     let mut slots = Vec::new();
@@ -492,7 +498,7 @@ pub(super) fn find_slots(disk: &mut dyn Disk, question: Question<'_>) -> Result<
                     return Err(WalOpenError::Foreign { name: file.to_string(), why });
                 }
                 if header.shard != question.shard || header.slot != slot {
-                    let why = format!("its header is that of slot {} of shard {}", header.slot, header.shard);
+                    let why = format!("the header belongs to slot {} of shard {}", header.slot, header.shard);
                     return Err(corrupt(question.shard, slot, 0, why));
                 }
                 if header.slot_bytes > bytes {
@@ -508,7 +514,11 @@ pub(super) fn find_slots(disk: &mut dyn Disk, question: Question<'_>) -> Result<
 }
 
 /// The life that the first frame's header claims.
-fn first_life(disk: &mut dyn Disk, question: Question<'_>, found: &SlotFound) -> Result<Option<Life>, WalOpenError> {
+fn first_life(
+    disk: &mut dyn Disk,
+    question: SurveyRequest<'_>,
+    found: &SlotFound,
+) -> Result<Option<Life>, WalOpenError> {
     let file = FileName::WalSlot { shard: question.shard, slot: found.slot };
     let bytes =
         read_all(disk, file, PAGE, frame::HEADER_BYTES as u64).map_err(|error| WalOpenError::Media(error.on(file)))?;
@@ -523,20 +533,20 @@ pub(super) fn slot_bytes(disk: &mut dyn Disk, file: FileName, length: u64) -> Re
 /// Finds a slot's valid frames that belong to one of `lives`, or to any life if `lives` is empty.
 pub(super) fn scan(
     bytes: &[u8],
-    question: Question<'_>,
+    question: SurveyRequest<'_>,
     slot: u32,
     lives: &[Life],
     with_bodies: bool,
-) -> Result<Vec<Item>, WalOpenError> {
+) -> Result<Vec<ScannedFrame>, WalOpenError> {
     let mut items = Vec::new();
     let mut at = PAGE;
     while let Some(rest) = bytes.get(at as usize..).filter(|rest| !rest.is_empty()) {
-        let place = Place { cluster_id: &question.cluster_id, slot, at };
+        let place = FrameLocation { cluster_id: &question.cluster_id, slot, at };
         match frame::decode(place, question.shard, rest) {
             Ok(frame) if lives.is_empty() || lives.contains(&frame.header.life) => {
                 let wanted = with_bodies && frame.header.lsn >= question.from;
                 let body = if wanted { Bytes::copy_from_slice(frame.body(rest)) } else { Bytes::new() };
-                items.push(Item { at, frame, body });
+                items.push(ScannedFrame { at, frame, body });
                 at += frame.bytes();
             }
             // Only a frame of this life proves a newer version; other bytes may come from a client.
@@ -553,7 +563,7 @@ pub(super) fn scan(
 
 fn read_slot(
     disk: &mut dyn Disk,
-    question: Question<'_>,
+    question: SurveyRequest<'_>,
     found: &SlotFound,
     header: Option<(SlotHeader, u32)>,
     lives: &[Life],
@@ -565,7 +575,7 @@ fn read_slot(
     let items = scan(&bytes, question, found.slot, lives, true)?;
     let mut read = Read { slot: found.slot, header, items, begun_at: None, stale: Vec::new() };
     let run = read.run();
-    let run_end = read.items[..run].last().map_or(PAGE, Item::end);
+    let run_end = read.items[..run].last().map_or(PAGE, ScannedFrame::end);
     let after = bytes.get(run_end as usize..).unwrap_or_default();
     if header.is_some_and(|(header, _)| frame::claimed_life(after) == Some(header.life)) {
         read.begun_at = Some(run_end);
@@ -573,7 +583,7 @@ fn read_slot(
     if planted(Bug::StaleFrameAccepted) && youngest {
         let mut at = run_end;
         while let Some(rest) = bytes.get(at as usize..) {
-            let place = Place { cluster_id: &question.cluster_id, slot: found.slot, at };
+            let place = FrameLocation { cluster_id: &question.cluster_id, slot: found.slot, at };
             let Ok(frame) = frame::decode(place, question.shard, rest) else { break };
             if frame.header.kind == FrameKind::Data {
                 read.stale.push(Bytes::copy_from_slice(frame.body(rest)));

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tests of recovery and writing under power loss, corruption, IO errors and a full disk.
 
-use super::frame::{self, FrameHeader, FrameKind, Life, PAGE, Place};
-use super::offline::{FrameState, SlotOf, inspect_slot, read_for_salvage, verify};
+use super::frame::{self, FrameHeader, FrameKind, FrameLocation, Life, PAGE};
+use super::offline::{FrameState, SlotIdentity, inspect_slot, read_for_salvage, verify};
 use super::slot::{self, SlotPage};
-use super::survey::Question;
+use super::survey::SurveyRequest;
 use super::{LocalWal, WalOpenError, WalOptions};
 use crate::contract::disk::TestDisk;
 use crate::contract::wal::body_of;
@@ -36,9 +36,9 @@ fn options() -> WalOptions {
     }
 }
 
-fn question(from: u64) -> Question<'static> {
+fn question(from: u64) -> SurveyRequest<'static> {
     static NONE: BTreeSet<u32> = BTreeSet::new();
-    Question { shard: SHARD, cluster_id: CLUSTER, from: Lsn(from), may_be_new: false, lent: &NONE }
+    SurveyRequest { shard: SHARD, cluster_id: CLUSTER, from: Lsn(from), may_be_new: false, lent: &NONE }
 }
 
 fn file(slot: u32) -> FileName {
@@ -227,7 +227,7 @@ fn settled() -> (TestDisk, u64) {
 }
 
 #[test]
-fn rot_in_any_durable_frame_is_told_with_its_place_and_never_shortens_the_log() {
+fn a_corrupt_durable_frame_is_reported_and_never_truncated() {
     let (disk, last) = settled();
     let mut tried = 0;
     for lsn in 1..=last {
@@ -258,7 +258,7 @@ fn rot_in_any_durable_frame_is_told_with_its_place_and_never_shortens_the_log() 
 }
 
 #[test]
-fn rot_in_a_slot_header_is_told_and_a_rotten_proof_too() {
+fn corrupt_slot_headers_and_proofs_are_reported() {
     let (disk, last) = settled();
     for slot in 0..4 {
         let report = inspect_slot(&disk.bytes(file(slot)).unwrap(), None);
@@ -299,7 +299,7 @@ fn rot_in_a_slot_header_is_told_and_a_rotten_proof_too() {
 }
 
 #[test]
-fn a_page_that_went_back_to_zeros_or_stale_bytes_is_told() {
+fn a_zeroed_or_stale_page_is_reported() {
     let (disk, last) = settled();
     for lsn in 1..=last {
         let (slot, at, bytes_long) = place_of(&disk, lsn);
@@ -326,7 +326,7 @@ fn damage_below_the_checkpoint_stops_nothing() {
 }
 
 #[test]
-fn a_log_that_lacks_what_the_checkpoint_lies_on_is_damaged() {
+fn a_wal_that_ends_before_the_checkpoint_is_corrupt() {
     let (disk, last) = settled();
     check(&open(&disk.copy(), last + 1).1, last + 1, last, 6000);
     assert!(matches!(refused(&disk, last + 2), WalOpenError::Corrupt(_)));
@@ -672,7 +672,7 @@ fn a_tail_of_many_full_slots_survives_restarts() {
 }
 
 #[test]
-fn what_a_client_publishes_is_never_taken_for_a_frame() {
+fn a_client_cannot_forge_a_frame() {
     // A client that knows everything but the nonce forges a frame with a high durable mark or a newer version. The
     // enclosing frame is then torn, so that only the forgery survives.
     for newer in [false, true] {
@@ -689,7 +689,7 @@ fn what_a_client_publishes_is_never_taken_for_a_frame() {
             durable: Lsn(899),
             previous_crc: 0,
         };
-        let place = Place { cluster_id: &CLUSTER, slot: 0, at };
+        let place = FrameLocation { cluster_id: &CLUSTER, slot: 0, at };
         let (mut forged, _) = frame::encode(&header, place, &[]);
         if newer {
             forged[5] = 9;
@@ -808,7 +808,7 @@ fn open_lent(disk: &TestDisk, from: u64, lent: &[LentSlot]) -> (LocalWal<TestDis
 }
 
 #[test]
-fn only_slots_that_are_written_for_good_and_end_in_time_are_lent() {
+fn only_finished_slots_below_the_cut_are_lent() {
     let disk = TestDisk::new();
     let (mut wal, _) = open(&disk, 1);
     assert_eq!(wal.lend(Lsn(1)), []);
@@ -831,7 +831,7 @@ fn only_slots_that_are_written_for_good_and_end_in_time_are_lent() {
     assert_eq!(wal.lend(Lsn(14)), [], "its last frame is not below");
     assert_eq!(wal.figures().slots_lent, 1);
     drop(wal);
-    assert_eq!(open(&disk, 1).0.lend(Lsn(21)), [], "where frames of an earlier life stand is not known");
+    assert_eq!(open(&disk, 1).0.lend(Lsn(21)), [], "slots from before the open are not lent");
 }
 
 #[test]
@@ -984,7 +984,7 @@ fn a_slot_is_lent_only_when_the_one_behind_it_is_durable() {
 }
 
 #[test]
-fn a_start_reads_nothing_of_lent_slots_and_one_that_comes_back_is_looked_at() {
+fn a_lent_slot_is_read_on_return_but_not_at_startup() {
     let disk = TestDisk::new();
     let (wal, all, last) = lent(&disk, 9);
     drop(wal);
@@ -1056,7 +1056,7 @@ fn a_slot_may_be_taken_for_lent_or_for_free_once_nobody_names_it() {
 
 /// A lent slot's headers may be corrupt, because a segment verifies only its blocks.
 #[test]
-fn what_is_damaged_in_a_lent_slot_is_nothing_to_the_log() {
+fn damage_in_a_lent_slot_does_not_affect_the_wal() {
     let disk = TestDisk::new();
     let (wal, all, last) = lent(&disk, 3);
     drop(wal);
@@ -1067,7 +1067,7 @@ fn what_is_damaged_in_a_lent_slot_is_nothing_to_the_log() {
         disk.set_bytes(file(slot.slot), bytes);
     }
     let numbers = all.iter().map(|slot| slot.slot).collect();
-    let asked = Question { lent: &numbers, ..question(last) };
+    let asked = SurveyRequest { lent: &numbers, ..question(last) };
     assert_eq!(verify(&mut disk.clone(), asked).unwrap().last, Lsn(last));
     let salvaged = read_for_salvage(&mut disk.clone(), asked).unwrap();
     assert_eq!((salvaged.frames.len(), salvaged.lost.len(), salvaged.notes.len()), (1, 0, 0));
@@ -1103,7 +1103,7 @@ fn stored_bytes(disk: &TestDisk) -> u64 {
 }
 
 #[test]
-fn of_slots_that_come_back_no_more_are_kept_than_the_log_may_have() {
+fn returned_slots_beyond_the_limit_are_shrunk() {
     let disk = TestDisk::new();
     let (mut wal, first, last) = lent(&disk, 40);
     let names = disk.names().len();
@@ -1255,7 +1255,7 @@ fn inspecting_tells_good_stale_torn_and_rotten_frames_apart() {
     bytes[16] ^= 1;
     let report = inspect_slot(&bytes, None);
     assert!(matches!(report.page, SlotPage::Bad(_)) && report.frames.is_empty());
-    let of = SlotOf { cluster_id: CLUSTER, shard: SHARD, slot };
+    let of = SlotIdentity { cluster_id: CLUSTER, shard: SHARD, slot };
     assert!(inspect_slot(&bytes, Some(of)).frames.iter().any(|frame| frame.state == FrameState::Good));
     inspect_slot(&[], Some(of));
     inspect_slot(&bytes[..5000], Some(of));
@@ -1341,7 +1341,7 @@ fn arbitrary_bytes_in_a_slot_never_panic() {
             bytes.truncate(choose(bytes.len() as u64) as usize);
         }
         slot::decode(&bytes);
-        inspect_slot(&bytes, Some(SlotOf { cluster_id: CLUSTER, shard: SHARD, slot }));
+        inspect_slot(&bytes, Some(SlotIdentity { cluster_id: CLUSTER, shard: SHARD, slot }));
         rotten.set_bytes(file(slot), bytes);
         let _ = verify(&mut rotten.clone(), question(1));
         let _ = read_for_salvage(&mut rotten.clone(), question(1));
@@ -1440,7 +1440,7 @@ impl Plain {
         }
     }
 
-    fn took(&mut self, done: &WalDone) {
+    fn handle_done(&mut self, done: &WalDone) {
         match done {
             WalDone::Durable { through } => {
                 assert!(through.0 > self.durable && through.0 as usize <= self.bodies.len());
@@ -1482,7 +1482,7 @@ proptest! {
                 Act::Advance(times) => {
                     for _ in 0..times {
                         if let Some(done) = wal.poll_done() {
-                            plain.took(&done);
+                            plain.handle_done(&done);
                         }
                     }
                 }

@@ -11,8 +11,8 @@
 //! One free slot is kept as a spare, and each slot leaves room for a proof frame. Recovery can therefore copy a whole
 //! slot and free the original, even on a full disk.
 
-use super::frame::{self, FrameHeader, FrameKind, Life, PAGE, Place};
-use super::preparation::{CUT_BYTES, How, SlotPreparation, There};
+use super::frame::{self, FrameHeader, FrameKind, FrameLocation, Life, PAGE};
+use super::preparation::{CUT_BYTES, ExistingFile, PrepareMode, SlotPreparation};
 use super::slot::SlotHeader;
 use super::{Flight, FlightStage, LocalWal, Preparing, Slot, Usage};
 use crate::disk::{Disk, DiskDone, DiskError, DiskOp, FileName};
@@ -32,7 +32,7 @@ impl<D: Disk> LocalWal<D> {
     pub fn advance(&mut self) {
         loop {
             while let Some((tag, outcome)) = self.disk.poll_done() {
-                self.took(tag, outcome);
+                self.handle_done(tag, outcome);
             }
             if !self.start_next() {
                 break;
@@ -121,15 +121,15 @@ impl<D: Disk> LocalWal<D> {
     /// required while the usual slots are still being prepared.
     fn free_slot(&self, needed: u64) -> Option<u32> {
         let is_free = |slot: &Slot, bytes: u64| slot.usage == Usage::Free && slot.bytes >= bytes;
-        let (found, slot) = self.near().find(|(_, slot)| is_free(slot, PAGE + needed))?;
+        let (found, slot) = self.local_slots().find(|(_, slot)| is_free(slot, PAGE + needed))?;
         let kept_bytes = slot.bytes.min(self.options.slot_bytes);
-        let is_kept = self.near().any(|(number, slot)| number != found && is_free(slot, kept_bytes));
+        let is_kept = self.local_slots().any(|(number, slot)| number != found && is_free(slot, kept_bytes));
         (is_kept || self.full_slots().count() < self.options.slot_count as usize).then_some(found)
     }
 
     /// The slots that are neither lent nor shrunk.
     pub(super) fn full_slots(&self) -> impl Iterator<Item = &Slot> {
-        self.near().map(|(_, slot)| slot).filter(|slot| slot.bytes > CUT_BYTES)
+        self.local_slots().map(|(_, slot)| slot).filter(|slot| slot.bytes > CUT_BYTES)
     }
 
     /// Starts the next disk operation. Returns false if there is none.
@@ -178,7 +178,7 @@ impl<D: Disk> LocalWal<D> {
             frames += 1;
             through = lsn;
         }
-        self.fly(at, writer.finish(), frames, bytes, through);
+        self.submit_flush(at, writer.finish(), frames, bytes, through);
     }
 
     /// Writes a proof frame, which carries only the durable mark.
@@ -196,11 +196,11 @@ impl<D: Disk> LocalWal<D> {
             writer.parts.push(self.begin_slot(slot, self.durable.next(), Lsn(0), self.data_crc));
         }
         self.put_frame(&mut writer, FrameKind::Proof, self.durable, Bytes::new());
-        self.fly(at, writer.finish(), 0, PAGE, self.durable);
+        self.submit_flush(at, writer.finish(), 0, PAGE, self.durable);
         true
     }
 
-    fn fly(&mut self, at: u64, parts: Vec<Bytes>, frames: u64, bytes: u64, through: Lsn) {
+    fn submit_flush(&mut self, at: u64, parts: Vec<Bytes>, frames: u64, bytes: u64, through: Lsn) {
         let tag = self.tag();
         let slot = self.active;
         self.flight =
@@ -252,7 +252,7 @@ impl<D: Disk> LocalWal<D> {
             durable: self.durable,
             previous_crc: self.chain_crc,
         };
-        let place = Place { cluster_id: &self.options.cluster_id, slot: self.active, at: self.write_at };
+        let place = FrameLocation { cluster_id: &self.options.cluster_id, slot: self.active, at: self.write_at };
         let (head, crc) = frame::encode(&header, place, &body);
         self.write_at += frame::frame_bytes(body.len());
         self.chain_crc = crc;
@@ -265,18 +265,18 @@ impl<D: Disk> LocalWal<D> {
         writer.put(&head, body);
     }
 
-    fn took(&mut self, tag: u64, outcome: Result<DiskDone, DiskError>) {
+    fn handle_done(&mut self, tag: u64, outcome: Result<DiskDone, DiskError>) {
         if self.failed.is_some() {
             return;
         }
         match (&mut self.flight, &mut self.preparing) {
             (Some(flight), _) if flight.tag == tag => {
                 let flight = *flight;
-                self.flight_took(flight, outcome);
+                self.handle_flush_done(flight, outcome);
             }
             (_, Some(Preparing::Here { preparation, tag: waited })) if *waited == Some(tag) => {
                 *waited = None;
-                match preparation.took(outcome) {
+                match preparation.handle_done(outcome) {
                     Ok(()) if preparation.ready() => {
                         if let Some(Preparing::Here { preparation, .. }) = self.preparing.take() {
                             self.prepared(&preparation);
@@ -290,7 +290,7 @@ impl<D: Disk> LocalWal<D> {
         }
     }
 
-    fn flight_took(&mut self, flight: Flight, outcome: Result<DiskDone, DiskError>) {
+    fn handle_flush_done(&mut self, flight: Flight, outcome: Result<DiskDone, DiskError>) {
         let file = self.slot_file(flight.slot);
         if let Err(error) = outcome {
             // Even `NoSpace` is fatal here, because the slot's contents are now unknown.
@@ -337,13 +337,13 @@ impl<D: Disk> LocalWal<D> {
     fn next_preparation(&mut self) -> Option<SlotPreparation> {
         let wanted = self.wanted_preparation()?;
         let preparation = match wanted {
-            Wanted::Slot { slot, bytes, there } => {
+            PreparationJob::Slot { slot, bytes, there } => {
                 let usual = self.options.slot_count + self.to_lend();
                 let missing = usual.saturating_sub(self.full_slots().count() as u32);
                 let is_last = slot as usize == self.slots.len();
                 self.preparation(slot, bytes, there).together(if is_last { missing } else { 1 })
             }
-            Wanted::CutDown { slot } => SlotPreparation::cut_down(self.blank_header(slot, 0)),
+            PreparationJob::CutDown { slot } => SlotPreparation::cut_down(self.blank_header(slot, 0)),
         };
         if let Some(known) = self.slots.get_mut(preparation.slot() as usize) {
             known.usage = Usage::Blank;
@@ -362,28 +362,28 @@ impl<D: Disk> LocalWal<D> {
     /// 2. The usual slots and those for lending.
     /// 3. One more slot if trims lag.
     /// 4. Shrinking the last free slot, if returned slots have left far too many.
-    fn wanted_preparation(&self) -> Option<Wanted> {
+    fn wanted_preparation(&self) -> Option<PreparationJob> {
         let usual = self.options.slot_bytes;
         let there: u64 = self.full_slots().map(|slot| slot.bytes).sum();
         let count = self.full_slots().count() as u32;
         let unprepared = |slots_max: u32, bytes: u64| {
             // Slots created for a smaller tail count by their size, not as one each.
             let room = count < slots_max || there + bytes <= u64::from(slots_max) * usual;
-            if let Some((slot, blank)) = self.near().find(|(_, slot)| slot.usage == Usage::Blank) {
-                return Some(Wanted::Slot { slot, bytes, there: There::Blank(blank.bytes) });
+            if let Some((slot, blank)) = self.local_slots().find(|(_, slot)| slot.usage == Usage::Blank) {
+                return Some(PreparationJob::Slot { slot, bytes, there: ExistingFile::Blank(blank.bytes) });
             }
             let cut = self.cut_down.first().copied();
             let slot = cut.unwrap_or(self.slots.len() as u32);
-            let there = if cut.is_some() { There::Small(CUT_BYTES) } else { There::Nothing };
-            room.then_some(Wanted::Slot { slot, bytes, there })
+            let there = if cut.is_some() { ExistingFile::Small(CUT_BYTES) } else { ExistingFile::Nothing };
+            room.then_some(PreparationJob::Slot { slot, bytes, there })
         };
         if self.waiting_for_slot() {
             let needed = PAGE + self.staged.front().map_or(0, |(_, body)| frame::frame_bytes(body.len()));
             // Grow a free slot that is too small for this frame.
             let is_small = |slot: &Slot| slot.usage == Usage::Free && slot.bytes < needed;
-            if let Some((number, slot)) = self.near().find(|(_, slot)| is_small(slot)) {
-                let there = There::Small(slot.bytes);
-                return Some(Wanted::Slot { slot: number, bytes: needed.max(usual), there });
+            if let Some((number, slot)) = self.local_slots().find(|(_, slot)| is_small(slot)) {
+                let there = ExistingFile::Small(slot.bytes);
+                return Some(PreparationJob::Slot { slot: number, bytes: needed.max(usual), there });
             }
             return unprepared(self.options.slot_count_max, needed.max(usual));
         }
@@ -392,19 +392,19 @@ impl<D: Disk> LocalWal<D> {
         }
         let is_ready = |slot: &Slot| slot.usage == Usage::Free && slot.bytes > CUT_BYTES;
         let slots_max = self.options.slot_count_max;
-        match self.near().filter(|(_, slot)| is_ready(slot)).count() {
+        match self.local_slots().filter(|(_, slot)| is_ready(slot)).count() {
             0 | 1 => unprepared(slots_max, usual),
             ready if ready > slots_max as usize => {
-                let last = self.near().rfind(|(_, slot)| is_ready(slot));
-                last.map(|(slot, _)| Wanted::CutDown { slot })
+                let last = self.local_slots().rfind(|(_, slot)| is_ready(slot));
+                last.map(|(slot, _)| PreparationJob::CutDown { slot })
             }
             _ => None,
         }
     }
 
-    pub(super) fn preparation(&self, slot: u32, bytes: u64, there: There) -> SlotPreparation {
+    pub(super) fn preparation(&self, slot: u32, bytes: u64, there: ExistingFile) -> SlotPreparation {
         let is_lent = self.at_hand.len() + self.cut_down.len() < self.slots.len();
-        let how = if self.lends || is_lent { How::Allocate } else { How::Fill };
+        let how = if self.lends || is_lent { PrepareMode::Allocate } else { PrepareMode::Fill };
         SlotPreparation::new(self.blank_header(slot, super::slot::whole_pages(bytes)), there, how)
     }
 
@@ -450,9 +450,9 @@ impl<D: Disk> LocalWal<D> {
 
 /// The next preparation job.
 #[derive(Clone, Copy, Debug)]
-enum Wanted {
+enum PreparationJob {
     /// Prepare this slot at this size, from its existing state.
-    Slot { slot: u32, bytes: u64, there: There },
+    Slot { slot: u32, bytes: u64, there: ExistingFile },
     /// Shrink a surplus slot.
     CutDown { slot: u32 },
 }

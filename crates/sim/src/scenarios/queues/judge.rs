@@ -15,7 +15,7 @@
 
 use super::plan::{Kind, KindOfLife};
 use crate::scenarios::drive::Checked;
-use kernel::queue::{How, Lease};
+use kernel::queue::{Lease, SettleAction};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Identifies one connection of a queue client.
@@ -330,14 +330,14 @@ impl Judge {
         consumers.find(|consumer| (consumer.who, consumer.number) == (who, number))?.records_max
     }
 
-    pub fn settled(&mut self, queue: u32, number: u64, lease: Lease, how: How) {
+    pub fn settled(&mut self, queue: u32, number: u64, lease: Lease, how: SettleAction) {
         let (life, turn) = (self.life, self.turn);
         let Some(record) = self.records.get_mut(&(queue, number)) else { return };
         if record.held.is_none_or(|(_, held)| held != lease) {
             return;
         }
         record.held = None;
-        if how != How::Release {
+        if how != SettleAction::Release {
             record.ended = Some(End { life, is_safe: false });
             self.ends.push_back((turn, (queue, number)));
         }

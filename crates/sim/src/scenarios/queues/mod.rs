@@ -26,8 +26,8 @@ use kernel::auth::Principal;
 use kernel::command::{Command, DeclareTopic, Origin, Publish, TopicSettings};
 use kernel::error::PublishError;
 use kernel::queue::{
-    Atomic, Bind, BindTo, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Delivery, How, Lease, Life, Notice, Pool,
-    QueueError, QueueSettings, Route, RoutedTopicSettings, Settle,
+    Atomic, Bind, BindTo, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Delivery, Lease, Lifetime, Notice, Pool,
+    QueueError, QueueSettings, Route, RoutedTopicSettings, Settle, SettleAction,
 };
 use kernel::reply::Reply;
 use kernel::routing::{Arguments, Kind};
@@ -305,7 +305,7 @@ impl<'a> Run<'a> {
                 let (route, first) = self.route(0, &[queue], 1, bytes);
                 // The records stay leased until the reply confirms the settlement.
                 let acked = self.user(who).map(|user| std::mem::take(&mut user.held)).unwrap_or_default();
-                let settle = Settle { leases: acked.iter().map(|held| held.lease).collect(), how: How::Ack };
+                let settle = Settle { leases: acked.iter().map(|held| held.lease).collect(), how: SettleAction::Ack };
                 let what = What::Send { queues: vec![queue], first, count: 1, acked };
                 let atomic = Atomic { routes: vec![route], settles: vec![settle] };
                 self.ask(who, what, Command::Atomic(Box::new(atomic)));
@@ -362,9 +362,9 @@ impl<'a> Run<'a> {
         };
         Arc::new(QueueSettings {
             life: match kind.life {
-                KindOfLife::Durable => Life::Durable,
-                KindOfLife::Volatile => Life::Volatile,
-                KindOfLife::Owned => Life::Holder(HolderId(who)),
+                KindOfLife::Durable => Lifetime::Durable,
+                KindOfLife::Volatile => Lifetime::Volatile,
+                KindOfLife::Owned => Lifetime::Holder(HolderId(who)),
             },
             unused_ms_max: kind.unused_ms_max,
             ledger: Arc::new(ledger),
@@ -396,7 +396,7 @@ impl<'a> Run<'a> {
         (Route::plain(Arc::from(""), keys, batch, Origin::of_head(2)), first)
     }
 
-    fn settle_part(&mut self, who: Who, percent: u32, newest: bool, how: How) -> Settle {
+    fn settle_part(&mut self, who: Who, percent: u32, newest: bool, how: SettleAction) -> Settle {
         let Some(user) = self.user(who) else { return Settle { leases: Vec::new(), how } };
         let count = (user.held.len() * percent as usize).div_ceil(100);
         let kept = user.held.len() - count;
@@ -480,7 +480,7 @@ impl<'a> Run<'a> {
                     // The process is about to exit, so the outcome is unknown.
                     Err(QueueError::LogFailed) => self.is_unknown(&acked),
                     // The client may have disconnected while waiting for space, which voids its leases.
-                    Err(error) if is_busy(&error) || (error == QueueError::NotForThis && !acked.is_empty()) => {
+                    Err(error) if is_busy(&error) || (error == QueueError::Unsupported && !acked.is_empty()) => {
                         for queue in queues {
                             self.judge.refused(queue, first, count)?;
                         }

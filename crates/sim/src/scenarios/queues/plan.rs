@@ -8,7 +8,7 @@ use super::super::kernel::plan::{self, Options as Around};
 use crate::rng::Rng;
 use crate::scenarios::drive;
 use crate::scenarios::trouble::Trouble;
-use kernel::queue::How;
+use kernel::queue::SettleAction;
 
 /// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
@@ -94,7 +94,7 @@ pub enum Step {
         holder: u32,
         percent: u32,
         newest: bool,
-        how: How,
+        how: SettleAction,
     },
     /// Sends a record and acknowledges all held records atomically.
     Commit {
@@ -180,7 +180,15 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             holder,
             percent: rng.pick(&[1, 30, 100]),
             newest: rng.percent(40),
-            how: rng.pick(&[How::Ack, How::Ack, How::Ack, How::Ack, How::Release, How::Release, How::Reject]),
+            how: rng.pick(&[
+                SettleAction::Ack,
+                SettleAction::Ack,
+                SettleAction::Ack,
+                SettleAction::Ack,
+                SettleAction::Release,
+                SettleAction::Release,
+                SettleAction::Reject,
+            ]),
         },
         78..80 => Step::Commit { holder, queue, bytes: rng.magnitude(around.payload_bits) as u32 },
         80..82 => Step::Leave { holder },

@@ -69,7 +69,10 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_give_a_checkpoint_or_an_error(noise in proptest::collection::vec(any::<u8>(), 0..600), raw in 0..600u32) {
+    fn any_bytes_give_a_checkpoint_or_an_error(
+        noise in proptest::collection::vec(any::<u8>(), 0..600),
+        raw in 0..600u32,
+    ) {
         let _ = (read(&noise, NAME), salvage(&noise, NAME));
         // Valid checksums let the noise reach the parsers: first as decompressed bytes, then as compressed bytes.
         for file in [
@@ -172,9 +175,12 @@ fn blocks_cannot_stand_in_for_each_other() {
 }
 
 #[test]
-fn what_is_good_of_a_damaged_checkpoint_is_saved() {
+fn salvage_keeps_the_intact_objects() {
     let (objects, file, starts) = four_blocks();
-    assert_eq!(salvage(&file, NAME), Remains { state: Some(base()), objects: objects.clone(), damage: vec![] });
+    assert_eq!(
+        salvage(&file, NAME),
+        SalvagedCheckpoint { state: Some(base()), objects: objects.clone(), damage: vec![] }
+    );
     // Losing a block loses every object that overlaps it.
     for (block, kept) in [(0, [2, 3].as_slice()), (1, &[0, 3]), (2, &[0, 1]), (3, &[0, 1, 2])] {
         let mut rotten = file.clone();
@@ -183,7 +189,7 @@ fn what_is_good_of_a_damaged_checkpoint_is_saved() {
         let kept: Vec<Object> = kept.iter().map(|at| objects[*at].clone()).collect();
         assert!(remains.objects == kept, "block {block}: {} objects", remains.objects.len());
         assert_eq!(remains.state, Some(base()));
-        assert_eq!(remains.damage, vec![FormatError::damaged(starts[block] as u64, "checksum of a block")]);
+        assert_eq!(remains.damage, vec![FormatError::damaged(starts[block] as u64, "block checksum mismatch")]);
     }
     let mut rotten = file.clone();
     rotten[40] ^= 1;
@@ -194,7 +200,7 @@ fn what_is_good_of_a_damaged_checkpoint_is_saved() {
 }
 
 #[test]
-fn what_a_newer_version_wrote_is_refused_by_name() {
+fn a_newer_format_is_rejected_by_name() {
     let file = write(&base(), &small());
     for at in [0, file.len() - HEAD_BYTES] {
         for (field, value, feature) in [(8, 2, "format version 2"), (17, 1, "feature bits 0x00000100")] {
@@ -215,7 +221,7 @@ fn an_object_over_many_blocks_is_whole() {
 }
 
 #[test]
-#[should_panic = "objects come sorted"]
+#[should_panic = "objects must be sorted"]
 fn objects_out_of_order_are_never_written() {
     write(&base(), &[object(2, b"", None), object(1, b"", None)]);
 }

@@ -95,7 +95,7 @@ fn walk(
     let mut own_pos = DATA_START;
     let mut is_cut = false;
     'runs: while !run_bytes.is_empty() {
-        let nonsense = || FormatError::damaged(trailer.sections_at, "a run makes no sense");
+        let nonsense = || FormatError::damaged(trailer.sections_at, "a run is invalid");
         let run = read_run(&mut run_bytes, index.runs.last(), trailer.has_repeats).ok_or_else(nonsense)?;
         if run.repeats().is_some() {
             index.runs.push(run);
@@ -111,7 +111,7 @@ fn walk(
         let mut next = run.first_offset;
         let end = run.last_offset.0;
         while next.0 <= end {
-            let mut fitting = |place: Place, file_end: u64| {
+            let mut fitting = |place: BlockLocation, file_end: u64| {
                 let block = Block { first_offset: next, place, bytes: 0, crc: 0, max_timestamp_ms: 0 };
                 let (header, bytes) = next_batch(block.file(name), place.pos(), file_end, read)?;
                 let is_next = header.base_offset >= next
@@ -121,7 +121,7 @@ fn walk(
             };
             let in_slot = lent.front().and_then(|place| fitting(*place, u64::MAX));
             let is_due = in_slot.as_ref().is_some_and(|(_, header, _)| header.base_offset == next);
-            let own = Place::own(own_pos).filter(|_| has_own && !is_due);
+            let own = BlockLocation::own(own_pos).filter(|_| has_own && !is_due);
             let own = own.and_then(|place| fitting(place, trailer.sections_at));
             // Without gaps, one candidate starts at `next`. With gaps, the lower candidate comes first.
             let found = [in_slot, own].into_iter().flatten().min_by_key(|(_, header, _)| header.base_offset);
@@ -154,7 +154,7 @@ fn walk(
         index.runs.push(run);
     }
     is_cut |= !index.join();
-    let overlap = || FormatError::damaged(trailer.sections_at, "batches stand over one another");
+    let overlap = || FormatError::damaged(trailer.sections_at, "batches overlap");
     index.slots = slots_of(&index.blocks).ok_or_else(overlap)?;
     Ok((index, is_cut || own_pos != trailer.sections_at))
 }

@@ -116,7 +116,9 @@ proptest! {
                     let of_block = own.iter().rfind(|piece| piece.base <= block.first_offset.0).unwrap();
                     prop_assert_eq!(of_block.base, block.first_offset.0);
                     let next = found.get(1);
-                    prop_assert!(block.first_offset.0 <= offset && next.is_none_or(|next| next.first_offset.0 > piece.base));
+                    prop_assert!(
+                        block.first_offset.0 <= offset && next.is_none_or(|next| next.first_offset.0 > piece.base)
+                    );
                 }
                 let found = index.blocks_from_timestamp(run, piece.timestamp_ms)[0];
                 prop_assert!(found.max_timestamp_ms >= piece.timestamp_ms && found.first_offset.0 <= piece.base);
@@ -181,7 +183,7 @@ fn every_flipped_bit_is_seen() {
             flipped[at] ^= 1 << bit;
             let read = read(&flipped, NAME);
             if (HEAD_BYTES..data_end).contains(&at) {
-                assert_eq!(read.as_ref(), Ok(&index), "records are not looked at: byte {at}");
+                assert_eq!(read.as_ref(), Ok(&index), "loading ignores records: byte {at}");
                 let bad: Vec<&Block> = index
                     .blocks
                     .iter()
@@ -287,7 +289,7 @@ fn a_segment_under_another_name_is_refused() {
 }
 
 #[test]
-fn what_a_newer_version_wrote_is_refused_by_name() {
+fn a_newer_format_is_rejected_by_name() {
     let (file, _) = write(&small());
     let reseal = |at: usize, field: usize, value: u8| {
         let mut file = file.clone();
@@ -387,7 +389,7 @@ fn runs_may_repeat_shared_ones_at_other_offsets() {
     assert_eq!(index.blocks_from(run, Offset(1_009))[0].pos(), c);
     let shift = run.shift().unwrap();
     assert_eq!(shift.offsets(Offset(4), Offset(8)), Some((Offset(1_004), Offset(1_008))));
-    assert_eq!(shift.offsets(Offset(12), Offset(17)), None, "it ends before");
+    assert_eq!(shift.offsets(Offset(12), Offset(17)), None, "the batch extends past the run");
 }
 
 #[test]
@@ -401,7 +403,7 @@ fn every_flipped_bit_of_a_footer_with_repeated_runs_is_seen() {
 }
 
 #[test]
-#[should_panic = "what is repeated is there"]
+#[should_panic = "a repeated run must exist"]
 fn records_that_are_not_there_are_never_repeated() {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     writer.push_again(PartitionId(2), (Offset(0), Offset(4)), (0, 0));
@@ -410,7 +412,7 @@ fn records_that_are_not_there_are_never_repeated() {
 }
 
 #[test]
-#[should_panic = "batches of a partition come by offset"]
+#[should_panic = "batches must be sorted by offset"]
 fn overlapping_batches_are_never_written() {
     write(&[piece(1, 0, 5, 0, 61), piece(1, 4, 1, 0, 61)]);
 }
@@ -440,7 +442,7 @@ fn write_lent(pieces: &[Piece]) -> (Vec<u8>, Slots, SegmentIndex) {
     for (number, piece) in pieces.iter().enumerate().rev().filter(|(number, _)| number % 3 != 1) {
         let slot = if number % 3 == 0 { 7 } else { 40_000 };
         let file = slots.entry(slot).or_insert_with(|| vec![0x5a; 4096]);
-        places[number] = Place::in_slot(slot, file.len() as u64);
+        places[number] = BlockLocation::in_slot(slot, file.len() as u64);
         file.extend_from_slice(&piece.bytes);
         file.extend_from_slice(&[0xa5; BETWEEN]);
     }
@@ -466,7 +468,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_segment_is_read_back_wherever_its_batches_stand(pieces in pieces()) {
+    fn a_segment_with_lent_slots_round_trips(pieces in pieces()) {
         let (file, slots, index) = write_lent(&pieces);
         prop_assert_eq!(read(&file, NAME), Ok(index.clone()));
         prop_assert_eq!(index.file_bytes, file.len() as u64);
@@ -492,7 +494,10 @@ proptest! {
     }
 
     #[test]
-    fn any_places_give_an_index_or_an_error(noise in proptest::collection::vec(any::<u8>(), 0..200), blocks in 0..9u32) {
+    fn any_places_give_an_index_or_an_error(
+        noise in proptest::collection::vec(any::<u8>(), 0..200),
+        blocks in 0..9u32,
+    ) {
         let third = noise.len() / 3;
         let (first, rest) = noise.split_at(third);
         let (second, places) = rest.split_at(third);
@@ -502,12 +507,15 @@ proptest! {
 }
 
 #[test]
-fn a_place_says_which_file_and_where() {
+fn a_location_packs_slot_and_position() {
     for (slot, pos) in [(None, 0), (None, 1 << 43), (Some(0), 64), (Some(1_048_574), (1 << 44) - 1)] {
-        let place = slot.map_or(Place::own(pos), |slot| Place::in_slot(slot, pos)).unwrap();
+        let place = slot.map_or(BlockLocation::own(pos), |slot| BlockLocation::in_slot(slot, pos)).unwrap();
         assert_eq!((place.slot(), place.pos()), (slot, pos));
     }
-    assert_eq!((Place::own(1 << 44), Place::in_slot(0, 1 << 44), Place::in_slot(1_048_575, 0)), (None, None, None));
+    assert_eq!(
+        (BlockLocation::own(1 << 44), BlockLocation::in_slot(0, 1 << 44), BlockLocation::in_slot(1_048_575, 0)),
+        (None, None, None)
+    );
     assert_eq!(size_of::<Block>(), 32);
 }
 
@@ -521,7 +529,7 @@ fn every_flipped_bit_of_a_segment_and_its_slots_that_matters_is_seen() {
         flipped[at] ^= bit;
         let read = read(&flipped, NAME);
         if (HEAD_BYTES..data_end).contains(&at) {
-            assert_eq!(read.as_ref(), Ok(&index), "records are not looked at: byte {at}");
+            assert_eq!(read.as_ref(), Ok(&index), "loading ignores records: byte {at}");
             let bad = index.blocks.iter().filter(|block| block.check(NAME, bytes_of(&flipped, &slots, block)).is_err());
             assert_eq!(bad.count(), 1, "byte {at}");
         } else {
@@ -546,7 +554,7 @@ fn every_flipped_bit_of_a_segment_and_its_slots_that_matters_is_seen() {
 }
 
 #[test]
-fn a_segment_whose_blocks_stand_over_one_another_is_refused() {
+fn overlapping_blocks_are_rejected() {
     let mut section_runs = Vec::new();
     for value in [4, 0, 9, 2] {
         varint::write_u64(&mut section_runs, value);
@@ -567,7 +575,7 @@ fn a_segment_whose_blocks_stand_over_one_another_is_refused() {
     };
     assert_eq!(refused(&[1, 64, 1, 164], 0), Ok(2));
     assert_eq!(refused(&[1, 700, 1, 500], 0), Ok(2));
-    assert_eq!(refused(&[1, 64, 2, 64], 0), Ok(2), "they are of two slots");
+    assert_eq!(refused(&[1, 64, 2, 64], 0), Ok(2), "the blocks are in different slots");
     assert_eq!(refused(&[0, 1, 64], 100), Ok(2));
     let too_large = [1 << 20, 64, 1, 64];
     let damaged: [(&[u64], usize); 8] = [
@@ -620,10 +628,10 @@ fn one_flipped_bit_around_a_segment_with_slots_costs_nothing() {
 
 #[test]
 #[should_panic = "batches do not overlap"]
-fn batches_over_one_another_are_never_referred_to() {
+fn overlapping_lent_batches_are_never_indexed() {
     let mut writer = SegmentWriter::new(NAME, EPOCH);
     for (offset, pos) in [(0, 5_000), (1, 5_060)] {
-        let place = Place::in_slot(3, pos).unwrap();
+        let place = BlockLocation::in_slot(3, pos).unwrap();
         writer.push_lent(PartitionId(1), &piece(1, offset, 1, 0, 61).bytes, place, (Offset(offset), Offset(offset)), 0);
     }
     writer.finish();
