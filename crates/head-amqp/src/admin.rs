@@ -6,7 +6,7 @@
 use crate::errors::Refusal;
 use crate::map::record::Writer;
 use crate::session::{ChannelKey, Publish, PublishTicket, publish_checks};
-use crate::verbs::{self, Cx, Finished, Names, Running, STRANGE_REPLY, Started};
+use crate::verbs::{self, Cx, Finished, Names, Running, Started, UNEXPECTED_REPLY};
 use crate::wire::methods::BasicPublish;
 use crate::wire::{Method, ShortString};
 use crate::{Policies, map};
@@ -53,9 +53,9 @@ impl<'a> Operator<'a> {
     /// # Errors
     /// The refusal that a client would get.
     pub fn handle_reply(&mut self, catalog: &Catalog, reply: Reply) -> Result<Option<Command>, Refusal> {
-        match self.running.take().ok_or(STRANGE_REPLY)?.finish(&mut self.cx(Some(catalog)), reply)? {
+        match self.running.take().ok_or(UNEXPECTED_REPLY)?.finish(&mut self.cx(Some(catalog)), reply)? {
             Finished::Answer(_) => Ok(None),
-            Finished::Got(_) => Err(STRANGE_REPLY),
+            Finished::Got(_) => Err(UNEXPECTED_REPLY),
             Finished::Asked(command, running) => {
                 self.running = Some(running);
                 Ok(Some(command))

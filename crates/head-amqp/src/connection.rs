@@ -1,26 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One client's connection, whole: bytes in, bytes and commands out; replies, deliveries and notices in.
+//! The state machine of one client connection: bytes, replies, deliveries and notices in; bytes and commands out.
 //!
-//! Owns: what the kernel is asked for each request of the [`Session`], which speaks the protocol, and what the session
-//! is told of
-//! the answer; consumers and the room that each has (`connection/consumers.rs`). Must not know: sockets, clocks,
-//! threads, frames; who may
-//! come in.
+//! Owns: the translation of each [`Session`] request into kernel commands and of each reply into a session call;
+//! consumers and their byte credit (`connection/consumers.rs`).
+//! Must not know: sockets, clocks, threads, frames, users.
 //!
 //! ```text
-//! bytes -> Session -> Request -> verbs/, map.rs -> Command          Reply, Delivery, Notice -> Connection -> Session -> bytes
-//!                  -> Question, for whoever drives it: who is this? which vhost is that?
+//! bytes -> Session -> Request -> verbs/, map.rs -> Command
+//!                  -> a question for the driver (login, vhost)
+//! Reply, Delivery, Notice -> Connection -> Session -> bytes
 //! ```
-//! Everything goes to the vhost's cell, in the order in which the client said it; but what concerns topics with
-//! partitions (`connection/logs.rs`),
-//! which goes to their shards.
+//! Commands go to the vhost's cell in the client's order. Commands for partitioned topics (`connection/logs.rs`) go to
+//! the partitions' shards.
 
 mod consumers;
 mod driver;
 mod logs;
 
 use crate::Settings;
-use crate::errors::{About, Refusal, of_kernel, of_publish};
+use crate::errors::{ErrorContext, Refusal, of_kernel, of_publish};
 use crate::map;
 use crate::map::policy::Policies;
 use crate::map::record::Writer;
@@ -56,13 +54,13 @@ use std::sync::Arc;
 
 /// The context of a command in flight, needed to handle its reply.
 #[derive(Debug)]
-enum Asked {
+enum PendingReply {
     /// The reply is ignored.
     Nothing,
     Method {
         channel: ChannelKey,
         method: MethodId,
-        is_silent: bool,
+        is_nowait: bool,
         running: Box<dyn Running>,
     },
     Consume {
@@ -87,7 +85,7 @@ enum Asked {
     Located {
         consumer: ConsumerId,
         at: usize,
-        from: logs::From,
+        from: logs::StartPosition,
     },
     Read {
         consumer: ConsumerId,
@@ -101,9 +99,9 @@ enum Asked {
     },
 }
 
-impl Asked {
+impl PendingReply {
     fn is_to_log(&self) -> bool {
-        matches!(self, Asked::Publish { log: Some(_), .. } | Asked::Log(..))
+        matches!(self, PendingReply::Publish { log: Some(_), .. } | PendingReply::Log(..))
     }
 }
 
@@ -122,7 +120,7 @@ pub struct Connection {
     consumers: Consumers,
     logs: Logs,
     /// Commands in flight, each with the `began_us` of its method.
-    asked: Tickets<(Asked, u64)>,
+    asked: Tickets<(PendingReply, u64)>,
     /// The arrival time of the method that is being handled.
     began_us: u64,
     served: VecDeque<Served>,
@@ -130,9 +128,9 @@ pub struct Connection {
     /// The publishes that `writer` has batched so far.
     open: Option<PublishTicket>,
     /// The topic whose name equals the routing key of the open batch.
-    open_log: Option<Arc<Topic>>,
+    open_topic: Option<Arc<Topic>>,
     /// Publishes in flight that may end up in a topic. Closing waits for these publishes.
-    to_logs: usize,
+    topic_publishes: usize,
     is_leaving: bool,
     /// Scratch buffer for the properties of deliveries.
     properties: BytesMut,
@@ -159,8 +157,8 @@ impl Connection {
             served: VecDeque::new(),
             writer: Writer::default(),
             open: None,
-            open_log: None,
-            to_logs: 0,
+            open_topic: None,
+            topic_publishes: 0,
             is_leaving: false,
             logs: Logs::default(),
             properties: BytesMut::new(),
@@ -213,7 +211,7 @@ impl Connection {
                     self.consumers.remove(id);
                     self.session.handle_cancelled(now, channel, consumer);
                 }
-                Some(id) => self.ask(Command::Cancel { consumer: id }, Asked::Cancel(id)),
+                Some(id) => self.ask(Command::Cancel { consumer: id }, PendingReply::Cancel(id)),
                 // Deleting the queue has already removed the consumer.
                 None => self.session.handle_cancelled(now, channel, consumer),
             },
@@ -236,7 +234,7 @@ impl Connection {
             Request::ChannelGone { channel, leases } => {
                 for consumer in self.consumers.remove_all(channel) {
                     if !self.forget_log(consumer) {
-                        self.ask(Command::Cancel { consumer }, Asked::Nothing);
+                        self.ask(Command::Cancel { consumer }, PendingReply::Nothing);
                     }
                 }
                 self.settle(leases, SettleAction::Release);
@@ -255,7 +253,7 @@ impl Connection {
     /// Releases the connection's resources once its publishes to topics have completed.
     fn leave(&mut self, now: Now) {
         self.send_publishes();
-        if self.is_leaving && self.to_logs == 0 {
+        if self.is_leaving && self.topic_publishes == 0 {
             self.is_leaving = false;
             self.tell(Command::Gone);
             self.session.handle_released(now);
@@ -263,13 +261,13 @@ impl Connection {
     }
 
     /// Sends a command that expects a reply.
-    fn ask(&mut self, command: Command, asked: Asked) {
+    fn ask(&mut self, command: Command, asked: PendingReply) {
         self.ask_of(self.cell, command, asked);
     }
 
-    fn ask_of(&mut self, shard: ShardId, command: Command, asked: Asked) {
+    fn ask_of(&mut self, shard: ShardId, command: Command, asked: PendingReply) {
         self.send_publishes();
-        self.to_logs += usize::from(asked.is_to_log());
+        self.topic_publishes += usize::from(asked.is_to_log());
         let ticket = self.asked.put((asked, self.began_us));
         self.commands.push_back((shard, ticket, command));
     }
@@ -277,7 +275,7 @@ impl Connection {
     /// Sends a command that has no reply.
     fn tell(&mut self, command: Command) {
         self.send_publishes();
-        self.commands.push_back((self.cell, Tickets::<Asked>::NONE, command));
+        self.commands.push_back((self.cell, Tickets::<PendingReply>::NONE, command));
     }
 
     fn cx<'a>(
@@ -291,20 +289,20 @@ impl Connection {
     }
 
     fn start(&mut self, now: Now, channel: ChannelKey, method: Method) {
-        let (id, is_silent) = (method.id(), verbs::is_silent(&method));
+        let (id, is_nowait) = (method.id(), verbs::is_nowait(&method));
         let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, None);
         match verbs::start(&mut cx, self.names.entry(channel).or_default(), method) {
             Ok(Started::Asked(command, running)) => {
-                self.ask(command, Asked::Method { channel, method: id, is_silent, running });
+                self.ask(command, PendingReply::Method { channel, method: id, is_nowait, running });
             }
-            Ok(Started::Answered(answer)) => self.say(now, channel, id, is_silent, &answer),
+            Ok(Started::Answered(answer)) => self.say(now, channel, id, is_nowait, &answer),
             Err(refusal) => self.refuse(now, channel, id, refusal),
         }
     }
 
-    fn say(&mut self, now: Now, channel: ChannelKey, method: MethodId, is_silent: bool, answer: &Method) {
+    fn say(&mut self, now: Now, channel: ChannelKey, method: MethodId, is_nowait: bool, answer: &Method) {
         self.count(now, method, 1, 0);
-        match is_silent {
+        match is_nowait {
             true => self.session.handle_done(channel),
             false => self.session.handle_answer(now, channel, answer),
         }
@@ -317,10 +315,10 @@ impl Connection {
         match basic_consume::start(&mut cx, names, (consumer, number), &mut method, limits) {
             Ok((declare, consume)) => {
                 if let Some(declare) = declare {
-                    self.ask(declare, Asked::Nothing);
+                    self.ask(declare, PendingReply::Nothing);
                 }
                 let (method, prefetch) = (Box::new(method), limits.prefetch);
-                self.ask(consume, Asked::Consume { channel, consumer, number, method, prefetch });
+                self.ask(consume, PendingReply::Consume { channel, consumer, number, method, prefetch });
             }
             Err(refusal) => {
                 self.consumers.remove(consumer);
@@ -338,7 +336,7 @@ impl Connection {
 
     fn delete_reply_queue(&mut self, queue: &ShortString) {
         if let Ok(name) = map::name(queue) {
-            self.ask(Command::DeleteQueue { name, if_unused: false, if_empty: false }, Asked::Nothing);
+            self.ask(Command::DeleteQueue { name, if_unused: false, if_empty: false }, PendingReply::Nothing);
         }
     }
 
@@ -360,7 +358,7 @@ impl Connection {
                 self.open = Some(ticket);
                 // Most AMQP deployments have no topics, and one lookup per batch is cheap.
                 let catalog = catalog.filter(|catalog| publish.method.exchange.is_empty() && catalog.topic_count() > 0);
-                self.open_log = catalog
+                self.open_topic = catalog
                     .and_then(|catalog| catalog.by_name(&self.ctx, publish.method.routing_key.as_str()?).cloned());
             }
         }
@@ -395,8 +393,8 @@ impl Connection {
 
     fn send_route(&mut self, returned: Option<Box<(BasicPublish, Content)>>) {
         let (Some(ticket), Some(route)) = (self.open.take(), self.writer.finish()) else { return };
-        let log = self.open_log.take().map(|topic| Box::new((topic, route.batch.clone())));
-        let asked = Asked::Publish { ticket, exchange: route.topic.clone(), returned, log };
+        let log = self.open_topic.take().map(|topic| Box::new((topic, route.batch.clone())));
+        let asked = PendingReply::Publish { ticket, exchange: route.topic.clone(), returned, log };
         self.ask(Command::Route(Box::new(route)), asked);
     }
 
@@ -409,7 +407,7 @@ impl Connection {
         // Every record has a key: the topic's name or the `x-key` header.
         let (partition, has_keys, origin) = (placement.partition, true, crate::ORIGIN);
         let publish = command::Publish { partition, leader_epoch: None, batch, has_keys, origin, feeds_queues: false };
-        self.ask_of(placement.shard, Command::Publish(publish), Asked::Log(ticket, topic.name.clone()));
+        self.ask_of(placement.shard, Command::Publish(publish), PendingReply::Log(ticket, topic.name.clone()));
     }
 
     fn published(&mut self, now: Now, ticket: PublishTicket, outcome: Outcome) {
@@ -453,7 +451,7 @@ impl Connection {
         }
         let atomic = Atomic { routes, settles };
         let publishes = publishes.into_iter().map(|publish| (publish.method, publish.content)).collect();
-        self.ask(Command::Atomic(Box::new(atomic)), Asked::Commit { channel, publishes, leases });
+        self.ask(Command::Atomic(Box::new(atomic)), PendingReply::Commit { channel, publishes, leases });
     }
 
     fn fail_commit(&mut self, now: Now, channel: ChannelKey, leases: Vec<Lease>, refusal: Refusal) {
@@ -463,22 +461,22 @@ impl Connection {
 
     // Replies from the kernel.
 
-    fn answer(&mut self, now: Now, catalog: &Catalog, asked: Asked, reply: Reply) {
+    fn answer(&mut self, now: Now, catalog: &Catalog, asked: PendingReply, reply: Reply) {
         match asked {
-            Asked::Nothing => {}
-            Asked::Method { channel, method, is_silent, running } => {
+            PendingReply::Nothing => {}
+            PendingReply::Method { channel, method, is_nowait, running } => {
                 let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, Some(catalog));
                 match running.finish(&mut cx, reply) {
-                    Ok(Finished::Answer(answer)) => self.say(now, channel, method, is_silent, &answer),
+                    Ok(Finished::Answer(answer)) => self.say(now, channel, method, is_nowait, &answer),
                     Ok(Finished::Got(taken)) => self.got(now, channel, taken),
                     Ok(Finished::Asked(command, running)) => {
-                        self.ask(command, Asked::Method { channel, method, is_silent, running });
+                        self.ask(command, PendingReply::Method { channel, method, is_nowait, running });
                     }
                     Err(refusal) => self.refuse(now, channel, method, refusal),
                 }
             }
-            Asked::Consume { channel, consumer, number, method, prefetch } => {
-                let about = About { queue: method.queue.clone(), ..self.about() };
+            PendingReply::Consume { channel, consumer, number, method, prefetch } => {
+                let about = ErrorContext { queue: method.queue.clone(), ..self.about() };
                 let log = method.queue.as_str().and_then(|name| catalog.by_name(&self.ctx, name));
                 let consumed = match (reply, log) {
                     (Reply::Done(Ok(_)), _) => {
@@ -490,22 +488,22 @@ impl Connection {
                         self.read_log(now, topic, consumer, (channel, number), method, prefetch)
                     }
                     (Reply::Done(Err(error)), _) => Err(of_kernel(error, &about)),
-                    _ => Err(verbs::STRANGE_REPLY),
+                    _ => Err(verbs::UNEXPECTED_REPLY),
                 };
                 if let Err(refusal) = consumed {
                     self.consumers.remove(consumer);
                     self.refuse(now, channel, BasicConsume::ID, refusal);
                 }
             }
-            Asked::Cancel(id) => {
+            PendingReply::Cancel(id) => {
                 if let Some((channel, consumer)) = self.consumers.remove(id) {
                     self.forget_reply_to(channel, consumer);
                     self.session.handle_cancelled(now, channel, consumer);
                 }
             }
-            Asked::Located { consumer, at, from } => self.located(now, consumer, at, from, reply),
-            Asked::Read { consumer, at } => self.was_read(now, consumer, at, reply),
-            Asked::Log(ticket, topic) => match reply {
+            PendingReply::Located { consumer, at, from } => self.located(now, consumer, at, from, reply),
+            PendingReply::Read { consumer, at } => self.was_read(now, consumer, at, reply),
+            PendingReply::Log(ticket, topic) => match reply {
                 // A topic deleted in the meantime drops the message, as a deleted queue does.
                 Reply::Published(Ok(_) | Err(PublishError::NotFound)) => {
                     self.published(now, ticket, Outcome::Accepted);
@@ -516,16 +514,16 @@ impl Connection {
                         self.refuse_publish(now, ticket, Refusal::Internal { what: "the topic refused the message" })
                     }
                 },
-                _ => self.refuse_publish(now, ticket, verbs::STRANGE_REPLY),
+                _ => self.refuse_publish(now, ticket, verbs::UNEXPECTED_REPLY),
             },
-            Asked::Publish { ticket, exchange, returned, log } => match reply {
+            PendingReply::Publish { ticket, exchange, returned, log } => match reply {
                 Reply::Routed(Ok(Routed { queues: 0, refused: 0 })) if log.is_some() => {
                     if let Some(log) = log {
                         self.publish_to_log(now, ticket, &log.0, log.1);
                     }
                 }
                 Reply::Routed(Ok(routed)) => {
-                    self.return_if_nowhere(ticket.channel, routed, returned.as_deref());
+                    self.return_if_unroutable(ticket.channel, routed, returned.as_deref());
                     let (taken, refused) = ticket.part(ticket.count.saturating_sub(routed.refused));
                     self.published(now, taken, Outcome::Accepted);
                     if refused.count > 0 {
@@ -533,12 +531,12 @@ impl Connection {
                     }
                 }
                 Reply::Routed(Err(error)) => self.publish_failed(now, ticket, &exchange, error),
-                _ => self.refuse_publish(now, ticket, verbs::STRANGE_REPLY),
+                _ => self.refuse_publish(now, ticket, verbs::UNEXPECTED_REPLY),
             },
-            Asked::Commit { channel, publishes, leases } => match reply {
+            PendingReply::Commit { channel, publishes, leases } => match reply {
                 Reply::Committed(Ok(routed)) => {
                     for (publish, routed) in publishes.iter().zip(routed) {
-                        self.return_if_nowhere(channel, routed, Some(publish));
+                        self.return_if_unroutable(channel, routed, Some(publish));
                     }
                     self.say(now, channel, TxCommit::ID, false, &TxCommitOk {}.into());
                 }
@@ -547,19 +545,23 @@ impl Connection {
                     // exchange always exists, so skip it.
                     let named = publishes.iter().map(|(publish, _)| &publish.exchange).find(|name| !name.is_empty());
                     let exchange = named.cloned().unwrap_or_default();
-                    let refusal = of_kernel(error, &About { exchange, ..self.about() });
+                    let refusal = of_kernel(error, &ErrorContext { exchange, ..self.about() });
                     self.fail_commit(now, channel, leases, refusal);
                 }
-                _ => self.fail_commit(now, channel, leases, verbs::STRANGE_REPLY),
+                _ => self.fail_commit(now, channel, leases, verbs::UNEXPECTED_REPLY),
             },
         }
     }
 
-    fn about(&self) -> About {
-        About { vhost: self.session.virtual_host().clone(), user: self.session.user().clone(), ..About::default() }
+    fn about(&self) -> ErrorContext {
+        ErrorContext {
+            vhost: self.session.virtual_host().clone(),
+            user: self.session.user().clone(),
+            ..ErrorContext::default()
+        }
     }
 
-    fn return_if_nowhere(&mut self, channel: ChannelKey, routed: Routed, publish: Option<&(BasicPublish, Content)>) {
+    fn return_if_unroutable(&mut self, channel: ChannelKey, routed: Routed, publish: Option<&(BasicPublish, Content)>) {
         if let Some((method, content)) = publish
             && method.mandatory
             && routed.queues == 0
@@ -576,7 +578,7 @@ impl Connection {
         if may_pass && ticket.confirm.is_some() {
             return self.published(now, ticket, Outcome::Rejected);
         }
-        let refusal = of_kernel(error, &About { exchange: exchange.into(), ..self.about() });
+        let refusal = of_kernel(error, &ErrorContext { exchange: exchange.into(), ..self.about() });
         self.refuse_publish(now, ticket, refusal);
     }
 
@@ -620,14 +622,14 @@ impl Connection {
     }
 
     /// Returns byte credit to the kernel as output drains.
-    fn give_room(&mut self) {
-        self.read_all_on();
+    fn return_credit(&mut self) {
+        self.pump_streams();
         let Connection { consumers, session, commands, cell, .. } = self;
         consumers.give_back(
             |channel| session.has_room(channel),
             |consumer, bytes| {
                 let credit = Command::Credit(Credit::Room { consumer, bytes });
-                commands.push_back((*cell, Tickets::<Asked>::NONE, credit));
+                commands.push_back((*cell, Tickets::<PendingReply>::NONE, credit));
             },
         );
     }

@@ -10,7 +10,7 @@
 
 mod of_kernel;
 
-pub use of_kernel::{About, of_declare, of_delete, of_kernel, of_publish};
+pub use of_kernel::{ErrorContext, of_declare, of_delete, of_kernel, of_publish};
 
 use crate::wire::{Malformed, MethodId, ShortString, Value};
 use std::fmt;
@@ -581,7 +581,7 @@ impl fmt::Display for Refusal {
                 write!(f, "connection refused for user '{user}': user connection limit ({limit}) is reached")
             }
             Refusal::UnknownMechanism { mechanism } => write!(f, "unknown authentication mechanism '{mechanism}'"),
-            Refusal::LoginResponse { mechanism } => write!(f, "the response is not one of {mechanism}"),
+            Refusal::LoginResponse { mechanism } => write!(f, "malformed {mechanism} response"),
             Refusal::Negotiation { field, value, bound, is_floor } => {
                 let no_limit = if *value == 0 && *field == "channel_max" { " (no limit)" } else { "" };
                 let (than, allowed) = if *is_floor { ("lower", "minimum") } else { ("higher", "maximum") };
@@ -606,10 +606,10 @@ impl fmt::Display for Refusal {
             Refusal::NoContentBody => f.write_str("expected content body, got non content body frame instead"),
             Refusal::NoMethod => f.write_str("expected method frame, got non method frame instead"),
             Refusal::BodyTooLong { bytes, announced } => {
-                write!(f, "a content body of {announced} octets was announced, and {bytes} came")
+                write!(f, "content header announced {announced} octets, but the body has {bytes}")
             }
             Refusal::UnknownMethod(id) => write!(f, "unknown method {id}"),
-            Refusal::Syntax(malformed) => write!(f, "what was sent cannot be read: {malformed}"),
+            Refusal::Syntax(malformed) => write!(f, "malformed frame: {malformed}"),
             Refusal::NotForServers => f.write_str("unimplemented method"),
             Refusal::ChannelNotOpen => f.write_str("expected 'channel.open'"),
             Refusal::ChannelOpenTwice => f.write_str("second 'channel.open' seen"),
@@ -621,13 +621,13 @@ impl fmt::Display for Refusal {
                 write!(f, "message size {bytes} is larger than configured max size {bytes_max}")
             }
             Refusal::TransactionTooLarge { bytes_max } => {
-                write!(f, "a transaction may hold {bytes_max} octets until it is committed")
+                write!(f, "uncommitted transactions exceed the limit of {bytes_max} octets")
             }
             Refusal::TooManyConsumers { consumers_max } => {
-                write!(f, "a channel may have {consumers_max} consumers")
+                write!(f, "channel has reached the limit of {consumers_max} consumers")
             }
             Refusal::TooManyUnacked { unacked_max } => {
-                write!(f, "a channel may have {unacked_max} unacknowledged deliveries")
+                write!(f, "channel has reached the limit of {unacked_max} unacknowledged deliveries")
             }
             Refusal::Access { permission, object, user } => {
                 write!(f, "{permission} access to {object} refused for user '{user}'")
@@ -636,8 +636,8 @@ impl fmt::Display for Refusal {
                 let Object { name, vhost, .. } = &**exchange;
                 write!(
                     f,
-                    "{permission} access to topic '{key}' in exchange topic '{name}' in vhost '{vhost}' refused for user \
-                     '{user}'"
+                    "{permission} access to topic '{key}' in exchange topic '{name}' in vhost '{vhost}' \
+                     refused for user '{user}'"
                 )
             }
             Refusal::Name { name } => write!(f, "the name '{name}' is not UTF-8"),
@@ -659,17 +659,18 @@ impl fmt::Display for Refusal {
             Refusal::StreamBind { queue } => {
                 write!(
                     f,
-                    "stream {queue} cannot be bound, its topic was made elsewhere: publish to it by its name, on the default exchange"
+                    "stream {queue} cannot be bound because its topic is on another shard; \
+                     publish to its name on the default exchange"
                 )
             }
-            Refusal::TooMany { what, max } => write!(f, "there may be {max} {what}"),
-            Refusal::TooCostly => f.write_str("the bindings are such that this message takes too long to route"),
+            Refusal::TooMany { what, max } => write!(f, "exceeded the limit of {max} {what}"),
+            Refusal::TooCostly => f.write_str("routing this message through the bindings is too expensive"),
             Refusal::ConsumerTimeout { channel, ms } => write!(
                 f,
                 "delivery acknowledgement on channel {channel} timed out. Timeout value used: {ms} ms. This timeout \
                  value can be configured, see consumers doc guide to learn more"
             ),
-            Refusal::Busy => f.write_str("the broker is at a bound, try again later"),
+            Refusal::Busy => f.write_str("the broker is overloaded, try again later"),
             Refusal::StorageFull => f.write_str("the broker's storage is full"),
             Refusal::Internal { what } => f.write_str(what),
             Refusal::None { object } => write!(f, "no {object}"),

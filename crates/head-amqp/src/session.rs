@@ -271,20 +271,20 @@ pub struct Session {
     channels: BTreeMap<u16, Channel>,
     channel_lives: u64,
     /// Channels with confirms to send.
-    news: BTreeSet<u16>,
+    confirms_due: BTreeSet<u16>,
     /// Channels whose confirm window is full.
-    crowded: BTreeSet<u16>,
+    full_windows: BTreeSet<u16>,
     inflight_bytes: usize,
     held_bytes: usize,
     /// Bytes of partly received bodies.
     gathered_bytes: usize,
-    silent_count: usize,
+    nowait_count: usize,
     transaction_bytes: u64,
     blocked: Option<ShortString>,
     /// The client published during a resource alarm, so reading is paused.
     is_blocked: bool,
     /// Framing is lost, so further input is discarded.
-    lost: bool,
+    is_framing_lost: bool,
     requests: VecDeque<Request>,
     output: Output,
     /// Input left unconsumed by the last call. Longer input means that new bytes arrived.
@@ -312,16 +312,16 @@ impl Session {
             heartbeat: None,
             channels: BTreeMap::new(),
             channel_lives: 0,
-            news: BTreeSet::new(),
-            crowded: BTreeSet::new(),
+            confirms_due: BTreeSet::new(),
+            full_windows: BTreeSet::new(),
             inflight_bytes: 0,
             held_bytes: 0,
             gathered_bytes: 0,
-            silent_count: 0,
+            nowait_count: 0,
             transaction_bytes: 0,
             blocked: None,
             is_blocked: false,
-            lost: false,
+            is_framing_lost: false,
             requests: VecDeque::new(),
             output: Output::default(),
             left_bytes: 0,
@@ -396,12 +396,12 @@ impl Session {
                     input.clear();
                     break;
                 }
-                _ if self.lost => {
+                _ if self.is_framing_lost => {
                     input.clear();
                     break;
                 }
                 _ => match frame::next(input, self.frame_max) {
-                    Ok(Some(came)) => self.frame(now, came),
+                    Ok(Some(incoming)) => self.frame(now, incoming),
                     Ok(None) => break,
                     Err(error) => self.frame_error(now, error),
                 },
@@ -414,12 +414,12 @@ impl Session {
     pub fn handle_timeout(&mut self, now: Now) {
         match self.state {
             State::Silent { until_us } | State::Closed { until_us } if now.mono_us >= until_us => {
-                self.end("nothing more is waited for");
+                self.end("close timed out");
             }
             State::Header | State::Starting | State::Securing | State::Tuning | State::Opening
                 if now.mono_us >= self.handshake_until_us =>
             {
-                self.end("the handshake takes too long");
+                self.end("handshake timed out");
             }
             _ => {}
         }
@@ -430,7 +430,7 @@ impl Session {
                 heartbeat.received(now);
             }
             if heartbeat.is_over(now) {
-                self.end("no heartbeat came");
+                self.end("missed heartbeats");
             } else if heartbeat.must_send(now) {
                 heartbeat.sent(now);
                 // Pending output already serves as a heartbeat.
@@ -448,9 +448,9 @@ impl Session {
 
     /// The next bytes to send. Poll only as fast as the peer reads: unsent output applies backpressure.
     pub fn poll_output(&mut self, now: Now) -> Option<Bytes> {
-        while let Some(number) = self.news.pop_first() {
-            self.with_channel(number, |channel, cx| channel.tell_confirms(cx));
-            self.look_at_window(number);
+        while let Some(number) = self.confirms_due.pop_first() {
+            self.with_channel(number, |channel, cx| channel.send_confirms(cx));
+            self.check_confirm_window(number);
         }
         let piece = self.output.take()?;
         if let Some(heartbeat) = &mut self.heartbeat {
@@ -482,10 +482,10 @@ impl Session {
         !self.asked
             && !self.is_blocked
             && self.close.is_none()
-            && self.crowded.is_empty()
+            && self.full_windows.is_empty()
             && self.inflight_bytes < self.settings.inflight_bytes_max
             && self.held_bytes < self.settings.held_bytes_max
-            && self.silent_count < self.settings.silent_methods_max
+            && self.nowait_count < self.settings.silent_methods_max
             && self.output.bytes() < self.settings.output_bytes_max
     }
 
@@ -502,11 +502,11 @@ impl Session {
     // Answers to requests.
 
     /// Accepts or rejects the login.
-    pub fn handle_login(&mut self, now: Now, is_let_in: bool) {
+    pub fn handle_login(&mut self, now: Now, is_authenticated: bool) {
         if !matches!(self.state, State::Securing) || !std::mem::take(&mut self.asked) {
             return;
         }
-        if !is_let_in {
+        if !is_authenticated {
             let mechanism = self.mechanism.clone();
             return self.fail(now, MethodId::NONE, Refusal::Login { mechanism });
         }
@@ -569,7 +569,7 @@ impl Session {
     pub fn handle_published(&mut self, ticket: PublishTicket, outcome: Outcome) {
         self.inflight_bytes = self.inflight_bytes.saturating_sub(ticket.bytes);
         if self.with_key(ticket.channel, |channel, _| channel.published(ticket, outcome)) == Some(true) {
-            self.news.insert(ticket.channel.number);
+            self.confirms_due.insert(ticket.channel.number);
         }
     }
 
@@ -593,7 +593,7 @@ impl Session {
 
     /// The channel on which this delivery is unacknowledged.
     pub fn channel_with(&self, lease: Lease) -> Option<ChannelKey> {
-        self.channels.values().find(|channel| channel.has_out(lease)).map(Channel::key)
+        self.channels.values().find(|channel| channel.has_unacked(lease)).map(Channel::key)
     }
 
     /// Whether a channel awaits an answer.
@@ -672,7 +672,7 @@ impl Session {
     }
 
     fn frame_error(&mut self, now: Now, error: FrameError) {
-        self.lost = true;
+        self.is_framing_lost = true;
         let refusal = match error {
             FrameError::TooLarge { kind, payload_bytes, payload_bytes_max, .. } => {
                 Refusal::FrameTooLarge { kind, payload_bytes, payload_bytes_max }
@@ -684,19 +684,19 @@ impl Session {
         self.fail(now, MethodId::NONE, refusal);
     }
 
-    fn frame(&mut self, now: Now, came: Frame) {
+    fn frame(&mut self, now: Now, incoming: Frame) {
         let is_running = matches!(self.state, State::Running);
-        if is_running && came.channel != 0 && matches!(came.kind, frame::HEADER | frame::BODY) {
-            return self.content_frame(now, came.channel, came);
+        if is_running && incoming.channel != 0 && matches!(incoming.kind, frame::HEADER | frame::BODY) {
+            return self.content_frame(now, incoming.channel, incoming);
         }
         if matches!(self.state, State::Releasing(_) | State::Closed { .. }) {
-            return self.late_frame(came);
+            return self.late_frame(incoming);
         }
-        let (kind, payload) = (came.kind, came.payload.clone());
+        let (kind, payload) = (incoming.kind, incoming.payload.clone());
         let unexpected = || Refusal::UnexpectedFrame { kind, payload: Snippet::of(&payload) };
         let unknown = || Refusal::UnknownFrame { kind, payload: Snippet::of(&payload) };
-        match (kind, came.channel) {
-            (frame::METHOD, 0) => match Method::read(came.payload) {
+        match (kind, incoming.channel) {
+            (frame::METHOD, 0) => match Method::read(incoming.payload) {
                 Ok(method) => {
                     let id = method.id();
                     if let Err(refusal) = self.method(now, method) {
@@ -706,9 +706,9 @@ impl Session {
                 Err(error) => self.method_error(now, error, unknown()),
             },
             (frame::METHOD, _) if !is_running => self.fail(now, MethodId::NONE, unexpected()),
-            (frame::METHOD, number) => match Method::read(came.payload) {
+            (frame::METHOD, number) => match Method::read(incoming.payload) {
                 Ok(method) => self.channel_method(now, number, method),
-                Err(_) if self.is_deaf(number) => {}
+                Err(_) if self.is_channel_closing(number) => {}
                 Err(error) => self.method_error(now, error, unknown()),
             },
             (frame::HEADER | frame::BODY, _) => self.fail(now, MethodId::NONE, unexpected()),
@@ -727,11 +727,11 @@ impl Session {
     }
 
     /// Handles a frame while closing. Only `connection.close` and close-ok have an effect.
-    fn late_frame(&mut self, came: Frame) {
-        if (came.kind, came.channel) != (frame::METHOD, 0) {
+    fn late_frame(&mut self, incoming: Frame) {
+        if (incoming.kind, incoming.channel) != (frame::METHOD, 0) {
             return;
         }
-        match (Method::read(came.payload), &mut self.state) {
+        match (Method::read(incoming.payload), &mut self.state) {
             (Ok(Method::ConnectionClose(_)), State::Releasing(close)) => *close = None,
             (Ok(Method::ConnectionClose(_)), _) => self.say(ConnectionCloseOk {}),
             (Ok(Method::ConnectionCloseOk(_)), State::Closed { .. }) => self.end("closed"),
@@ -744,7 +744,7 @@ impl Session {
             (Method::ConnectionStartOk(start_ok), State::Starting) => self.start_ok(start_ok),
             (Method::ConnectionTuneOk(tune_ok), State::Tuning) => self.tune_ok(now, &tune_ok),
             (Method::ConnectionOpen(open), State::Opening) => {
-                self.virtual_host = open.virtual_host.alone();
+                self.virtual_host = open.virtual_host.detached();
                 self.ask(Request::Open { virtual_host: open.virtual_host });
                 Ok(())
             }
@@ -776,10 +776,10 @@ impl Session {
                 consumer_cancel_notify: has("consumer_cancel_notify"),
             };
         }
-        self.client_properties = start_ok.client_properties.alone();
+        self.client_properties = start_ok.client_properties.detached();
         let credentials = login::credentials(&start_ok.mechanism, &start_ok.response, self.vouched.as_ref())?;
-        self.mechanism = start_ok.mechanism.alone();
-        self.user = credentials.user.alone();
+        self.mechanism = start_ok.mechanism.detached();
+        self.user = credentials.user.detached();
         self.state = State::Securing;
         self.ask(Request::Login(credentials));
         Ok(())
@@ -803,7 +803,7 @@ impl Session {
     }
 
     /// Whether the channel is closing and ignores everything but close and close-ok.
-    fn is_deaf(&self, number: u16) -> bool {
+    fn is_channel_closing(&self, number: u16) -> bool {
         self.channels.get(&number).is_some_and(|channel| !channel.is_open())
     }
 
@@ -828,7 +828,7 @@ impl Session {
             return;
         }
         if !channel.assembly.is_idle() {
-            let refusal = channel.assembly.instead_of_method();
+            let refusal = channel.assembly.unexpected_method_error();
             return self.fail(now, BasicPublish::ID, refusal);
         }
         match method {
@@ -848,7 +848,7 @@ impl Session {
         self.output.method(number, &ChannelOpenOk {}.into());
     }
 
-    fn content_frame(&mut self, now: Now, number: u16, came: Frame) {
+    fn content_frame(&mut self, now: Now, number: u16, incoming: Frame) {
         if self.blocked.is_some() && !self.is_blocked {
             self.is_blocked = true;
             if self.capabilities.connection_blocked {
@@ -863,7 +863,7 @@ impl Session {
             return;
         }
         let gathered_before = channel.assembly.gathered_bytes();
-        let assembled = channel.assembly.frame(came, self.settings.message_bytes_max);
+        let assembled = channel.assembly.frame(incoming, self.settings.message_bytes_max);
         self.gathered_bytes = self.gathered_bytes + channel.assembly.gathered_bytes() - gathered_before;
         match assembled {
             Ok(Assembled::Part) => {}
@@ -882,22 +882,22 @@ impl Session {
         if let Some(Err(failure)) = done {
             self.fail_on_channel(now, number, failure);
         }
-        self.look_at_window(number);
+        self.check_confirm_window(number);
     }
 
     fn advance(&mut self, now: Now, channel: ChannelKey) {
         if let Some(Err(failure)) = self.with_key(channel, |channel, cx| channel.advance(cx)) {
             self.fail_on_channel(now, channel.number, failure);
         }
-        self.look_at_window(channel.number);
+        self.check_confirm_window(channel.number);
     }
 
-    fn look_at_window(&mut self, number: u16) {
+    fn check_confirm_window(&mut self, number: u16) {
         let window = self.channels.get(&number).map_or(0, Channel::confirm_window);
         if window >= self.settings.confirm_window_max {
-            self.crowded.insert(number);
+            self.full_windows.insert(number);
         } else {
-            self.crowded.remove(&number);
+            self.full_windows.remove(&number);
         }
     }
 
@@ -908,7 +908,7 @@ impl Session {
 
     fn with_channel<T>(&mut self, number: u16, act: impl FnOnce(&mut Channel, &mut Cx<'_>) -> T) -> Option<T> {
         let channel = self.channels.get_mut(&number)?;
-        let (held_before, silent_before) = (channel.held_bytes(), channel.silent_count());
+        let (held_before, silent_before) = (channel.held_bytes(), channel.nowait_count());
         let gathered_before = channel.assembly.gathered_bytes();
         let mut cx = Cx {
             settings: &self.settings,
@@ -924,7 +924,7 @@ impl Session {
         let done = act(channel, &mut cx);
         self.held_bytes = self.held_bytes + channel.held_bytes() - held_before;
         self.gathered_bytes = self.gathered_bytes + channel.assembly.gathered_bytes() - gathered_before;
-        self.silent_count = self.silent_count + channel.silent_count() - silent_before;
+        self.nowait_count = self.nowait_count + channel.nowait_count() - silent_before;
         Some(done)
     }
 
@@ -942,7 +942,7 @@ impl Session {
             method_id: method.method_id,
         };
         self.with_channel(number, |channel, cx| channel.release(cx, Some(close)));
-        self.look_at_window(number);
+        self.check_confirm_window(number);
     }
 
     /// Closes the connection with an error.
@@ -976,8 +976,8 @@ impl Session {
                 }
             });
         }
-        self.news.clear();
-        self.crowded.clear();
+        self.confirms_due.clear();
+        self.full_windows.clear();
         self.is_blocked = false;
         self.state = State::Releasing(close);
         self.requests.push_back(Request::ConnectionGone);
@@ -989,7 +989,7 @@ impl Session {
         let until_us = now.mono_us_after_ms(u64::from(wait_s) * 1000);
         self.heartbeat = None;
         self.asked = false;
-        self.state = match self.lost {
+        self.state = match self.is_framing_lost {
             // Without framing, close-ok cannot be recognised. Linger so that our close reaches the client.
             true => State::Silent { until_us: now.mono_us_after_ms(SILENT_MS) },
             false => State::Closed { until_us },

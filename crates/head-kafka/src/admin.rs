@@ -3,7 +3,7 @@
 //!
 //! Owns: no rule of its own. Must not know: how commands reach a shard.
 
-use crate::config::change::{self, Change, Given, Operation};
+use crate::config::change::{self, Change, Operation, Overrides};
 use crate::config::{TopicConfig, topic};
 use crate::map;
 use crate::verbs::topic_defaults;
@@ -41,7 +41,7 @@ pub fn topic_settings(
     changes: &BTreeMap<String, Option<String>>,
 ) -> Result<TopicSettings, String> {
     let defaults = topic_defaults::read(Ok(defaults)).map_err(|code| format!("cannot read the defaults: {code:?}"))?;
-    let given: Given = current.iter().flat_map(|settings| settings.stored.iter().cloned()).collect();
+    let given: Overrides = current.iter().flat_map(|settings| settings.stored.iter().cloned()).collect();
     let changes = changes.iter().map(|(name, value)| {
         let operation = if value.is_some() { Operation::Set } else { Operation::Delete };
         Change { name, operation, value: value.as_deref() }

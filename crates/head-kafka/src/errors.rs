@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn every_publish_error_has_its_number() {
+    fn every_publish_error_has_its_code() {
         let numbers = [
             (PublishError::NotFound, 3),
             (PublishError::NotOwner, 6),
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn every_read_and_locate_error_has_its_number() {
+    fn every_read_and_locate_error_has_its_code() {
         let reads = [
             (ReadError::NotFound, 3),
             (ReadError::NotOwner, 6),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn every_error_about_names_has_its_number() {
+    fn every_error_about_names_has_its_code() {
         let declares = [
             (DeclareError::Denied, 29, 29),
             (DeclareError::Exists, 36, 5),
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refused_batch_has_its_number() {
+    fn every_refused_batch_has_its_code() {
         let batches = [
             (BatchError::Empty, 87),
             (BatchError::Length, 2),

@@ -11,7 +11,7 @@
 //! Bounds: `Settings::fetch_session_partitions_max` limits both. A larger fetch gets no session, and further caught-up
 //! partitions are read on every fetch.
 
-use crate::map::{Sight, TopicKey, Watermarks};
+use crate::map::{IsolationLevel, TopicKey, Watermarks};
 use model::PartitionId;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +20,7 @@ pub type Slot = u64;
 
 /// The client's fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Want {
+pub struct FetchParams {
     pub fetch_offset: i64,
     pub bytes_max: i32,
     /// -1 if the client sent none.
@@ -29,14 +29,14 @@ pub struct Want {
 
 /// One partition of a session.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct SessionPartition {
     pub topic: TopicKey,
     pub index: i32,
-    pub want: Want,
+    pub want: FetchParams,
     /// The partition that this entry last resolved to, for routing wakes.
     pub partition: Option<PartitionId>,
     /// The watermarks last sent to the client. `None` forces the partition into the next response.
-    pub told: Option<(i64, i64)>,
+    pub reported: Option<(i64, i64)>,
     /// Whether the slot is queued in `FetchSession::ask`.
     asking: bool,
 }
@@ -49,7 +49,7 @@ pub struct FetchSession {
     pub epoch: i32,
     /// Topics are named by id.
     pub by_id: bool,
-    slots: BTreeMap<Slot, Wanted>,
+    slots: BTreeMap<Slot, SessionPartition>,
     by_key: BTreeMap<(TopicKey, i32), Slot>,
     by_partition: BTreeMap<PartitionId, Slot>,
     /// Partitions that may have new data, in reading order.
@@ -71,7 +71,7 @@ impl FetchSession {
     }
 
     /// Adds or updates a partition, and queues it for reading.
-    pub fn want(&mut self, topic: &TopicKey, index: i32, want: Want) {
+    pub fn want(&mut self, topic: &TopicKey, index: i32, want: FetchParams) {
         let key = (topic.clone(), index);
         let slot = match self.by_key.get(&key) {
             Some(slot) => *slot,
@@ -82,16 +82,16 @@ impl FetchSession {
                 slot
             }
         };
-        let wanted = self.slots.entry(slot).or_insert_with(|| Wanted {
+        let wanted = self.slots.entry(slot).or_insert_with(|| SessionPartition {
             topic: topic.clone(),
             index,
             want,
             partition: None,
-            told: None,
+            reported: None,
             asking: false,
         });
         wanted.want = want;
-        self.ask_again(slot);
+        self.enqueue(slot);
     }
 
     /// Removes a partition, if present.
@@ -105,7 +105,7 @@ impl FetchSession {
     }
 
     /// Appends a partition to the read queue, unless already queued.
-    pub fn ask_again(&mut self, slot: Slot) {
+    pub fn enqueue(&mut self, slot: Slot) {
         if let Some(wanted) = self.slots.get_mut(&slot)
             && !wanted.asking
         {
@@ -115,7 +115,7 @@ impl FetchSession {
     }
 
     /// Drains the read queue.
-    pub fn take_turns(&mut self) -> VecDeque<Slot> {
+    pub fn take_queued(&mut self) -> VecDeque<Slot> {
         let turns = std::mem::take(&mut self.ask);
         // Skip partitions removed in the meantime.
         let mut taken = VecDeque::with_capacity(turns.len());
@@ -129,7 +129,7 @@ impl FetchSession {
     }
 
     /// Returns unread partitions to the front of the read queue.
-    pub fn give_back_turns(&mut self, turns: VecDeque<Slot>) {
+    pub fn requeue_front(&mut self, turns: VecDeque<Slot>) {
         for slot in turns.into_iter().rev() {
             if let Some(wanted) = self.slots.get_mut(&slot)
                 && !wanted.asking
@@ -140,11 +140,11 @@ impl FetchSession {
         }
     }
 
-    pub fn get(&self, slot: Slot) -> Option<&Wanted> {
+    pub fn get(&self, slot: Slot) -> Option<&SessionPartition> {
         self.slots.get(&slot)
     }
 
-    pub fn get_mut(&mut self, slot: Slot) -> Option<&mut Wanted> {
+    pub fn get_mut(&mut self, slot: Slot) -> Option<&mut SessionPartition> {
         self.slots.get_mut(&slot)
     }
 
@@ -180,21 +180,21 @@ pub fn next_epoch(epoch: i32) -> i32 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CaughtUp {
     pub at: i64,
-    pub sight: Sight,
+    pub isolation: IsolationLevel,
     pub leader_epoch: i32,
     pub watermarks: Watermarks,
 }
 
 /// All fetch state of one connection.
 #[derive(Debug, Default)]
-pub struct FetchMemory {
+pub struct FetchState {
     pub session: Option<FetchSession>,
     caught_up: BTreeMap<PartitionId, CaughtUp>,
     /// Partitions that did not fit into the last sessionless fetch. The next fetch reads them first, so none starves.
     pub unserved: Vec<PartitionId>,
 }
 
-impl FetchMemory {
+impl FetchState {
     pub fn caught_up(&self, partition: PartitionId) -> Option<&CaughtUp> {
         self.caught_up.get(&partition)
     }
@@ -211,7 +211,7 @@ impl FetchMemory {
         if let Some(session) = &mut self.session
             && let Some(slot) = session.slot_of(partition)
         {
-            session.ask_again(slot);
+            session.enqueue(slot);
         }
     }
 }
@@ -224,7 +224,7 @@ mod tests {
         TopicKey::Name(name.into())
     }
 
-    const WANT: Want = Want { fetch_offset: 0, bytes_max: 1, leader_epoch: -1 };
+    const WANT: FetchParams = FetchParams { fetch_offset: 0, bytes_max: 1, leader_epoch: -1 };
 
     #[test]
     fn turns_that_were_not_used_come_first_next_time() {
@@ -232,12 +232,12 @@ mod tests {
         for index in 0..4 {
             session.want(&key("t"), index, WANT);
         }
-        let mut turns = session.take_turns();
+        let mut turns = session.take_queued();
         assert_eq!(turns, [0, 1, 2, 3]);
         let used = turns.pop_front().unwrap();
-        session.ask_again(used);
-        session.give_back_turns(turns);
-        assert_eq!(session.take_turns(), [1, 2, 3, 0]);
+        session.enqueue(used);
+        session.requeue_front(turns);
+        assert_eq!(session.take_queued(), [1, 2, 3, 0]);
     }
 
     #[test]
@@ -246,19 +246,19 @@ mod tests {
         session.want(&key("t"), 0, WANT);
         session.want(&key("t"), 0, WANT);
         session.found_at(0, Some(PartitionId(9)));
-        let mut memory = FetchMemory { session: Some(session), ..FetchMemory::default() };
+        let mut memory = FetchState { session: Some(session), ..FetchState::default() };
         memory.wake(PartitionId(9));
-        assert_eq!(memory.session.as_mut().unwrap().take_turns(), [0]);
+        assert_eq!(memory.session.as_mut().unwrap().take_queued(), [0]);
     }
 
     #[test]
-    fn what_is_forgotten_has_no_turn() {
+    fn a_forgotten_partition_is_not_read() {
         let mut session = FetchSession::default();
         session.want(&key("t"), 0, WANT);
         session.want(&key("u"), 0, WANT);
         session.found_at(0, Some(PartitionId(9)));
         session.forget(&key("t"), 0);
-        assert_eq!(session.take_turns(), [1]);
+        assert_eq!(session.take_queued(), [1]);
         assert_eq!(session.slot_of(PartitionId(9)), None);
         assert_eq!(session.len(), 1);
     }

@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 /// A partition's id, shard and leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct PartitionRef {
     pub shard: ShardId,
     pub partition: PartitionId,
     pub leader_epoch: i32,
@@ -81,10 +81,10 @@ pub fn topic_with_id<'a>(catalog: &'a Catalog, who: &Ctx, id: Uuid) -> Result<&'
 }
 
 /// Resolves a partition index.
-pub fn place(catalog: &Catalog, topic: &Topic, index: i32) -> Result<Place, ErrorCode> {
+pub fn place(catalog: &Catalog, topic: &Topic, index: i32) -> Result<PartitionRef, ErrorCode> {
     let row = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
     let placement = row.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    Ok(Place {
+    Ok(PartitionRef {
         shard: placement.shard,
         partition: placement.partition,
         leader_epoch: catalog.leader_epoch(placement).0,
@@ -92,7 +92,7 @@ pub fn place(catalog: &Catalog, topic: &Topic, index: i32) -> Result<Place, Erro
 }
 
 /// Converts a request's leader epoch; -1 means none.
-fn believed_epoch(leader_epoch: i32) -> Option<LeaderEpoch> {
+fn client_epoch(leader_epoch: i32) -> Option<LeaderEpoch> {
     (leader_epoch >= 0).then_some(LeaderEpoch(leader_epoch))
 }
 
@@ -104,7 +104,7 @@ pub fn offset(offset: Offset) -> i64 {
 // Produce
 
 /// A publish command and the context for its response.
-pub struct Publishing {
+pub struct PreparedPublish {
     pub command: Command,
     /// The LogAppendTime stamped on the batch, or -1 if the client's timestamps apply.
     pub log_append_time_ms: i64,
@@ -119,12 +119,12 @@ pub const INFLATED_HERE_MAX: usize = 256 * 1024;
 /// Validates one partition's records and builds the command. `inflated_left` is the remaining decompression budget.
 pub fn publish(
     topic: &Topic,
-    place: &Place,
+    place: &PartitionRef,
     records: Option<&Bytes>,
     version: i16,
     now: Now,
     inflated_left: &mut usize,
-) -> Result<Publishing, Refusal> {
+) -> Result<PreparedPublish, Refusal> {
     let refused = |error: BatchError| Refusal::new(errors::batch(&error), error.to_string());
     let records = records.filter(|records| !records.is_empty()).ok_or_else(|| refused(BatchError::Empty))?;
     if let Some(header) = Header::read(records)
@@ -132,7 +132,7 @@ pub fn publish(
     {
         // Produce has rules beyond the batch's own integrity.
         if header.bytes > records.len() {
-            return Err(Refusal::new(ErrorCode::InvalidRecord, "there is no whole record batch"));
+            return Err(Refusal::new(ErrorCode::InvalidRecord, "the record batch is incomplete"));
         }
         if Header::read(&records[header.bytes..]).is_some() {
             return Err(Refusal::new(ErrorCode::InvalidRecord, "there is more than one record batch"));
@@ -181,7 +181,7 @@ pub fn publish(
         None => Command::Publish(publish),
         Some(condition) => Command::PublishIf { condition, publish: Box::new(publish) },
     };
-    Ok(Publishing { command, log_append_time_ms, refusal })
+    Ok(PreparedPublish { command, log_append_time_ms, refusal })
 }
 
 fn malformed() -> Refusal {
@@ -189,7 +189,7 @@ fn malformed() -> Refusal {
 }
 
 fn without_key(record: i32) -> Refusal {
-    let refusal = Refusal::new(ErrorCode::InvalidRecord, "a compacted topic takes no record without a key");
+    let refusal = Refusal::new(ErrorCode::InvalidRecord, "a compacted topic requires a key on every record");
     Refusal { record: Some(record), ..refusal }
 }
 
@@ -260,7 +260,7 @@ pub fn published(
                 PublishError::OutOfSequence { expected } => Some(format!("the next sequence number is {expected}")),
                 PublishError::StorageFull => Some("the disk is full".to_owned()),
                 PublishError::Overloaded { .. } => Some("the broker is busy, nothing was appended".to_owned()),
-                PublishError::NotInTransaction => Some("transactions are not open on this partition".to_owned()),
+                PublishError::NotInTransaction => Some("no transaction is open on this partition".to_owned()),
                 _ => None,
             };
             let refusal = Refusal::new(errors::publish(&error), message.unwrap_or_default());
@@ -290,31 +290,31 @@ pub fn unpublished(index: i32, refusal: Refusal) -> PartitionProduceResponse {
 
 /// A consumer's isolation level: read_uncommitted (0) or read_committed (1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sight {
+pub struct IsolationLevel {
     pub committed_only: bool,
 }
 
-impl Sight {
+impl IsolationLevel {
     fn isolation(self) -> Isolation {
         if self.committed_only { Isolation::Stable } else { Isolation::High }
     }
 }
 
 /// Builds a read that sets a watch if it reaches the end. The watch id is the partition id.
-pub fn read(place: &Place, from: u64, bytes_max: u32, sight: Sight, leader_epoch: i32) -> Command {
+pub fn read(place: &PartitionRef, from: u64, bytes_max: u32, isolation: IsolationLevel, leader_epoch: i32) -> Command {
     Command::Read(Read {
         partition: place.partition,
         from: Offset(from),
         bytes_max,
-        isolation: sight.isolation(),
-        leader_epoch: believed_epoch(leader_epoch),
+        isolation: isolation.isolation(),
+        leader_epoch: client_epoch(leader_epoch),
         watch: Some(place.partition.0),
     })
 }
 
 /// The result of reading one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct PartitionRead {
     pub pieces: Vec<Bytes>,
     pub bytes: usize,
     pub watermarks: Watermarks,
@@ -336,17 +336,17 @@ impl Watermarks {
 }
 
 /// Converts the reply to a [`read`].
-pub fn found(from: u64, sight: Sight, reply: ReadReply) -> Found {
+pub fn found(from: u64, isolation: IsolationLevel, reply: ReadReply) -> PartitionRead {
     let next = next_offset(&reply.pieces).map_or(from, |next| next.max(from));
-    let end = if sight.committed_only { reply.stable } else { reply.high };
-    let aborted = sight.committed_only.then(|| {
+    let end = if isolation.committed_only { reply.stable } else { reply.high };
+    let aborted = isolation.committed_only.then(|| {
         let transaction = |(producer, first): &(model::ProducerId, Offset)| AbortedTransaction {
             producer_id: producer.0,
             first_offset: offset(*first),
         };
         reply.aborted.iter().map(transaction).collect()
     });
-    Found {
+    PartitionRead {
         bytes: reply.bytes,
         watermarks: Watermarks {
             log_start_offset: offset(reply.start),
@@ -371,7 +371,7 @@ fn next_offset(pieces: &[Bytes]) -> Option<u64> {
 }
 
 /// The response for one partition.
-pub fn partition_data(index: i32, found: Found) -> PartitionData {
+pub fn partition_data(index: i32, found: PartitionRead) -> PartitionData {
     PartitionData {
         partition_index: index,
         error_code: 0,
@@ -388,35 +388,35 @@ pub fn partition_data(index: i32, found: Found) -> PartitionData {
 
 /// The meaning of a ListOffsets timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum OffsetQuery {
     Ask(LocateBy),
     /// A query about tiered storage, which never finds an offset.
     Nothing,
 }
 
 /// Interprets a ListOffsets timestamp for a request version.
-pub fn question(timestamp: i64, version: i16) -> Result<Question, ErrorCode> {
+pub fn question(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
     match timestamp {
         // Latest, earliest.
-        -1 => Ok(Question::Ask(LocateBy::End)),
-        -2 => Ok(Question::Ask(LocateBy::Start)),
-        -3 if version >= 7 => Ok(Question::Ask(LocateBy::MaxTimestamp)),
+        -1 => Ok(OffsetQuery::Ask(LocateBy::End)),
+        -2 => Ok(OffsetQuery::Ask(LocateBy::Start)),
+        -3 if version >= 7 => Ok(OffsetQuery::Ask(LocateBy::MaxTimestamp)),
         // Earliest local offset. All data is local.
-        -4 if version >= 8 => Ok(Question::Ask(LocateBy::Start)),
+        -4 if version >= 8 => Ok(OffsetQuery::Ask(LocateBy::Start)),
         // Latest tiered offset; earliest offset pending upload.
-        -5 if version >= 9 => Ok(Question::Nothing),
-        -6 if version >= 11 => Ok(Question::Nothing),
-        timestamp if timestamp >= 0 => Ok(Question::Ask(LocateBy::Timestamp(timestamp))),
+        -5 if version >= 9 => Ok(OffsetQuery::Nothing),
+        -6 if version >= 11 => Ok(OffsetQuery::Nothing),
+        timestamp if timestamp >= 0 => Ok(OffsetQuery::Ask(LocateBy::Timestamp(timestamp))),
         _ => Err(ErrorCode::UnsupportedVersion),
     }
 }
 
-pub fn locate(place: &Place, by: LocateBy, sight: Sight, leader_epoch: i32) -> Command {
+pub fn locate(place: &PartitionRef, by: LocateBy, isolation: IsolationLevel, leader_epoch: i32) -> Command {
     Command::Locate(Locate {
         partition: place.partition,
         by,
-        isolation: sight.isolation(),
-        leader_epoch: believed_epoch(leader_epoch),
+        isolation: isolation.isolation(),
+        leader_epoch: client_epoch(leader_epoch),
     })
 }
 
@@ -614,7 +614,7 @@ pub fn cell_epoch(catalog: &Catalog, who: &Ctx) -> i32 {
 // DeleteRecords, OffsetForLeaderEpoch, DescribeLogDirs, DescribeProducers
 
 /// Deletes the records before an offset; -1 deletes all records.
-pub fn trim(place: &Place, before: i64) -> Result<(ShardId, Command), ErrorCode> {
+pub fn trim(place: &PartitionRef, before: i64) -> Result<(ShardId, Command), ErrorCode> {
     let before = match before {
         -1 => None,
         before => Some(Offset(u64::try_from(before).map_err(|_| ErrorCode::OffsetOutOfRange)?)),
@@ -623,9 +623,9 @@ pub fn trim(place: &Place, before: i64) -> Result<(ShardId, Command), ErrorCode>
 }
 
 /// Looks up the end offset of a leader epoch. `None` if the epoch is negative.
-pub fn epoch_end(place: &Place, epoch: i32, current_epoch: i32) -> Option<(ShardId, Command)> {
-    let by = LocateBy::EpochEnd(believed_epoch(epoch)?);
-    Some((place.shard, locate(place, by, Sight { committed_only: false }, current_epoch)))
+pub fn epoch_end(place: &PartitionRef, epoch: i32, current_epoch: i32) -> Option<(ShardId, Command)> {
+    let by = LocateBy::EpochEnd(client_epoch(epoch)?);
+    Some((place.shard, locate(place, by, IsolationLevel { committed_only: false }, current_epoch)))
 }
 
 /// The response for one partition. An unknown epoch yields -1.
@@ -635,7 +635,7 @@ pub fn epoch_ended(partition: i32, located: Option<Located>) -> EpochEndOffset {
     EpochEndOffset { error_code: 0, partition, leader_epoch, end_offset }
 }
 
-pub fn describe(place: &Place, producers_max: u32) -> (ShardId, Command) {
+pub fn describe(place: &PartitionRef, producers_max: u32) -> (ShardId, Command) {
     (place.shard, Command::Describe(Describe { partition: place.partition, producers_max }))
 }
 

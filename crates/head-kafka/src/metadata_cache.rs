@@ -5,7 +5,7 @@
 //! Owns: cache invalidation.
 //! Must not know: the content of a response.
 //!
-//! Bound: `KEPT_MAX` responses, one per distinct key. Connections share the cached bytes.
+//! Bound: `ENTRIES_MAX` responses, one per distinct key. Connections share the cached bytes.
 
 use crate::wire::Format;
 use bytes::Bytes;
@@ -16,13 +16,13 @@ use model::NamespaceId;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-const KEPT_MAX: usize = 4;
+const ENTRIES_MAX: usize = 4;
 /// A smaller response is as fast to encode as to look up.
-const KEPT_BYTES_MIN: usize = 16 * 1024;
+const ENTRY_BYTES_MIN: usize = 16 * 1024;
 
 /// The cache key: every input of a response besides the catalog.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Asked {
+pub struct CacheKey {
     principal: Principal,
     namespace: NamespaceId,
     format: Format,
@@ -33,40 +33,40 @@ pub struct Asked {
     operations: [bool; 2],
 }
 
-impl Asked {
-    pub fn new(who: &Ctx, format: Format, (host, port): (&Arc<str>, u16), operations: [bool; 2]) -> Asked {
+impl CacheKey {
+    pub fn new(who: &Ctx, format: Format, (host, port): (&Arc<str>, u16), operations: [bool; 2]) -> CacheKey {
         let (principal, namespace) = (who.principal.clone(), who.namespace);
-        Asked { principal, namespace, format, host: host.clone(), port, operations }
+        CacheKey { principal, namespace, format, host: host.clone(), port, operations }
     }
 }
 
 #[derive(Debug)]
-struct Kept {
-    asked: Asked,
+struct CacheEntry {
+    key: CacheKey,
     edition: Edition,
     answer: Bytes,
 }
 
 /// A cache of encoded responses. Clones share the same entries.
 #[derive(Clone, Debug, Default)]
-pub struct MetadataCache(Arc<Mutex<VecDeque<Kept>>>);
+pub struct MetadataCache(Arc<Mutex<VecDeque<CacheEntry>>>);
 
 impl MetadataCache {
     /// The cached response, if the catalog has not changed since.
-    pub fn find(&self, catalog: &Catalog, asked: &Asked) -> Option<Bytes> {
+    pub fn find(&self, catalog: &Catalog, key: &CacheKey) -> Option<Bytes> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let holds = |kept: &&Kept| kept.edition == *catalog.edition() && kept.asked == *asked;
+        let holds = |kept: &&CacheEntry| kept.edition == *catalog.edition() && kept.key == *key;
         kept.iter().find(holds).map(|kept| kept.answer.clone())
     }
 
-    pub fn keep(&self, catalog: &Catalog, asked: Asked, answer: &Bytes) {
-        if answer.len() < KEPT_BYTES_MIN {
+    pub fn keep(&self, catalog: &Catalog, key: CacheKey, answer: &Bytes) {
+        if answer.len() < ENTRY_BYTES_MIN {
             return;
         }
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.retain(|kept| kept.edition == *catalog.edition() && kept.asked != asked);
-        kept.truncate(KEPT_MAX - 1);
-        kept.push_front(Kept { asked, edition: catalog.edition().clone(), answer: answer.clone() });
+        kept.retain(|kept| kept.edition == *catalog.edition() && kept.key != key);
+        kept.truncate(ENTRIES_MAX - 1);
+        kept.push_front(CacheEntry { key, edition: catalog.edition().clone(), answer: answer.clone() });
     }
 }
 
@@ -76,22 +76,22 @@ mod tests {
     use model::HolderId;
 
     #[test]
-    fn an_answer_holds_until_topics_change_and_for_who_asks_the_same() {
+    fn an_entry_matches_only_its_key_and_catalog_edition() {
         let who = Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
         let host = Arc::from("here");
-        let asked =
-            |version, port| Asked::new(&who, Format { version, flexible: false }, (&host, port), [false, false]);
+        let key =
+            |version, port| CacheKey::new(&who, Format { version, flexible: false }, (&host, port), [false, false]);
         let (catalog, cache) = (Catalog::new(Arc::from([])), MetadataCache::default());
-        let answer = Bytes::from(vec![7; KEPT_BYTES_MIN]);
-        cache.keep(&catalog, asked(5, 9092), &answer);
-        cache.keep(&catalog, asked(6, 9092), &answer.slice(1..));
-        assert_eq!(cache.find(&catalog.clone(), &asked(5, 9092)), Some(answer.clone()));
-        assert_eq!([asked(6, 9092), asked(5, 9093)].map(|asked| cache.find(&catalog, &asked)), [None, None]);
+        let answer = Bytes::from(vec![7; ENTRY_BYTES_MIN]);
+        cache.keep(&catalog, key(5, 9092), &answer);
+        cache.keep(&catalog, key(6, 9092), &answer.slice(1..));
+        assert_eq!(cache.find(&catalog.clone(), &key(5, 9092)), Some(answer.clone()));
+        assert_eq!([key(6, 9092), key(5, 9093)].map(|key| cache.find(&catalog, &key)), [None, None]);
         let changed = Catalog::new(Arc::from([]));
-        assert_eq!(cache.find(&changed, &asked(5, 9092)), None);
+        assert_eq!(cache.find(&changed, &key(5, 9092)), None);
         for port in 0..10 {
-            cache.keep(&changed, asked(5, port), &answer);
+            cache.keep(&changed, key(5, port), &answer);
         }
-        assert_eq!(cache.0.lock().unwrap().len(), KEPT_MAX);
+        assert_eq!(cache.0.lock().unwrap().len(), ENTRIES_MAX);
     }
 }

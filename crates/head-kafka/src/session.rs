@@ -1,22 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-//! One connection's machine: bytes in, commands out; replies and watches in, bytes out.
+//! The state machine of one connection: bytes in, commands out; replies and wakes in, bytes out.
 //!
-//! Owns: framing, the order of requests, the bounds of the connection, its time-outs.
-//! Must not know: sockets, clocks, threads; what a request means (that is `verbs/`).
+//! Owns: framing, request order, the connection's limits and timeouts.
+//! Must not know: sockets, clocks, threads, or the meaning of a request (see `verbs/`).
 //!
-//! Order. Responses leave in the order of their requests. A request starts when all before it are answered, with one
-//! exception: Produce starts while only Produces are before it. So a producer's pipeline is as deep as it likes, its
-//! batches reach the shard in the order they were sent, and whatever follows a Produce on its connection sees what it
-//! wrote; Apache Kafka, which takes one request of a connection at a time, promises no less. (A Produce whose records
-//! take long to look into is answered first.)
+//! Order: responses leave in request order. A request starts once all earlier requests are answered, except that
+//! consecutive Produce requests run concurrently. Batches reach the shard in sending order, and any later request sees
+//! them, as in Apache Kafka. A Produce whose key check is offloaded blocks the requests behind it.
 //!
-//! Bounds: `inflight_requests_max` and `inflight_bytes_max` (requests not yet answered, as sent and as decoded, and
-//! answers not yet taken); `output_bytes_max` of answers alone, so that few short requests make no heap of long answers
-//! and do not hold the thread for all of them. At a bound the connection is not read. One request of up to
-//! `request_bytes_max` may pass the byte bound, and one answer the other.
+//! Bounds: reading pauses at any of three limits. `inflight_requests_max` counts unanswered requests.
+//! `inflight_bytes_max` counts their encoded and decoded size, plus unsent output. `output_bytes_max` counts output
+//! alone, so a few small requests cannot pile up large responses or hog the thread. One request (up to
+//! `request_bytes_max`) or one response may exceed its byte limit.
 
 use crate::Settings;
-use crate::verbs::fetch::FetchMemory;
+use crate::verbs::fetch::FetchState;
 use crate::verbs::{self, Cx, Outcome, Request, Running};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
@@ -41,7 +39,7 @@ pub struct Session {
     has_served: bool,
     client_host: Arc<str>,
     random: Random,
-    fetches: FetchMemory,
+    fetches: FetchState,
     /// Unanswered requests, in arrival order.
     queue: VecDeque<Queued>,
     /// The wrapping sequence number of `queue[0]`.
@@ -53,7 +51,7 @@ pub struct Session {
     output: VecDeque<Bytes>,
     output_bytes: usize,
     served: VecDeque<Served>,
-    arriving: Option<Arriving>,
+    arriving: Option<PartialRequest>,
     /// Time of the last request or response.
     active_us: u64,
     closing: Option<Close>,
@@ -81,8 +79,8 @@ enum State {
 
 /// A partly received request and its deadline.
 #[derive(Clone, Copy, Debug)]
-struct Arriving {
-    give_up_us: u64,
+struct PartialRequest {
+    arrival_deadline_us: u64,
     bytes: usize,
 }
 
@@ -142,17 +140,17 @@ impl contract::Session for Session {
             self.advance(now, catalog);
         }
         if let Some(arriving) = self.arriving
-            && now.mono_us >= arriving.give_up_us
+            && now.mono_us >= arriving.arrival_deadline_us
         {
             if !self.at_bound() {
-                return self.close("a request does not arrive".to_owned());
+                return self.close("request arrives too slowly".to_owned());
             }
             // Reading is paused, so the delay is not the peer's fault.
-            let give_up_us = give_up_us(&self.settings, now, None, arriving.bytes);
-            self.arriving = Some(Arriving { give_up_us, ..arriving });
+            let arrival_deadline_us = arrival_deadline_us(&self.settings, now, None, arriving.bytes);
+            self.arriving = Some(PartialRequest { arrival_deadline_us, ..arriving });
         }
         if self.is_quiet() && now.mono_us >= self.idle_deadline_us() {
-            self.close("no request for too long".to_owned());
+            self.close("idle timeout".to_owned());
         }
     }
 
@@ -173,7 +171,7 @@ impl contract::Session for Session {
             State::Running(Running::Fetch(fetch)) => fetch.deadline_us(),
             _ => None,
         });
-        let arrival = self.arriving.map(|arriving| arriving.give_up_us);
+        let arrival = self.arriving.map(|arriving| arriving.arrival_deadline_us);
         let idle = self.is_quiet().then(|| self.idle_deadline_us());
         [fetch, arrival, idle].into_iter().flatten().min()
     }
@@ -220,7 +218,7 @@ impl Session {
             has_served: false,
             client_host,
             random: Random::new(seed),
-            fetches: FetchMemory::default(),
+            fetches: FetchState::default(),
             queue: VecDeque::new(),
             front: 0,
             started: 0,
@@ -290,8 +288,10 @@ impl Session {
     fn note_arrival(&mut self, now: Now, bytes: usize) {
         let before = self.arriving;
         let fresh = bytes.saturating_sub(before.map_or(0, |before| before.bytes));
-        self.arriving =
-            (bytes > 0).then(|| Arriving { give_up_us: give_up_us(&self.settings, now, before, fresh), bytes });
+        self.arriving = (bytes > 0).then(|| PartialRequest {
+            arrival_deadline_us: arrival_deadline_us(&self.settings, now, before, fresh),
+            bytes,
+        });
     }
 
     fn enqueue(&mut self, now: Now, frame: Frame) {
@@ -428,10 +428,10 @@ impl Session {
 /// The deadline of a partial request: `request_grace_ms`, plus one second per `request_bytes_per_s_min` received. The
 /// deadline is at most two grace periods away. Otherwise a peer could send most of a large request, stall, and pin that
 /// memory for hours.
-fn give_up_us(settings: &Settings, now: Now, before: Option<Arriving>, fresh_bytes: usize) -> u64 {
+fn arrival_deadline_us(settings: &Settings, now: Now, before: Option<PartialRequest>, fresh_bytes: usize) -> u64 {
     let grace_us = u64::from(settings.request_grace_ms) * 1000;
     let pace = u64::from(settings.request_bytes_per_s_min.max(1));
     let earned_us = (fresh_bytes as u64).saturating_mul(1_000_000) / pace;
-    let from_us = before.map_or_else(|| now.mono_us.saturating_add(grace_us), |before| before.give_up_us);
+    let from_us = before.map_or_else(|| now.mono_us.saturating_add(grace_us), |before| before.arrival_deadline_us);
     from_us.saturating_add(earned_us).min(now.mono_us.saturating_add(2 * grace_us))
 }

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn who_listens_hears_of_each_change_in_order() {
+    fn the_listener_sees_each_change_in_order() {
         let health = Health::default();
         let heard = Arc::new(Mutex::new(Vec::new()));
         let into = heard.clone();

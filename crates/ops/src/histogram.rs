@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn sum_and_count_are_those_of_what_was_added() {
+    fn sum_and_count_match_the_samples() {
         let histogram = Histogram::default();
         for us in [10, 1_000, 2_000_000] {
             histogram.add_us(us);

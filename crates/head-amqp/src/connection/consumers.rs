@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_is_given_back_in_halves_when_there_is_some() {
+    fn credit_returns_when_half_is_spent_and_the_channel_has_room() {
         let mut consumers = Consumers::new(400_000);
         let channel = ChannelKey { number: 1, life: 1 };
         assert_eq!(consumers.room_bytes(), 100_000);

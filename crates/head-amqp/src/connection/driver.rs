@@ -3,7 +3,7 @@
 //!
 //! Must not know: the meaning of a method.
 
-use super::{Asked, Connection};
+use super::{Connection, PendingReply};
 use crate::errors::Refusal;
 use crate::map;
 use crate::session::{ChannelKey, Opened};
@@ -90,7 +90,7 @@ impl contract::Session for Connection {
 
     fn poll_command(&mut self) -> Option<Submission> {
         if self.commands.is_empty() {
-            self.give_room();
+            self.return_credit();
         }
         let (shard, ticket, command) = self.commands.pop_front()?;
         Some(Submission { shard, ctx: self.ctx.clone(), ticket, command })
@@ -144,7 +144,7 @@ impl Connection {
     fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
         let Some((asked, began_us)) = self.asked.take(ticket) else { return };
         self.began_us = began_us;
-        self.to_logs -= usize::from(asked.is_to_log());
+        self.topic_publishes -= usize::from(asked.is_to_log());
         self.answer(now, catalog, asked, reply);
         self.serve(now, Some(catalog));
         self.leave(now);
@@ -179,7 +179,7 @@ impl Connection {
                 self.cell = catalog.cell(ctx.namespace);
                 self.adopt(catalog, ctx);
                 let commands: Vec<Command> = map::predeclare(&mut self.random, &self.policies).collect();
-                commands.into_iter().for_each(|command| self.ask(command, Asked::Nothing));
+                commands.into_iter().for_each(|command| self.ask(command, PendingReply::Nothing));
                 Opened::Yes
             }
             Verdict::Refused(login::Refusal::NoSuchNamespace) => Opened::NoSuchVhost,

@@ -12,7 +12,7 @@
 //! An ack or nack frees one prefetch slot and leaves the record untouched. Undelivered records are buffered here. Each
 //! consumer has at most [`READS_MAX`] reads outstanding, and its partitions take turns.
 
-use super::{Asked, Connection};
+use super::{Connection, PendingReply};
 use crate::errors::{BadArgument, Refusal};
 use crate::map;
 use crate::session::{ChannelKey, Delivery};
@@ -47,7 +47,7 @@ enum State {
 }
 
 #[derive(Debug)]
-struct Place {
+struct PartitionCursor {
     partition: PartitionId,
     shard: ShardId,
     next: Offset,
@@ -55,7 +55,7 @@ struct Place {
 }
 
 #[derive(Debug)]
-struct Came {
+struct BufferedRecord {
     partition: PartitionId,
     offset: Offset,
     timestamp_ms: i64,
@@ -72,10 +72,10 @@ struct Reader {
     prefetch: usize,
     /// Number of unacknowledged deliveries.
     out: usize,
-    places: Vec<Place>,
+    places: Vec<PartitionCursor>,
     /// Index of the next partition to read, round-robin.
     turn: usize,
-    waiting: VecDeque<Came>,
+    waiting: VecDeque<BufferedRecord>,
     waiting_bytes: usize,
 }
 
@@ -108,14 +108,14 @@ impl Connection {
         method: Box<BasicConsume>,
         prefetch: Option<std::num::NonZeroU16>,
     ) -> Result<(), Refusal> {
-        let queue = crate::errors::About { queue: method.queue.clone(), ..self.about() }.queue();
+        let queue = crate::errors::ErrorContext { queue: method.queue.clone(), ..self.about() }.queue();
         if method.no_ack {
             return Err(Refusal::StreamWithoutAcks { queue });
         }
         let Some(prefetch) = prefetch else { return Err(Refusal::StreamWithoutPrefetch { queue }) };
         let wrong = |why| Refusal::Argument { argument: "x-stream-offset", queue, why };
         let from = place(now, method.arguments.get("x-stream-offset")).map_err(wrong)?;
-        let places = topic.partitions.iter().map(|placement| Place {
+        let places = topic.partitions.iter().map(|placement| PartitionCursor {
             partition: placement.partition,
             shard: placement.shard,
             next: Offset(0),
@@ -137,7 +137,7 @@ impl Connection {
         for (at, placement) in topic.partitions.iter().enumerate() {
             let (by, isolation) = (from.by, Isolation::Stable);
             let locate = Locate { partition: placement.partition, by, isolation, leader_epoch: None };
-            self.ask_of(placement.shard, Command::Locate(locate), Asked::Located { consumer, at, from });
+            self.ask_of(placement.shard, Command::Locate(locate), PendingReply::Located { consumer, at, from });
         }
         Ok(())
     }
@@ -147,7 +147,7 @@ impl Connection {
         self.logs.readers.remove(&consumer).is_some()
     }
 
-    pub(super) fn located(&mut self, now: Now, consumer: ConsumerId, at: usize, from: From, reply: Reply) {
+    pub(super) fn located(&mut self, now: Now, consumer: ConsumerId, at: usize, from: StartPosition, reply: Reply) {
         let Some(reader) = self.logs.readers.get_mut(&consumer) else { return };
         let Reply::Located(Ok(located)) = reply else { return self.give_up(now, consumer, &reply) };
         let place = &mut reader.places[at];
@@ -156,8 +156,8 @@ impl Connection {
             place.next = found;
             let (shard, by) = (place.shard, LocateBy::Timestamp(since_ms));
             let locate = Locate { partition: place.partition, by, isolation: Isolation::Stable, leader_epoch: None };
-            let from = From { by, since_ms: None, ..from };
-            return self.ask_of(shard, Command::Locate(locate), Asked::Located { consumer, at, from });
+            let from = StartPosition { by, since_ms: None, ..from };
+            return self.ask_of(shard, Command::Locate(locate), PendingReply::Located { consumer, at, from });
         }
         place.next = match from.exactly {
             Some(offset) => offset.max(found),
@@ -172,7 +172,7 @@ impl Connection {
             let channel = reader.channel;
             self.say(now, channel, BasicConsume::ID, method.nowait, &answer.into());
         }
-        self.read_on(consumer);
+        self.pump_stream(consumer);
     }
 
     pub(super) fn was_read(&mut self, now: Now, consumer: ConsumerId, at: usize, reply: Reply) {
@@ -190,7 +190,7 @@ impl Connection {
             }
             _ => return self.give_up(now, consumer, &reply),
         }
-        self.read_on(consumer);
+        self.pump_stream(consumer);
     }
 
     /// Resumes the consumers that were waiting at the end of `partition`.
@@ -204,7 +204,7 @@ impl Connection {
             })
         });
         let woken: Vec<ConsumerId> = woken.collect();
-        woken.into_iter().for_each(|consumer| self.read_on(consumer));
+        woken.into_iter().for_each(|consumer| self.pump_stream(consumer));
     }
 
     /// Cancels the consumer, or fails its pending `basic.consume`, because the topic is deleted, corrupt or forbidden.
@@ -217,7 +217,7 @@ impl Connection {
         }
         match reader.asked {
             Some(method) => {
-                let object = crate::errors::About { queue: method.queue, ..self.about() }.queue();
+                let object = crate::errors::ErrorContext { queue: method.queue, ..self.about() }.queue();
                 self.refuse(now, reader.channel, BasicConsume::ID, Refusal::None { object });
             }
             None => self.session.handle_consumer_cancelled(reader.channel, reader.number),
@@ -240,28 +240,28 @@ impl Connection {
             }
             !is_log
         });
-        settled.into_iter().for_each(|consumer| self.read_on(consumer));
+        settled.into_iter().for_each(|consumer| self.pump_stream(consumer));
     }
 
     /// Retries delivery for every consumer with buffered records.
-    pub(super) fn read_all_on(&mut self) {
+    pub(super) fn pump_streams(&mut self) {
         if self.logs.readers.is_empty() {
             return;
         }
         let waiting = self.logs.readers.iter().filter(|(_, reader)| !reader.waiting.is_empty());
         let waiting: Vec<ConsumerId> = waiting.map(|(consumer, _)| *consumer).collect();
-        waiting.into_iter().for_each(|consumer| self.read_on(consumer));
+        waiting.into_iter().for_each(|consumer| self.pump_stream(consumer));
     }
 
     /// Delivers buffered records within the limits, and reads more once the buffer is empty.
-    fn read_on(&mut self, consumer: ConsumerId) {
+    fn pump_stream(&mut self, consumer: ConsumerId) {
         while let Some(reader) = self.logs.readers.get_mut(&consumer) {
             let has_room = reader.out < reader.prefetch && self.session.has_room(reader.channel);
-            let Some(came) = (if has_room { reader.waiting.pop_front() } else { None }) else { break };
+            let Some(buffered) = (if has_room { reader.waiting.pop_front() } else { None }) else { break };
             reader.out += 1;
-            reader.waiting_bytes -= came.fields.len();
+            reader.waiting_bytes -= buffered.fields.len();
             let (channel, number) = (reader.channel, reader.number);
-            let Came { partition, offset, timestamp_ms, fields, origin } = came;
+            let BufferedRecord { partition, offset, timestamp_ms, fields, origin } = buffered;
             let handle = Handle { lane: 0, key: offset.0, number: consumer.0 };
             let delivery = queue::Delivery {
                 consumer: Some(consumer),
@@ -284,11 +284,11 @@ impl Connection {
             return;
         };
         let mut reads = Vec::new();
-        let under_way = reader.places.iter().filter(|place| place.state == State::Reading).count();
+        let in_flight = reader.places.iter().filter(|place| place.state == State::Reading).count();
         let (turn, count) = (reader.turn, reader.places.len());
         for at in (turn..count).chain(0..turn) {
             let place = &mut reader.places[at];
-            if under_way + reads.len() >= READS_MAX {
+            if in_flight + reads.len() >= READS_MAX {
                 break;
             }
             if place.state != State::Ready {
@@ -307,14 +307,14 @@ impl Connection {
             reads.push((at, place.shard, Command::Read(read)));
         }
         for (at, shard, read) in reads {
-            self.ask_of(shard, read, Asked::Read { consumer, at });
+            self.ask_of(shard, read, PendingReply::Read { consumer, at });
         }
     }
 }
 
 /// A start position: `before` records ahead of the located offset, or the later of `exactly` and the located offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct From {
+pub(super) struct StartPosition {
     by: LocateBy,
     before: u64,
     exactly: Option<Offset>,
@@ -324,9 +324,9 @@ pub(super) struct From {
 }
 
 /// Parses `x-stream-offset`: `first`, `last`, `next`, an offset, a timestamp, or an age such as `2h`.
-fn place(now: Now, argument: Option<Value>) -> Result<From, BadArgument> {
-    let at = |by| From { by, before: 0, exactly: None, since_ms: None };
-    let since = |ms| From { since_ms: Some(ms), ..at(LocateBy::End) };
+fn place(now: Now, argument: Option<Value>) -> Result<StartPosition, BadArgument> {
+    let at = |by| StartPosition { by, before: 0, exactly: None, since_ms: None };
+    let since = |ms| StartPosition { since_ms: Some(ms), ..at(LocateBy::End) };
     let wrong = BadArgument::Word("invalid_stream_offset_arg");
     Ok(match argument {
         None => at(LocateBy::End),
@@ -334,21 +334,21 @@ fn place(now: Now, argument: Option<Value>) -> Result<From, BadArgument> {
         Some(Value::String(word)) => match &word[..] {
             b"first" => at(LocateBy::Start),
             b"next" => at(LocateBy::End),
-            b"last" => From { before: 1, ..at(LocateBy::End) },
+            b"last" => StartPosition { before: 1, ..at(LocateBy::End) },
             age => {
                 let age_ms = map::queue::age_ms(age).ok_or(wrong)?;
                 since(now.wall_ms.saturating_sub(age_ms) as i64)
             }
         },
         Some(other) => match other.as_integer().and_then(|offset| u64::try_from(offset).ok()) {
-            Some(offset) => From { exactly: Some(Offset(offset)), ..at(LocateBy::Start) },
+            Some(offset) => StartPosition { exactly: Some(Offset(offset)), ..at(LocateBy::Start) },
             None => return Err(wrong),
         },
     })
 }
 
 /// Buffers the records of `read` from the partition's next offset on. Returns the bytes buffered.
-fn take(place: &mut Place, read: ReadReply, waiting: &mut VecDeque<Came>) -> usize {
+fn take(place: &mut PartitionCursor, read: ReadReply, waiting: &mut VecDeque<BufferedRecord>) -> usize {
     let mut bytes = 0;
     for mut piece in read.pieces {
         while let Some(header) = Header::read(&piece).filter(|header| header.bytes <= piece.len()) {
@@ -364,7 +364,13 @@ fn take(place: &mut Place, read: ReadReply, waiting: &mut VecDeque<Came>) -> usi
                         let fields = records.slice_ref(record.fields);
                         let timestamp_ms = record.timestamp_ms;
                         bytes += fields.len();
-                        waiting.push_back(Came { partition: place.partition, offset, timestamp_ms, fields, origin });
+                        waiting.push_back(BufferedRecord {
+                            partition: place.partition,
+                            offset,
+                            timestamp_ms,
+                            fields,
+                            origin,
+                        });
                     }
                 }
             }

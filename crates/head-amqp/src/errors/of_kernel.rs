@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The names from a request that its error text may mention.
 #[derive(Clone, Debug, Default)]
-pub struct About {
+pub struct ErrorContext {
     pub vhost: ShortString,
     pub user: ShortString,
     /// For a binding, the source exchange.
@@ -22,7 +22,7 @@ pub struct About {
     pub routing_key: ShortString,
 }
 
-impl About {
+impl ErrorContext {
     fn object(&self, kind: Kind, name: &ShortString) -> Box<Object> {
         Box::new(Object { kind, name: name.clone(), vhost: self.vhost.clone() })
     }
@@ -42,7 +42,7 @@ impl About {
 }
 
 /// Maps a queue error to the error that the client sees.
-pub fn of_kernel(error: QueueError, about: &About) -> Refusal {
+pub fn of_kernel(error: QueueError, about: &ErrorContext) -> Refusal {
     match error {
         QueueError::NoTopic => Refusal::None { object: about.exchange() },
         QueueError::NoQueue => Refusal::None { object: about.queue() },
@@ -53,11 +53,11 @@ pub fn of_kernel(error: QueueError, about: &About) -> Refusal {
         QueueError::InUse => Refusal::InUse { object: about.subject() },
         QueueError::NotEmpty => Refusal::NotEmpty { queue: about.queue() },
         QueueError::Bind(error) => unbound(error, about),
-        QueueError::ConsumerExists => Refusal::Internal { what: "the number of a consumer was used twice" },
+        QueueError::ConsumerExists => Refusal::Internal { what: "duplicate consumer id" },
         QueueError::ConsumerExclusive => Refusal::ExclusiveUse { queue: about.queue() },
         QueueError::Overloaded { .. } => Refusal::Busy,
         QueueError::TooCostly => Refusal::TooCostly,
-        QueueError::TooLarge { bytes_max } => Refusal::TooMany { what: "octets of a message", max: bytes_max as usize },
+        QueueError::TooLarge { bytes_max } => Refusal::TooMany { what: "octets per message", max: bytes_max as usize },
         QueueError::StorageFull => Refusal::StorageFull,
         QueueError::LogFailed => Refusal::Internal { what: "the broker's log has failed" },
         QueueError::Unreadable => Refusal::Internal { what: "the next message cannot be read" },
@@ -89,7 +89,7 @@ pub fn of_publish(error: PublishError, name: Arc<str>) -> Option<QueueError> {
 }
 
 /// Maps a failure to create a stream's topic.
-pub fn of_declare(error: DeclareError, about: &About) -> Refusal {
+pub fn of_declare(error: DeclareError, about: &ErrorContext) -> Refusal {
     let denied = |name: Arc<str>| QueueError::Denied { what: Denied::Queue { name, action: Action::Create } };
     of_kernel(
         match error {
@@ -123,15 +123,15 @@ pub fn of_delete(error: DeleteError, name: &ShortString) -> QueueError {
     }
 }
 
-fn unbound(error: BindError, about: &About) -> Refusal {
+fn unbound(error: BindError, about: &ErrorContext) -> Refusal {
     match error {
         BindError::NoSource => Refusal::None { object: about.exchange() },
         BindError::NoDestination => Refusal::None { object: about.object(Kind::Exchange, &about.destination) },
-        BindError::KeyTooLong { bytes_max } => Refusal::TooMany { what: "octets of a binding key", max: bytes_max },
+        BindError::KeyTooLong { bytes_max } => Refusal::TooMany { what: "octets per binding key", max: bytes_max },
         BindError::TooManyWildcards { max } => Refusal::TooMany { what: "wildcards in a binding key", max },
-        BindError::TooManyHeaders { max } => Refusal::TooMany { what: "headers that a binding asks for", max },
+        BindError::TooManyHeaders { max } => Refusal::TooMany { what: "headers per binding", max },
         BindError::NotAWeight { max } => Refusal::BindingWeight { key: about.routing_key.clone(), weight_max: max },
-        BindError::TooMany { max } => Refusal::TooMany { what: "such bindings", max },
+        BindError::TooMany { max } => Refusal::TooMany { what: "bindings of this kind", max },
         BindError::SourceSpread => Refusal::SpreadTopicBind { exchange: about.exchange() },
         BindError::DestinationSpread => {
             Refusal::SpreadTopicBind { exchange: about.object(Kind::Exchange, &about.destination) }
@@ -140,7 +140,7 @@ fn unbound(error: BindError, about: &About) -> Refusal {
     }
 }
 
-fn denied(what: &Denied, about: &About) -> Refusal {
+fn denied(what: &Denied, about: &ErrorContext) -> Refusal {
     let user = about.user.clone();
     // Permission errors call the default exchange `amq.default`.
     let exchange = |name: &str| match name {

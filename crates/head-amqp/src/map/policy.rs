@@ -81,23 +81,23 @@ impl Policy {
             "classic_queues" => AppliesTo::Type(QueueType::Classic),
             "quorum_queues" => AppliesTo::Type(QueueType::Quorum),
             "streams" => AppliesTo::Type(QueueType::Stream),
-            other => return Err(format!("a policy applies to queues, exchanges or all, and not to {other:?}")),
+            other => return Err(format!("a policy must apply to queues, exchanges or all, not {other:?}")),
         };
         let pattern = match *pattern {
             // An empty pattern matches nothing in a permission, but everything in a policy.
             "" => Pattern::Any,
-            pattern => Pattern::expression(pattern).map_err(|error| format!("the pattern cannot be used: {error}"))?,
+            pattern => Pattern::expression(pattern).map_err(|error| format!("invalid pattern: {error}"))?,
         };
         if definition.is_empty() {
-            return Err("a policy has at least one setting".to_owned());
+            return Err("a policy needs at least one setting".to_owned());
         }
         let mut settings = TableWriter::new();
         for (setting, value) in definition.iter() {
             let setting = setting.to_string();
             let argument = argument_of(&setting);
-            check(&argument, &value).map_err(|why| format!("{setting} cannot be so: {why}"))?;
+            check(&argument, &value).map_err(|why| format!("{setting} is invalid: {why}"))?;
             if *is_operators && !LIMITS.contains(&argument.as_str()) {
-                return Err(format!("{setting} is no limit: a policy of this kind has only these"));
+                return Err(format!("{setting} is not a limit; an operator policy may set only limits"));
             }
             settings = settings.field(&argument, &value);
         }
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn one_policy_counts_and_one_that_keeps_limits_beside_it() {
+    fn one_policy_and_one_operator_policy_apply() {
         let low = written("low", "", table(&[("max-length", 1), ("expires", 5)]));
         let high = WrittenPolicy { priority: 2, ..written("high", "^mail", table(&[("max-length", 100)])) };
         let limits = WrittenPolicy {
@@ -285,11 +285,11 @@ mod tests {
         assert_eq!(definition("mail.in"), table(&[("max-length", 50), ("message-ttl", 9)]));
         assert_eq!(definition("other"), table(&[("max-length", 1), ("expires", 5)]));
         assert!(policies.of_exchange(b"mail.in").policy.is_some());
-        assert_eq!(definition(&format!("{REPLY_TO}.1")), Table::EMPTY, "a place for answers is no queue");
+        assert_eq!(definition(&format!("{REPLY_TO}.1")), Table::EMPTY, "policies skip reply-to queues");
     }
 
     #[test]
-    fn of_a_limit_the_least_counts_and_of_the_rest_what_was_declared() {
+    fn the_lowest_limit_wins_and_otherwise_the_declaration() {
         let said = |declared: i64, by_policy: i64, name: &str| {
             let merged = merged(&table(&[(name, declared)]), &table(&[(name, by_policy)]));
             merged.get(name).and_then(|value| value.as_integer())
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_keeps_the_least_of_what_is_said_and_goes_back_to_what_it_was_declared_with() {
+    fn a_policy_caps_stream_retention_until_it_is_removed() {
         let declare = |age: &str| QueueDeclare {
             queue: "events".into(),
             durable: true,
@@ -309,7 +309,7 @@ mod tests {
         };
         let object = Object { kind: Kind::Queue, name: "events".into(), vhost: "/".into() };
         let made = |policies: &Policies| match queue::settings(&declare("2h"), &object, HolderId(1), policies) {
-            Ok(queue::Made::Log(settings)) => settings,
+            Ok(queue::DeclaredSettings::Log(settings)) => settings,
             other => panic!("{other:?}"),
         };
         let limited = policies(&[written(
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_in_words() {
+    fn invalid_policies_are_rejected_with_a_reason() {
         let refused = |written: WrittenPolicy<'_>| Policy::read(&written).unwrap_err();
         let good = table(&[("max-length", 1)]);
         assert!(refused(written("p", "(", good.clone())).contains("unclosed group"));
@@ -343,7 +343,7 @@ mod tests {
             assert!(refused(written("p", "", table(&[(name, value)]))).starts_with(name), "{name}");
         }
         let limits = WrittenPolicy { is_operators: true, ..written("p", "", table(&[("consumer-timeout", 1)])) };
-        assert!(refused(limits).contains("no limit"));
+        assert!(refused(limits).contains("not a limit"));
         let mirrors = TableWriter::new().string("ha-mode", "all").table();
         assert!(Policy::read(&written("ha-all", r"^(?!amq\.).*", mirrors)).is_ok(), "as RabbitMQ 3 exports it");
     }

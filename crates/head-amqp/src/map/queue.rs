@@ -48,7 +48,7 @@ static KNOWN: [(&str, u8, Check); 23] = [
     }),
     ("x-queue-mode", CLASSIC, |value, _| one_of(value, &["default", "lazy"], "invalid_queue_mode")),
     ("x-queue-version", CLASSIC, not_negative),
-    ("x-single-active-consumer", CLASSIC | QUORUM, yes_or_no),
+    ("x-single-active-consumer", CLASSIC | QUORUM, boolean),
     ("x-queue-type", CLASSIC | QUORUM | STREAM, text),
     ("x-quorum-initial-group-size", QUORUM, positive),
     ("x-delivery-limit", QUORUM, |value, _| integer(value).map(drop)),
@@ -108,7 +108,7 @@ pub(super) fn text(value: &Value, _: &Table) -> Result<(), BadArgument> {
     }
 }
 
-fn yes_or_no(value: &Value, _: &Table) -> Result<(), BadArgument> {
+fn boolean(value: &Value, _: &Table) -> Result<(), BadArgument> {
     match value {
         Value::Bool(_) => Ok(()),
         other => Err(BadArgument::Unacceptable { got: other.type_name() }),
@@ -189,7 +189,7 @@ pub fn type_name(queue_type: QueueType) -> &'static str {
 
 /// The settings that a declaration produces.
 #[derive(Debug)]
-pub enum Made {
+pub enum DeclaredSettings {
     Queue(QueueSettings),
     /// A stream: a topic with one partition, which keeps its records.
     Log(TopicSettings),
@@ -204,7 +204,7 @@ pub fn settings(
     queue: &Object,
     holder: HolderId,
     policies: &Policies,
-) -> Result<Made, Refusal> {
+) -> Result<DeclaredSettings, Refusal> {
     let arguments = &declare.arguments;
     let wrong = |argument, why| Refusal::Argument { argument, queue: Box::new(queue.clone()), why };
     if let Some(other) = arguments.get("x-dead-letter-exchange").filter(|value| !matches!(value, Value::String(_))) {
@@ -242,14 +242,15 @@ pub fn settings(
     }
     let applied = policies.of_queue(declare.queue.as_bytes(), queue_type);
     if queue_type == QueueType::Stream {
-        return Ok(Made::Log(log_settings(Kept::of(arguments), &applied)));
+        return Ok(DeclaredSettings::Log(log_settings(Retention::of(arguments), &applied)));
     }
     let life = match (is_durable, declare.exclusive) {
         (true, _) => Lifetime::Durable,
         (false, true) => Lifetime::Holder(holder),
         (false, false) => Lifetime::Volatile,
     };
-    made(&with_type(arguments, queue_type), queue_type, &applied, (life, declare.auto_delete)).map(Made::Queue)
+    made(&with_type(arguments, queue_type), queue_type, &applied, (life, declare.auto_delete))
+        .map(DeclaredSettings::Queue)
 }
 
 /// Builds queue settings from validated arguments and the policies that apply.
@@ -310,41 +311,41 @@ pub(super) fn made(
             lease_ms_max: Some(number("x-consumer-timeout").unwrap_or(CONSUMER_TIMEOUT_MS)),
         }),
         dead_letter,
-        stored: declared.alone().into_bytes(),
+        stored: declared.detached().into_bytes(),
     })
 }
 
 /// A stream's retention. `None` means unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Kept {
+struct Retention {
     age_ms: Option<u64>,
     bytes: Option<u64>,
 }
 
-impl Kept {
-    fn of(arguments: &Table) -> Kept {
+impl Retention {
+    fn of(arguments: &Table) -> Retention {
         let age_ms = match arguments.get("x-max-age") {
             Some(Value::String(age)) => age_ms(&age),
             _ => None,
         };
         let bytes = arguments.get("x-max-length-bytes").and_then(|value| value.as_integer());
-        Kept { age_ms, bytes: bytes.and_then(|bytes| u64::try_from(bytes).ok()) }
+        Retention { age_ms, bytes: bytes.and_then(|bytes| u64::try_from(bytes).ok()) }
     }
 
     /// The declared retention. While a policy lowers it, the declared values are stored under names that Kafka's tools
     /// ignore. Otherwise the current retention counts, including changes made with those tools.
-    fn declared(settings: &TopicSettings) -> Kept {
+    fn declared(settings: &TopicSettings) -> Retention {
         let [age_ms, bytes] = DECLARED.map(|name| settings.stored.iter().find(|(known, _)| **known == *name));
         match age_ms.zip(bytes) {
-            Some(((_, age_ms), (_, bytes))) => Kept { age_ms: age_ms.parse().ok(), bytes: bytes.parse().ok() },
-            None => Kept { age_ms: settings.retention_ms, bytes: settings.retention_bytes },
+            Some(((_, age_ms), (_, bytes))) => Retention { age_ms: age_ms.parse().ok(), bytes: bytes.parse().ok() },
+            None => Retention { age_ms: settings.retention_ms, bytes: settings.retention_bytes },
         }
     }
 
     /// The lower of each limit.
-    fn within(self, other: Kept) -> Kept {
+    fn within(self, other: Retention) -> Retention {
         let least = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
-        Kept { age_ms: least(self.age_ms, other.age_ms), bytes: least(self.bytes, other.bytes) }
+        Retention { age_ms: least(self.age_ms, other.age_ms), bytes: least(self.bytes, other.bytes) }
     }
 
     /// The values in the format of Kafka's topic configs.
@@ -356,7 +357,7 @@ impl Kept {
 const RETENTION: [&str; 2] = ["retention.ms", "retention.bytes"];
 const DECLARED: [&str; 2] = ["declared.retention.ms", "declared.retention.bytes"];
 
-fn log_settings(declared: Kept, applied: &Applied<'_>) -> TopicSettings {
+fn log_settings(declared: Retention, applied: &Applied<'_>) -> TopicSettings {
     let settings = TopicSettings {
         retention_ms: None,
         retention_bytes: None,
@@ -369,8 +370,8 @@ fn log_settings(declared: Kept, applied: &Applied<'_>) -> TopicSettings {
 }
 
 /// A stream's settings with the declared retention, capped by policies.
-fn kept(settings: &TopicSettings, declared: Kept, applied: &Applied<'_>) -> TopicSettings {
-    let kept = declared.within(Kept::of(&applied.settings()));
+fn kept(settings: &TopicSettings, declared: Retention, applied: &Applied<'_>) -> TopicSettings {
+    let kept = declared.within(Retention::of(&applied.settings()));
     let mut stored: BTreeMap<Arc<str>, Arc<str>> = settings.stored.iter().cloned().collect();
     stored.extend(RETENTION.map(Arc::from).into_iter().zip(kept.told()));
     DECLARED.iter().for_each(|name| drop(stored.remove(*name)));
@@ -383,7 +384,7 @@ fn kept(settings: &TopicSettings, declared: Kept, applied: &Applied<'_>) -> Topi
 
 /// A stream's settings under the current policies.
 pub(super) fn renewed_log(settings: &TopicSettings, applied: &Applied<'_>) -> TopicSettings {
-    kept(settings, Kept::declared(settings), applied)
+    kept(settings, Retention::declared(settings), applied)
 }
 
 /// A stream's declared arguments, with the age in seconds. `None` if the topic is not a stream.
@@ -391,7 +392,7 @@ pub fn log_arguments(settings: &TopicSettings) -> Option<Table> {
     if !settings.is_queue {
         return None;
     }
-    let declared = Kept::declared(settings);
+    let declared = Retention::declared(settings);
     let mut arguments = TableWriter::new().string("x-queue-type", "stream");
     if let Some(bytes) = declared.bytes {
         arguments = arguments.field("x-max-length-bytes", &Value::I64(i64::try_from(bytes).unwrap_or(i64::MAX)));
@@ -407,7 +408,7 @@ pub fn log_arguments(settings: &TopicSettings) -> Option<Table> {
 /// # Errors
 /// The first difference.
 pub fn compare_log(settings: &TopicSettings, declare: &QueueDeclare, queue: &Object) -> Result<(), Refusal> {
-    let (received, current) = (Kept::of(&declare.arguments), Kept::declared(settings));
+    let (received, current) = (Retention::of(&declare.arguments), Retention::declared(settings));
     let told = |kept: Option<u64>, unit: &str| match kept {
         Some(kept) => Compared::Property(format!("{kept}{unit}")),
         None => Compared::None,

@@ -85,21 +85,21 @@ pub struct Writer {
     tags: Vec<u8>,
     /// Cache of the last exchange name, which most publishes repeat.
     exchange: Option<(ShortString, Arc<str>)>,
-    open: Option<Open>,
+    open: Option<OpenRoute>,
     /// Size of the last batch, used to preallocate the next.
     batch_bytes: usize,
 }
 
 /// A route that may take more records.
 #[derive(Debug)]
-struct Open {
-    way: Way,
+struct OpenRoute {
+    routing: Routing,
     records: Builder,
 }
 
 /// The routing and delivery options that all records of a batch share.
 #[derive(Debug, PartialEq)]
-struct Way {
+struct Routing {
     topic: Arc<str>,
     keys: Vec<Bytes>,
     attributes: Option<Box<Attributes>>,
@@ -110,7 +110,7 @@ struct Way {
 
 /// The headers that affect routing, collected in one pass.
 #[derive(Default)]
-struct Found {
+struct RoutingHeaders {
     more_keys: Vec<Bytes>,
     record_key: Option<Bytes>,
     delay_ms: Option<u64>,
@@ -126,22 +126,22 @@ impl Writer {
         let Publish { method, properties, .. } = publish;
         let topic = self.exchange(&method.exchange)?;
         self.tags.clear();
-        let mut found = Found::default();
+        let mut found = RoutingHeaders::default();
         if let Some(headers) = &properties.headers {
-            headers.raw().for_each(|field| self.look(headers, &field, &mut found));
+            headers.raw().for_each(|field| self.scan_header(headers, &field, &mut found));
         }
         let is_default = method.exchange.is_empty();
         let attributes = if is_default { None } else { attributes(properties) };
         let ttl_ms = properties.expiration.as_ref().and_then(|given| expiration_ms(given).ok());
         let delay_ms = found.delay_ms.filter(|_| !is_default);
         let priority = properties.priority.unwrap_or(0);
-        if let Some(Open { way, records }) = &self.open {
-            let is_same = Arc::ptr_eq(&way.topic, &topic)
-                && way.keys.len() == 1
-                && way.keys[0] == method.routing_key.as_bytes()
+        if let Some(OpenRoute { routing, records }) = &self.open {
+            let is_same = Arc::ptr_eq(&routing.topic, &topic)
+                && routing.keys.len() == 1
+                && routing.keys[0] == method.routing_key.as_bytes()
                 && found.more_keys.is_empty()
-                && (way.priority, way.ttl_ms, way.delay_ms) == (priority, ttl_ms, delay_ms)
-                && way.attributes == attributes;
+                && (routing.priority, routing.ttl_ms, routing.delay_ms) == (priority, ttl_ms, delay_ms)
+                && routing.attributes == attributes;
             let is_full =
                 records.count() >= SHARED_RECORDS_MAX || records.bytes() + publish.content.bytes() > SHARED_BYTES_MAX;
             if !is_same || is_full {
@@ -151,8 +151,8 @@ impl Writer {
             let mut keys = Vec::with_capacity(1 + found.more_keys.len());
             keys.push(method.routing_key.bytes());
             keys.append(&mut found.more_keys);
-            let way = Way { topic, keys, attributes, priority, ttl_ms, delay_ms };
-            self.open = Some(Open { way, records: Builder::with_room(self.batch_bytes) });
+            let routing = Routing { topic, keys, attributes, priority, ttl_ms, delay_ms };
+            self.open = Some(OpenRoute { routing, records: Builder::with_room(self.batch_bytes) });
         }
         self.record(now, publish, found.record_key.as_deref(), reply_to);
         Ok(true)
@@ -160,8 +160,8 @@ impl Writer {
 
     /// Closes and returns the open route.
     pub fn finish(&mut self) -> Option<Route> {
-        let Open { way, records } = self.open.take()?;
-        let Way { topic, keys, attributes, priority, ttl_ms, delay_ms } = way;
+        let OpenRoute { routing, records } = self.open.take()?;
+        let Routing { topic, keys, attributes, priority, ttl_ms, delay_ms } = routing;
         let batch = records.finish(crate::ORIGIN.numbering());
         self.batch_bytes = batch.bytes().len();
         Some(Route { topic, keys, attributes, batch, origin: crate::ORIGIN, priority, ttl_ms, delay_ms })
@@ -179,7 +179,7 @@ impl Writer {
         Ok(name)
     }
 
-    fn look(&mut self, headers: &Table, field: &RawField<'_>, found: &mut Found) {
+    fn scan_header(&mut self, headers: &Table, field: &RawField<'_>, found: &mut RoutingHeaders) {
         let mut add_keys = |value: &[u8]| {
             let keys = crate::wire::Array::new(headers.slice_ref(value)).unwrap_or_default();
             found.more_keys.extend(keys.iter().filter_map(|key| match key {
@@ -305,15 +305,15 @@ pub struct Message {
 
 /// Converts a queue's delivery to a message. `out` is a reusable scratch buffer. `None` if the record is malformed.
 pub fn message(delivery: &Delivery, out: &mut BytesMut) -> Option<Message> {
-    message_with(Additions { delivery, offset: None, expiration: None }, out)
+    message_with(BrokerHeaders { delivery, offset: None, expiration: None }, out)
 }
 
 /// Makes a message of the record at `offset` of a log. Returns `None` if the record is malformed.
 pub fn of_log(delivery: &Delivery, offset: Offset, out: &mut BytesMut) -> Option<Message> {
-    message_with(Additions { delivery, offset: Some(offset), expiration: None }, out)
+    message_with(BrokerHeaders { delivery, offset: Some(offset), expiration: None }, out)
 }
 
-fn message_with(additions: Additions<'_>, out: &mut BytesMut) -> Option<Message> {
+fn message_with(additions: BrokerHeaders<'_>, out: &mut BytesMut) -> Option<Message> {
     let delivery = additions.delivery;
     let record = &Record::of(&delivery.record, delivery.timestamp_ms)?;
     let own = (delivery.origin == crate::ORIGIN).then(|| own(record, additions, out)).flatten();
@@ -334,7 +334,7 @@ fn message_with(additions: Additions<'_>, out: &mut BytesMut) -> Option<Message>
 }
 
 /// Rebuilds the original properties, plus the broker's headers. `None` if the record lacks this head's layout.
-fn own(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) -> Option<(ShortString, ShortString)> {
+fn own(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut) -> Option<(ShortString, ShortString)> {
     let delivery = additions.delivery;
     let mut headers = record.headers();
     let (AMQP, Some(mut vector)) = headers.next()? else { return None };
@@ -347,7 +347,7 @@ fn own(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) -> Opt
     flags &= !HAS_SUBJECT;
 
     let mut expiration = None;
-    let additions = |expiration| Additions { expiration, ..additions };
+    let additions = |expiration| BrokerHeaders { expiration, ..additions };
     let at = out.len();
     out.put_u16(0);
     for flag in (LAST..=FIRST).rev() {
@@ -405,7 +405,7 @@ fn put_table(out: &mut BytesMut, put: impl FnOnce(&mut BytesMut) -> Option<()>) 
 }
 
 /// Converts a record from another protocol. Well-known headers become properties.
-fn foreign(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) -> (ShortString, ShortString) {
+fn foreign(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut) -> (ShortString, ShortString) {
     let short = |value: &[u8]| {
         let is_short = value.len() <= 255 && std::str::from_utf8(value).is_ok();
         is_short.then(|| ShortString::new(Bytes::copy_from_slice(value))).flatten()
@@ -455,7 +455,7 @@ fn foreign(record: &Record<'_>, additions: Additions<'_>, out: &mut BytesMut) ->
 
 /// The headers that the broker adds: delivery count, stream offset and death history.
 #[derive(Clone, Copy)]
-struct Additions<'a> {
+struct BrokerHeaders<'a> {
     delivery: &'a Delivery,
     /// The record's offset, if read from a stream.
     offset: Option<Offset>,
@@ -463,7 +463,7 @@ struct Additions<'a> {
     expiration: Option<&'a [u8]>,
 }
 
-impl Additions<'_> {
+impl BrokerHeaders<'_> {
     fn is_any(&self) -> bool {
         self.delivery.failures > 0 || self.delivery.deaths.is_some() || self.offset.is_some()
     }

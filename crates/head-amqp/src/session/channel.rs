@@ -17,7 +17,7 @@
 use super::confirms::{Confirms, Outcome};
 use super::content::Assembly;
 use super::output::Output;
-use super::prefetch::{Changed, Prefetch, Shared};
+use super::prefetch::{Prefetch, QosEffect, Shared};
 use super::publish_checks;
 use super::transaction::{Settled, Transaction};
 use super::unacked::{Unacked, UnknownTag};
@@ -148,7 +148,7 @@ pub struct Channel {
     /// consumes from sees delete-ok first.
     cancelled_meanwhile: Vec<ShortString>,
     /// Number of `nowait` methods in flight.
-    silent_count: usize,
+    nowait_count: usize,
     held: VecDeque<Work>,
     held_bytes: usize,
 }
@@ -167,7 +167,7 @@ impl Channel {
             consumer_count: 0,
             pending: None,
             cancelled_meanwhile: Vec::new(),
-            silent_count: 0,
+            nowait_count: 0,
             held: VecDeque::new(),
             held_bytes: 0,
         }
@@ -177,7 +177,7 @@ impl Channel {
         self.key
     }
 
-    /// For operators.
+    /// A snapshot for operators.
     pub fn view(&self) -> ChannelView {
         let (prefetch, shared) = self.prefetch.of_new();
         let number = |limit: Option<NonZeroU16>| limit.map_or(0, NonZeroU16::get);
@@ -212,8 +212,8 @@ impl Channel {
     }
 
     /// Number of `nowait` methods in flight.
-    pub fn silent_count(&self) -> usize {
-        self.silent_count
+    pub fn nowait_count(&self) -> usize {
+        self.nowait_count
     }
 
     /// Executes `work`, or queues it behind the pending synchronous method.
@@ -267,7 +267,7 @@ impl Channel {
                 if qos.prefetch_size != 0 {
                     return Err(Refusal::PrefetchSize(qos.prefetch_size));
                 }
-                if let Changed::Shared { shared, is_first } = self.prefetch.set(qos.prefetch_count, qos.global) {
+                if let QosEffect::Shared { shared, is_first } = self.prefetch.set(qos.prefetch_count, qos.global) {
                     let acknowledging = self.consumers.iter().filter(|(_, consumer)| is_first && !consumer.no_ack);
                     let joining = acknowledging.map(|(number, _)| *number).collect();
                     cx.requests.push_back(Request::Share { channel: self.key, shared, joining });
@@ -363,7 +363,7 @@ impl Channel {
         if consume.consumer_tag.is_empty() {
             consume.consumer_tag = ShortString::from(crate::random::name(cx.random, "amq.ctag-").as_str());
         }
-        let tag = consume.consumer_tag.alone();
+        let tag = consume.consumer_tag.detached();
         if self.consumer_tags.contains_key(&tag) {
             return Err(Refusal::ConsumerTagInUse { tag });
         }
@@ -433,13 +433,13 @@ impl Channel {
         if is_answered {
             self.pending = Some(Pending::default());
         } else {
-            self.silent_count += 1;
+            self.nowait_count += 1;
         }
     }
 
     /// Completes a `nowait` method.
     pub fn done(&mut self) {
-        self.silent_count = self.silent_count.saturating_sub(1);
+        self.nowait_count = self.nowait_count.saturating_sub(1);
     }
 
     /// Sends the answer to the pending method.
@@ -447,11 +447,11 @@ impl Channel {
         if let Some(pending) = self.pending.take() {
             cx.forget_transaction(pending.transaction_bytes);
             cx.output.method(self.key.number, method);
-            self.tell_cancelled(cx);
+            self.send_cancels(cx);
         }
     }
 
-    fn tell_cancelled(&mut self, cx: &mut Cx<'_>) {
+    fn send_cancels(&mut self, cx: &mut Cx<'_>) {
         for tag in std::mem::take(&mut self.cancelled_meanwhile) {
             self.say(cx, BasicCancel { consumer_tag: tag, nowait: true });
         }
@@ -462,14 +462,14 @@ impl Channel {
         let Some(pending) = self.pending.take() else { return };
         let Some((delivery, message_count)) = got else {
             self.say(cx, BasicGetEmpty {});
-            return self.tell_cancelled(cx);
+            return self.send_cancels(cx);
         };
         let lease = delivery.lease;
         let delivery_tag = if pending.no_ack { self.unacked.next_tag() } else { self.unacked.deliver(lease) };
         let Delivery { redelivered, exchange, routing_key, content, .. } = delivery;
         let method = BasicGetOk { delivery_tag, redelivered, exchange, routing_key, message_count };
         cx.output.content(self.key.number, &method.into(), &content, cx.frame_max);
-        self.tell_cancelled(cx);
+        self.send_cancels(cx);
     }
 
     /// Sends `basic.return` for an unroutable message. Must precede the message's confirm.
@@ -492,14 +492,14 @@ impl Channel {
         match (&mut self.mode, ticket.confirm) {
             (Mode::Confirm(confirms), Some(first)) => {
                 (first..first + u64::from(ticket.count)).for_each(|number| confirms.decide(number, outcome));
-                confirms.has_news()
+                confirms.has_due()
             }
             _ => false,
         }
     }
 
     /// Sends the confirms that are due.
-    pub fn tell_confirms(&mut self, cx: &mut Cx<'_>) {
+    pub fn send_confirms(&mut self, cx: &mut Cx<'_>) {
         let Mode::Confirm(confirms) = &mut self.mode else { return };
         if self.state != State::Open {
             return;
@@ -520,7 +520,7 @@ impl Channel {
         self.pending.is_some()
     }
 
-    pub fn has_out(&self, lease: Lease) -> bool {
+    pub fn has_unacked(&self, lease: Lease) -> bool {
         self.unacked.iter().any(|out| *out == lease)
     }
 
@@ -552,7 +552,7 @@ impl Channel {
         if self.is_open() && cx.cancel_notify {
             self.cancelled_meanwhile.push(tag);
             if self.pending.is_none() {
-                self.tell_cancelled(cx);
+                self.send_cancels(cx);
             }
         }
     }
@@ -560,13 +560,13 @@ impl Channel {
     /// Starts closing the channel, with the server's `close` or in answer to the client's.
     pub fn release(&mut self, cx: &mut Cx<'_>, close: Option<ChannelClose>) {
         // Send the confirms that are due before the close.
-        self.tell_confirms(cx);
+        self.send_confirms(cx);
         self.state = State::Releasing(close);
         self.assembly = Assembly::default();
         if let Some(pending) = self.pending.take() {
             cx.forget_transaction(pending.transaction_bytes);
         }
-        self.silent_count = 0;
+        self.nowait_count = 0;
         self.held.clear();
         self.held_bytes = 0;
         self.consumers.clear();

@@ -23,15 +23,15 @@ pub enum Outcome {
 
 /// `basic.ack` or `basic.nack`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct Confirm {
     pub tag: u64,
     pub multiple: bool,
     pub outcome: Outcome,
 }
 
-impl From<Told> for Method {
-    fn from(told: Told) -> Method {
-        let Told { tag: delivery_tag, multiple, outcome } = told;
+impl From<Confirm> for Method {
+    fn from(told: Confirm) -> Method {
+        let Confirm { tag: delivery_tag, multiple, outcome } = told;
         match outcome {
             Outcome::Accepted => BasicAck { delivery_tag, multiple }.into(),
             // `requeue` has no meaning for a publisher. False avoids suggesting that the broker retries.
@@ -44,7 +44,7 @@ impl From<Told> for Method {
 enum State {
     Undecided,
     Decided(Outcome),
-    Told,
+    Sent,
 }
 
 /// The confirm window of one channel.
@@ -82,7 +82,7 @@ impl Confirms {
     }
 
     /// Emits the confirms that are due, in sending order.
-    pub fn tell(&mut self, mut say: impl FnMut(Told)) {
+    pub fn tell(&mut self, mut say: impl FnMut(Confirm)) {
         let mut run = None;
         let mut run_count = 0;
         while let Some(state) = self.window.front()
@@ -93,28 +93,28 @@ impl Confirms {
                     run = Some(self.first);
                     run_count += 1;
                 }
-                State::Decided(outcome) => say(Told { tag: self.first, multiple: false, outcome: *outcome }),
-                State::Undecided | State::Told => {}
+                State::Decided(outcome) => say(Confirm { tag: self.first, multiple: false, outcome: *outcome }),
+                State::Undecided | State::Sent => {}
             }
             self.window.pop_front();
             self.first += 1;
         }
         if let Some(tag) = run {
-            say(Told { tag, multiple: run_count > 1, outcome: Outcome::Accepted });
+            say(Confirm { tag, multiple: run_count > 1, outcome: Outcome::Accepted });
         }
         for number in self.fresh.drain(..) {
             let state = number.checked_sub(self.first).and_then(|at| self.window.get_mut(at as usize));
             if let Some(state) = state
                 && let State::Decided(outcome) = *state
             {
-                *state = State::Told;
-                say(Told { tag: number, multiple: false, outcome });
+                *state = State::Sent;
+                say(Confirm { tag: number, multiple: false, outcome });
             }
         }
     }
 
     /// Whether confirms are due.
-    pub fn has_news(&self) -> bool {
+    pub fn has_due(&self) -> bool {
         !self.fresh.is_empty()
     }
 
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_told_at_once_and_what_is_ahead_of_it_one_by_one() {
+    fn a_decided_prefix_is_confirmed_at_once_and_the_rest_singly() {
         let mut confirms = Confirms::default();
         assert_eq!((1..=6).map(|_| confirms.publish()).collect::<Vec<_>>(), [1, 2, 3, 4, 5, 6]);
         confirms.decide(3, Outcome::Accepted);
@@ -156,14 +156,14 @@ mod tests {
         confirms.decide(0, Outcome::Accepted);
         confirms.decide(7, Outcome::Accepted);
         assert_eq!(told(&mut confirms), ["ack 5"]);
-        assert_eq!((confirms.window(), confirms.has_news()), (0, false));
+        assert_eq!((confirms.window(), confirms.has_due()), (0, false));
     }
 
     proptest! {
         /// Randomly publishes, decides and flushes. A client that applies the confirms must learn exactly the decided
         /// outcomes.
         #[test]
-        fn what_a_client_makes_of_it_is_what_was_decided(steps in proptest::collection::vec((0..4u8, 0..40u64), 0..120)) {
+        fn confirms_convey_the_decided_outcomes(steps in proptest::collection::vec((0..4u8, 0..40u64), 0..120)) {
             let mut confirms = Confirms::default();
             let mut decided: BTreeMap<u64, Outcome> = BTreeMap::new();
             let mut waiting: Vec<u64> = Vec::new();

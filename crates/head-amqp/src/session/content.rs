@@ -67,7 +67,7 @@ impl Assembly {
     }
 
     /// The error for a method frame that interrupts the content.
-    pub fn instead_of_method(&self) -> Refusal {
+    pub fn unexpected_method_error(&self) -> Refusal {
         match self.state {
             State::Method | State::Header(_) => Refusal::NoContentHeader { class_id: BASIC },
             State::Body { .. } => Refusal::NoContentBody,
@@ -78,12 +78,13 @@ impl Assembly {
     ///
     /// # Errors
     /// The frame is unexpected or malformed, which closes the connection.
-    pub fn frame(&mut self, came: Frame, bytes_max: u64) -> Result<Assembled, Refusal> {
+    pub fn frame(&mut self, received: Frame, bytes_max: u64) -> Result<Assembled, Refusal> {
         match std::mem::take(&mut self.state) {
             State::Method => Err(Refusal::NoMethod),
-            State::Header(publish) if came.kind == frame::HEADER => {
-                let unknown = |_| Refusal::UnknownFrame { kind: came.kind, payload: Snippet::of(&came.payload) };
-                let header = ContentHeader::read(came.payload.clone()).map_err(unknown)?;
+            State::Header(publish) if received.kind == frame::HEADER => {
+                let unknown =
+                    |_| Refusal::UnknownFrame { kind: received.kind, payload: Snippet::of(&received.payload) };
+                let header = ContentHeader::read(received.payload.clone()).map_err(unknown)?;
                 if header.class_id != BASIC {
                     return Err(Refusal::ContentHeaderClass { class_id: BASIC, got: header.class_id });
                 }
@@ -101,15 +102,15 @@ impl Assembly {
                 Ok(Assembled::Part)
             }
             State::Header(_) => Err(Refusal::NoContentHeader { class_id: BASIC }),
-            State::Body { publish, properties, announced, mut body } if came.kind == frame::BODY => {
-                let bytes = (body.len() + came.payload.len()) as u64;
+            State::Body { publish, properties, announced, mut body } if received.kind == frame::BODY => {
+                let bytes = (body.len() + received.payload.len()) as u64;
                 if bytes > announced {
                     return Err(Refusal::BodyTooLong { bytes, announced });
                 }
                 if body.is_empty() && bytes == announced {
-                    return Ok(Assembled::Whole(publish, Content { properties, body: came.payload }));
+                    return Ok(Assembled::Whole(publish, Content { properties, body: received.payload }));
                 }
-                body.extend_from_slice(&came.payload);
+                body.extend_from_slice(&received.payload);
                 if bytes == announced {
                     return Ok(Assembled::Whole(publish, Content { properties, body: body.freeze() }));
                 }

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_such_a_response_is_refused() {
+    fn malformed_responses_and_unknown_mechanisms_are_rejected() {
         for response in [&b""[..], b"\0", b"\0guest", b"guest\0secret", b"x\0guest\0secret"] {
             assert_eq!(read("PLAIN", response), None, "{response:?}");
         }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn who_shows_a_certificate_may_say_no_more() {
+    fn external_needs_only_a_certificate() {
         let ann = ShortString::from("ann");
         let vouched = credentials(&"EXTERNAL".into(), &Bytes::new(), Some(&ann)).unwrap();
         assert_eq!(vouched, Credentials { user: ann, password: None });

@@ -21,7 +21,7 @@ pub struct Prefetch {
 
 /// The effect of a `basic.qos`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Changed {
+pub enum QosEffect {
     /// Existing consumers are unaffected.
     ForNew,
     /// The shared limit changed. With `is_first`, existing consumers must join the pool.
@@ -30,19 +30,19 @@ pub enum Changed {
 
 impl Prefetch {
     /// Applies `basic.qos`.
-    pub fn set(&mut self, count: u16, global: bool) -> Changed {
+    pub fn set(&mut self, count: u16, global: bool) -> QosEffect {
         let limit = NonZeroU16::new(count);
         if !global {
             self.for_new = limit;
-            return Changed::ForNew;
+            return QosEffect::ForNew;
         }
         let is_first = self.shared.is_none();
         if is_first && limit.is_none() {
-            return Changed::ForNew;
+            return QosEffect::ForNew;
         }
         let shared = Shared(limit);
         self.shared = Some(shared);
-        Changed::Shared { shared, is_first }
+        QosEffect::Shared { shared, is_first }
     }
 
     /// The individual and the shared limit for a new consumer.
@@ -60,13 +60,13 @@ mod tests {
         let mut prefetch = Prefetch::default();
         let (two, five) = (NonZeroU16::new(2), NonZeroU16::new(5));
         assert_eq!(prefetch.of_new(), (None, None));
-        assert_eq!(prefetch.set(2, false), Changed::ForNew);
+        assert_eq!(prefetch.set(2, false), QosEffect::ForNew);
         assert_eq!(prefetch.of_new(), (two, None));
-        assert_eq!(prefetch.set(0, true), Changed::ForNew, "no limit where there was none");
-        assert_eq!(prefetch.set(5, true), Changed::Shared { shared: Shared(five), is_first: true });
+        assert_eq!(prefetch.set(0, true), QosEffect::ForNew, "no limit where there was none");
+        assert_eq!(prefetch.set(5, true), QosEffect::Shared { shared: Shared(five), is_first: true });
         assert_eq!(prefetch.of_new(), (two, Some(Shared(five))));
-        assert_eq!(prefetch.set(0, true), Changed::Shared { shared: Shared(None), is_first: false });
-        assert_eq!(prefetch.set(0, false), Changed::ForNew);
+        assert_eq!(prefetch.set(0, true), QosEffect::Shared { shared: Shared(None), is_first: false });
+        assert_eq!(prefetch.set(0, false), QosEffect::ForNew);
         assert_eq!(prefetch.of_new(), (None, Some(Shared(None))));
     }
 }

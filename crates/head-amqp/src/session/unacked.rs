@@ -107,7 +107,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_list_of_what_is_out(steps in proptest::collection::vec((0..4u8, 0..20u64), 0..60)) {
+        fn behaves_like_a_list_of_outstanding_tags(steps in proptest::collection::vec((0..4u8, 0..20u64), 0..60)) {
             let mut unacked = Unacked::default();
             let mut model: Vec<u64> = Vec::new();
             let mut rolled_back = Vec::new();

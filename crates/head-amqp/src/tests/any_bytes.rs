@@ -31,7 +31,7 @@ fn stream(seed: Vec<u8>) -> (Vec<Method>, Properties, BytesMut) {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_back(seed in proptest::collection::vec(any::<u8>(), 0..2000)) {
+    fn frames_round_trip(seed in proptest::collection::vec(any::<u8>(), 0..2000)) {
         let (methods, properties, mut input) = stream(seed);
         for method in methods {
             let came = frame::next(&mut input, 0).unwrap().unwrap();
@@ -49,7 +49,7 @@ proptest! {
     }
 
     #[test]
-    fn a_payload_cut_anywhere_or_with_something_behind_it_is_refused(seed in proptest::collection::vec(any::<u8>(), 0..2000)) {
+    fn a_truncated_or_padded_payload_is_rejected(seed in proptest::collection::vec(any::<u8>(), 0..2000)) {
         for method in Method::samples(&mut Sampler::new(seed)) {
             let whole = payload(&method);
             for end in 0..whole.len() {

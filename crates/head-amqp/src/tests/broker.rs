@@ -218,7 +218,7 @@ talks! {
     consumers_come_and_go "consumers.txt";
     dead_letters_tell_where_they_died "dead-letters.txt";
     callers_are_answered_directly "reply-to.txt";
-    transactions_are_one "transactions.txt";
+    transactions_are_atomic "transactions.txt";
     kafka_s_clients_read_and_write_the_same_messages "kafka.txt";
     topics_with_partitions_are_streams "streams.txt";
 }
@@ -355,7 +355,7 @@ fn a_left_out_name_is_given_and_remembered() {
 }
 
 #[test]
-fn publishes_that_follow_each_other_travel_together() {
+fn consecutive_publishes_share_a_batch() {
     let mut broker = Broker::new();
     broker.send("a 1 queue.declare queue=q");
     broker.send("a 1 confirm.select");
@@ -391,7 +391,7 @@ fn publishes_that_follow_each_other_travel_together() {
 }
 
 #[test]
-fn a_connection_ends_after_what_it_sent_to_a_topic() {
+fn closing_waits_for_publishes_to_topics() {
     let mut broker = Broker::new();
     broker.send("a 1 queue.declare queue=log durable=true arguments={x-queue-type=S:stream}");
     let catalog = broker.kernel.catalog.clone();

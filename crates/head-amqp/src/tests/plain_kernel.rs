@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 #[derive(Clone, Debug)]
-struct Kept {
+struct StoredMessage {
     record: Bytes,
     timestamp_ms: i64,
     origin: kernel::command::Origin,
@@ -41,10 +41,10 @@ struct Consumer {
 }
 
 #[derive(Debug)]
-struct Line {
+struct QueueState {
     queue: Arc<Queue>,
-    ready: BTreeMap<(u8, u64), Kept>,
-    leased: BTreeMap<(u8, u64), (HolderId, Option<ConsumerId>, Kept)>,
+    ready: BTreeMap<(u8, u64), StoredMessage>,
+    leased: BTreeMap<(u8, u64), (HolderId, Option<ConsumerId>, StoredMessage)>,
     consumers: VecDeque<Consumer>,
     was_consumed: bool,
 }
@@ -70,7 +70,7 @@ pub struct PlainKernel {
     now_ms: u64,
     router: Router,
     exchanges: BTreeMap<Arc<str>, Arc<RoutedTopic>>,
-    lines: BTreeMap<Arc<str>, Line>,
+    lines: BTreeMap<Arc<str>, QueueState>,
     pools: BTreeMap<(HolderId, u64), u32>,
     last: u64,
 }
@@ -211,7 +211,7 @@ impl PlainKernel {
                 .collect();
         }
         let text = |bytes: &[u8]| crate::wire::sample::quote(bytes);
-        let show = |kept: &Kept| {
+        let show = |kept: &StoredMessage| {
             let record = Record::of(&kept.record, kept.timestamp_ms).expect("a record");
             let key = record.key.map_or("none".to_string(), text);
             let value = record.value.map_or("none".to_string(), text);
@@ -270,7 +270,7 @@ impl PlainKernel {
         let existed = self.exchanges.contains_key(&declare.name);
         if !existed {
             let settings = declare.settings.ok_or(QueueError::NoTopic)?;
-            assert_alone(&settings.stored);
+            assert_detached(&settings.stored);
             let (name, kind) = (declare.name.clone(), settings.kind.clone());
             self.router.put_topic(declare.id, ctx.namespace, &name, kind, settings.alternate.clone());
             self.exchanges.insert(name.clone(), Arc::new(RoutedTopic { id: declare.id, name, settings }));
@@ -290,7 +290,7 @@ impl PlainKernel {
     }
 
     /// A queue that this holder may use.
-    fn line(&mut self, me: HolderId, name: &str) -> Result<&mut Line, QueueError> {
+    fn line(&mut self, me: HolderId, name: &str) -> Result<&mut QueueState, QueueError> {
         let line = self.lines.get_mut(name).ok_or(QueueError::NoQueue)?;
         match line.queue.settings.life {
             Lifetime::Holder(owner) if owner != me => Err(QueueError::Locked),
@@ -302,11 +302,11 @@ impl PlainKernel {
         let existed = self.lines.contains_key(&declare.name);
         if !existed {
             let settings = declare.settings.ok_or(QueueError::NoQueue)?;
-            assert_alone(&settings.stored);
+            assert_detached(&settings.stored);
             self.last += 1;
             let queue = Arc::new(Queue { id: PartitionId(self.last), name: declare.name.clone(), settings });
             let (ready, leased, consumers) = (BTreeMap::new(), BTreeMap::new(), VecDeque::new());
-            let line = Line { queue, ready, leased, consumers, was_consumed: false };
+            let line = QueueState { queue, ready, leased, consumers, was_consumed: false };
             self.lines.insert(declare.name.clone(), line);
         }
         let line = self.line(me, &declare.name)?;
@@ -355,7 +355,7 @@ impl PlainKernel {
             }
         };
         if is_bind {
-            assert_alone(&bind.arguments.stored);
+            assert_detached(&bind.arguments.stored);
             self.router.check(source, destination, &bind.key, &bind.arguments).map_err(QueueError::Bind)?;
             let Bind { key, arguments, .. } = bind.clone();
             let number = self.router.number_next();
@@ -382,7 +382,7 @@ impl PlainKernel {
         let mut routed = Routed { queues: 0, refused: 0 };
         for record in Records::of(&records, &header) {
             let record = record.expect("a record");
-            let kept = Kept {
+            let kept = StoredMessage {
                 record: records.slice_ref(record.fields),
                 timestamp_ms: record.timestamp_ms,
                 origin: route.origin,
@@ -425,7 +425,7 @@ impl PlainKernel {
         queues.iter().filter_map(name).collect()
     }
 
-    fn put(&mut self, kept: &Kept, route: &Route) -> Routed {
+    fn put(&mut self, kept: &StoredMessage, route: &Route) -> Routed {
         let mut routed = Routed { queues: 0, refused: 0 };
         for name in self.destinations(&route.topic, &route.keys, Some(route)) {
             match self.append(&name, kept.clone(), route.priority) {
@@ -437,7 +437,7 @@ impl PlainKernel {
     }
 
     /// Returns false if the queue is full and rejects publishes.
-    fn append(&mut self, name: &Arc<str>, mut kept: Kept, priority: u8) -> bool {
+    fn append(&mut self, name: &Arc<str>, mut kept: StoredMessage, priority: u8) -> bool {
         self.last += 1;
         let key = self.last;
         let Some(line) = self.lines.get_mut(name) else { return true };
@@ -446,7 +446,7 @@ impl PlainKernel {
         let overflow = settings.ledger.overflow;
         if overflow != Overflow::DropHead && line.ready.len() as u64 >= records_max {
             if overflow == Overflow::RejectToDeadLetters {
-                self.bury(name, kept, SettleReason::Dropped);
+                self.dead_letter(name, kept, SettleReason::Dropped);
             }
             return false;
         }
@@ -456,13 +456,13 @@ impl PlainKernel {
         line.ready.insert((lane, key), kept);
         let dropped = if line.ready.len() as u64 > records_max { line.ready.pop_first() } else { None };
         if let Some((_, dropped)) = dropped {
-            self.bury(name, dropped, SettleReason::Dropped);
+            self.dead_letter(name, dropped, SettleReason::Dropped);
         }
         true
     }
 
     /// Dead-letters a message if the queue has a dead-letter exchange.
-    fn bury(&mut self, name: &Arc<str>, mut kept: Kept, why: SettleReason) {
+    fn dead_letter(&mut self, name: &Arc<str>, mut kept: StoredMessage, why: SettleReason) {
         let Some(to) = self.lines.get(name).and_then(|line| line.queue.settings.dead_letter.clone()) else { return };
         let mut rows = kept.deaths.as_ref().map_or(Vec::new(), |deaths| deaths.rows.clone());
         let known = rows.iter().position(|row| row.queue == *name && row.why == why);
@@ -543,13 +543,13 @@ impl PlainKernel {
             let name = line.queue.name.clone();
             match settle.how {
                 SettleAction::Ack => {}
-                SettleAction::Reject => self.bury(&name, kept, SettleReason::Rejected),
+                SettleAction::Reject => self.dead_letter(&name, kept, SettleReason::Rejected),
                 SettleAction::Release => {
                     let ledger = &line.queue.settings.ledger;
                     kept.failures += u32::from(ledger.counts_failures);
                     kept.redelivered = true;
                     if ledger.failures_max.is_some_and(|max| kept.failures > max) {
-                        self.bury(&name, kept, SettleReason::Failed);
+                        self.dead_letter(&name, kept, SettleReason::Failed);
                     } else {
                         line.ready.insert((lane, key), kept);
                     }
@@ -559,7 +559,7 @@ impl PlainKernel {
     }
 
     fn credit(&mut self, me: HolderId, credit: Credit) {
-        let find = |lines: &mut BTreeMap<Arc<str>, Line>, id: ConsumerId, act: &mut dyn FnMut(&mut Consumer)| {
+        let find = |lines: &mut BTreeMap<Arc<str>, QueueState>, id: ConsumerId, act: &mut dyn FnMut(&mut Consumer)| {
             let all = lines.values_mut().flat_map(|line| &mut line.consumers);
             all.filter(|known| known.holder == me && known.consume.consumer == id).for_each(act);
         };
@@ -618,7 +618,7 @@ impl PlainKernel {
                         break;
                     }
                     let kept = line.ready.remove(&key).expect("the head");
-                    self.bury(&name, kept, SettleReason::Expired);
+                    self.dead_letter(&name, kept, SettleReason::Expired);
                     continue;
                 };
                 let kept = line.ready.remove(&key).expect("the head");
@@ -644,7 +644,7 @@ impl PlainKernel {
 }
 
 /// Asserts that long-lived bytes do not pin the input buffer.
-fn assert_alone(stored: &Bytes) {
+fn assert_detached(stored: &Bytes) {
     assert!(stored.is_empty() || stored.is_unique());
 }
 
@@ -652,7 +652,12 @@ fn lease(queue: PartitionId, lane: u8, key: u64) -> Lease {
     Lease { queue, handle: Handle { lane, key, number: 0 } }
 }
 
-fn delivery(queue: PartitionId, consumer: Option<ConsumerId>, (lane, key): (u8, u64), kept: &Kept) -> Delivery {
+fn delivery(
+    queue: PartitionId,
+    consumer: Option<ConsumerId>,
+    (lane, key): (u8, u64),
+    kept: &StoredMessage,
+) -> Delivery {
     Delivery {
         consumer,
         lease: lease(queue, lane, key),

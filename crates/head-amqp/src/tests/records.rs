@@ -64,7 +64,10 @@ proptest! {
     #[test]
     fn any_record_is_a_message(
         key in any::<Option<Vec<u8>>>(), value in any::<Option<Vec<u8>>>(),
-        headers in proptest::collection::vec(("amqp|subject|expiration|x-death|[a-z]{0,3}", any::<Option<Vec<u8>>>()), 0..6),
+        headers in proptest::collection::vec(
+            ("amqp|subject|expiration|x-death|[a-z]{0,3}", any::<Option<Vec<u8>>>()),
+            0..6,
+        ),
         is_own in any::<bool>(), is_dead in any::<bool>(), failures in 0..2u32, timestamp_ms in any::<i64>(),
     ) {
         let mut written = Vec::new();
@@ -78,7 +81,8 @@ proptest! {
         let sent = DeadLetterRoute { topic: "dlx".into(), keys: vec![Bytes::from_static(b"late")] };
         let row = Death { queue: "q".into(), why: SettleReason::Expired, count: 1, first_ms: 5000, sent: None };
         let deaths = is_dead.then(|| Arc::new(Deaths { sent, rows: vec![row] }));
-        let delivery = Delivery { failures, deaths, ..delivery(records.slice_ref(record.fields), timestamp_ms, origin) };
+        let fresh = delivery(records.slice_ref(record.fields), timestamp_ms, origin);
+        let delivery = Delivery { failures, deaths, ..fresh };
         let came = message(&delivery, &mut BytesMut::new()).unwrap();
         prop_assert_eq!(&came.content.body[..], value.as_deref().unwrap_or_default());
         let properties = Properties::new(came.content.properties).unwrap();

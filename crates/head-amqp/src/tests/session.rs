@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tests a session with arbitrary input and at its limits.
 
-use super::session_script::Talk;
+use super::session_script::Script;
 use crate::Settings;
 use crate::session::content::{Assembled, Assembly};
 use crate::wire::methods::{BasicPublish, BasicQos, ChannelOpen, ConnectionClose};
@@ -10,14 +10,14 @@ use crate::wire::{ContentHeader, Frame, Method, frame};
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 
-fn connected() -> Talk {
-    let mut talk = Talk::new(Settings::default());
+fn connected() -> Script {
+    let mut talk = Script::new(Settings::default());
     talk.connect("/", &["connection.blocked", "authentication_failure_close"]);
     talk
 }
 
 /// Feeds input and drains all output. The kernel never answers.
-fn feed(talk: &mut Talk, bytes: &[u8]) {
+fn feed(talk: &mut Script, bytes: &[u8]) {
     talk.input.extend_from_slice(bytes);
     talk.session.handle_input(talk.now, &mut talk.input);
     talk.drain();
@@ -25,8 +25,8 @@ fn feed(talk: &mut Talk, bytes: &[u8]) {
 
 proptest! {
     #[test]
-    fn any_bytes_before_anybody_is_let_in(bytes in any::<Vec<u8>>(), is_header_good in any::<bool>()) {
-        let mut talk = Talk::new(Settings::default());
+    fn any_bytes_before_login(bytes in any::<Vec<u8>>(), is_header_good in any::<bool>()) {
+        let mut talk = Script::new(Settings::default());
         if is_header_good {
             feed(&mut talk, &frame::PROTOCOL_HEADER);
         }
@@ -52,14 +52,18 @@ proptest! {
     }
 
     #[test]
-    fn any_methods_in_any_order(seed in proptest::collection::vec(any::<u8>(), 0..3000), order in proptest::collection::vec((0..66usize, 0..3u16), 0..60)) {
+    fn any_methods_in_any_order(
+        seed in proptest::collection::vec(any::<u8>(), 0..3000),
+        order in proptest::collection::vec((0..66usize, 0..3u16), 0..60),
+    ) {
         let mut talk = connected();
         talk.open(1);
         let methods = Method::samples(&mut Sampler::new(seed));
         for (at, channel) in order {
             talk.send(channel, methods[at].clone());
             if methods[at].has_content() {
-                frame::put_header(&mut talk.input, channel, &ContentHeader { class_id: 60, body_bytes: 0, properties: Bytes::from_static(&[0, 0]) });
+                let header = ContentHeader { class_id: 60, body_bytes: 0, properties: Bytes::from_static(&[0, 0]) };
+                frame::put_header(&mut talk.input, channel, &header);
                 feed(&mut talk, &[]);
             }
             talk.drain();
@@ -71,9 +75,12 @@ proptest! {
         let mut stream = BytesMut::new();
         for channel in 1..4 {
             frame::put_method(&mut stream, channel, &ChannelOpen {}.into());
-            frame::put_method(&mut stream, channel, &BasicQos { prefetch_count: channel, ..BasicQos::default() }.into());
-            frame::put_method(&mut stream, channel, &BasicPublish { exchange: "e".into(), ..BasicPublish::default() }.into());
-            frame::put_header(&mut stream, channel, &ContentHeader { class_id: 60, body_bytes: 6, properties: Bytes::from_static(&[0, 0]) });
+            let method = BasicQos { prefetch_count: channel, ..BasicQos::default() };
+            frame::put_method(&mut stream, channel, &method.into());
+            let method = BasicPublish { exchange: "e".into(), ..BasicPublish::default() };
+            frame::put_method(&mut stream, channel, &method.into());
+            let header = ContentHeader { class_id: 60, body_bytes: 6, properties: Bytes::from_static(&[0, 0]) };
+            frame::put_header(&mut stream, channel, &header);
             for piece in [b"abc", b"def"] {
                 frame::put_body_head(&mut stream, channel, 3);
                 stream.extend_from_slice(piece);

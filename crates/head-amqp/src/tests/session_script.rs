@@ -39,7 +39,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
-pub struct Talk {
+pub struct Script {
     pub session: Session,
     pub now: Now,
     pub input: BytesMut,
@@ -52,10 +52,10 @@ pub struct Talk {
     is_unwanted: bool,
 }
 
-impl Talk {
-    pub fn new(settings: Settings) -> Talk {
+impl Script {
+    pub fn new(settings: Settings) -> Script {
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-        Talk {
+        Script {
             session: Session::new(Arc::new(settings), 7, now),
             now,
             input: BytesMut::new(),
@@ -315,7 +315,7 @@ fn set(settings: &mut Settings, name: &str, value: &str) {
 
 fn talk(name: &str) {
     let mut settings = Settings::default();
-    let mut talk = Talk::new(settings.clone());
+    let mut talk = Script::new(settings.clone());
     play(&format!("session/{name}"), |line| {
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         match verb {
@@ -325,11 +325,11 @@ fn talk(name: &str) {
             "set" => {
                 let (name, value) = rest.split_once(' ').expect("a value");
                 set(&mut settings, name, value);
-                talk = Talk::new(settings.clone());
+                talk = Script::new(settings.clone());
             }
-            "again" => talk = Talk::new(settings.clone()),
+            "again" => talk = Script::new(settings.clone()),
             "connect" => {
-                talk = Talk::new(settings.clone());
+                talk = Script::new(settings.clone());
                 let capabilities: Vec<&str> = rest.split(' ').filter(|name| !name.is_empty()).collect();
                 talk.connect("/", &capabilities);
             }
@@ -351,14 +351,14 @@ macro_rules! talks {
 }
 
 talks! {
-    clients_come_in_each_in_its_way "dialects.txt";
-    whoever_is_refused_is_told_or_is_not "refused.txt";
+    each_client_library_completes_the_handshake "dialects.txt";
+    rejected_clients_get_a_close_if_they_support_it "refused.txt";
     silence_is_noticed_on_either_side "heartbeats.txt";
     either_side_closes "closes.txt";
     channels_come_and_go "channels.txt";
     frames_that_should_not_be_there_end_the_connection "bad-frames.txt";
     contents_are_put_together "contents.txt";
-    publishers_are_told_what_became_of_it "confirms.txt";
+    publishes_are_confirmed "confirms.txt";
     deliveries_are_settled_once "deliveries.txt";
     transactions_are_kept_until_they_are_committed "transactions.txt";
     a_publisher_is_held_back "blocked.txt";
@@ -366,7 +366,7 @@ talks! {
 }
 
 #[test]
-fn what_is_announced_is_what_the_settings_say() {
+fn server_properties_follow_the_settings() {
     let settings = Settings::default();
     let table = settings.server_properties();
     let Some(Value::Table(capabilities)) = Table::get(&table, "capabilities") else { panic!("{table:?}") };

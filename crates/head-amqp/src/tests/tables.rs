@@ -80,7 +80,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_written_is_read_back_and_written_again_the_same(bytes in any::<Vec<u8>>()) {
+    fn tables_round_trip_byte_for_byte(bytes in any::<Vec<u8>>()) {
         let table = Table::sample(&mut Sampler::new(bytes));
         let mut writer = TableWriter::new();
         for (name, value) in table.iter() {

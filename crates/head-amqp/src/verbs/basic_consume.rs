@@ -78,8 +78,8 @@ pub fn start(
 fn own_queue(cx: &Cx<'_>, queue: &ShortString) -> Result<Command, Refusal> {
     let declare = QueueDeclare { queue: queue.clone(), exclusive: true, ..QueueDeclare::default() };
     let settings = match map::queue::settings(&declare, &cx.about_queue(queue).queue(), cx.who.holder, cx.policies)? {
-        map::queue::Made::Queue(settings) => Some(Arc::new(settings)),
-        map::queue::Made::Log(_) => None,
+        map::queue::DeclaredSettings::Queue(settings) => Some(Arc::new(settings)),
+        map::queue::DeclaredSettings::Log(_) => None,
     };
     Ok(Command::DeclareQueue(DeclareQueue { name: map::name(queue)?, settings, by_policy: true }))
 }

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `basic.get`: takes the next message, if one is ready.
 
-use super::{Cx, Finished, Names, Running, STRANGE_REPLY, Started};
-use crate::errors::{About, Refusal, of_kernel};
+use super::{Cx, Finished, Names, Running, Started, UNEXPECTED_REPLY};
+use crate::errors::{ErrorContext, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::BasicGet;
 use kernel::queue::QueueError;
 use kernel::{Command, Reply};
 
 #[derive(Debug)]
-struct Taking(About);
+struct Taking(ErrorContext);
 
 /// # Errors
 /// As [`super::start`].
@@ -21,7 +21,7 @@ pub fn start(cx: &mut Cx<'_>, names: &Names, get: BasicGet) -> Result<Started, R
 
 impl Running for Taking {
     fn finish(self: Box<Self>, cx: &mut Cx<'_>, reply: Reply) -> Result<Finished, Refusal> {
-        let Reply::Taken(taken) = reply else { return Err(STRANGE_REPLY) };
+        let Reply::Taken(taken) = reply else { return Err(UNEXPECTED_REPLY) };
         match taken {
             Ok(taken) => Ok(Finished::Got(taken)),
             Err(QueueError::NoQueue) if cx.log(&self.0.queue).is_some() => {

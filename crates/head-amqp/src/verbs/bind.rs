@@ -2,7 +2,7 @@
 //! Binds and unbinds queues and exchanges. Unbinding succeeds even if the binding or either end is missing.
 
 use super::{Cx, Finished, Names, Running, Started, done};
-use crate::errors::{About, Refusal, of_kernel};
+use crate::errors::{ErrorContext, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{
     ExchangeBind, ExchangeBindOk, ExchangeUnbind, ExchangeUnbindOk, QueueBind, QueueBindOk, QueueUnbind, QueueUnbindOk,
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 struct Binding {
-    about: About,
+    about: ErrorContext,
     is_unbind: bool,
     answer: Method,
 }
@@ -24,7 +24,7 @@ struct Binding {
 /// As [`super::start`].
 pub fn exchange_bind(cx: &mut Cx<'_>, method: ExchangeBind) -> Result<Started, Refusal> {
     let ExchangeBind { destination, source, routing_key, arguments, .. } = method;
-    let about = About { exchange: source, destination, routing_key, ..cx.about() };
+    let about = ErrorContext { exchange: source, destination, routing_key, ..cx.about() };
     start(about, false, &arguments, ExchangeBindOk {}.into())
 }
 
@@ -32,7 +32,7 @@ pub fn exchange_bind(cx: &mut Cx<'_>, method: ExchangeBind) -> Result<Started, R
 /// As [`super::start`].
 pub fn exchange_unbind(cx: &mut Cx<'_>, method: ExchangeUnbind) -> Result<Started, Refusal> {
     let ExchangeUnbind { destination, source, routing_key, arguments, .. } = method;
-    let about = About { exchange: source, destination, routing_key, ..cx.about() };
+    let about = ErrorContext { exchange: source, destination, routing_key, ..cx.about() };
     start(about, true, &arguments, ExchangeUnbindOk {}.into())
 }
 
@@ -40,7 +40,7 @@ pub fn exchange_unbind(cx: &mut Cx<'_>, method: ExchangeUnbind) -> Result<Starte
 /// As [`super::start`].
 pub fn queue_bind(cx: &mut Cx<'_>, names: &Names, method: QueueBind) -> Result<Started, Refusal> {
     let QueueBind { queue, exchange, routing_key, arguments, .. } = method;
-    let about = About { exchange, ..of_queue(cx, names, &queue, routing_key)? };
+    let about = ErrorContext { exchange, ..of_queue(cx, names, &queue, routing_key)? };
     start(about, false, &arguments, QueueBindOk {}.into())
 }
 
@@ -48,18 +48,18 @@ pub fn queue_bind(cx: &mut Cx<'_>, names: &Names, method: QueueBind) -> Result<S
 /// As [`super::start`].
 pub fn queue_unbind(cx: &mut Cx<'_>, names: &Names, method: QueueUnbind) -> Result<Started, Refusal> {
     let QueueUnbind { queue, exchange, routing_key, arguments } = method;
-    let about = About { exchange, ..of_queue(cx, names, &queue, routing_key)? };
+    let about = ErrorContext { exchange, ..of_queue(cx, names, &queue, routing_key)? };
     start(about, true, &arguments, QueueUnbindOk {}.into())
 }
 
 /// Resolves the queue. If both queue and key are empty, the key defaults to the queue's name.
-fn of_queue(cx: &Cx<'_>, names: &Names, named: &ShortString, key: ShortString) -> Result<About, Refusal> {
+fn of_queue(cx: &Cx<'_>, names: &Names, named: &ShortString, key: ShortString) -> Result<ErrorContext, Refusal> {
     let queue = names.queue(named)?;
     let routing_key = if named.is_empty() && key.is_empty() { queue.clone() } else { key };
-    Ok(About { queue, routing_key, ..cx.about() })
+    Ok(ErrorContext { queue, routing_key, ..cx.about() })
 }
 
-fn start(about: About, is_unbind: bool, arguments: &Table, answer: Method) -> Result<Started, Refusal> {
+fn start(about: ErrorContext, is_unbind: bool, arguments: &Table, answer: Method) -> Result<Started, Refusal> {
     let is_to_queue = !about.queue.is_empty();
     if about.exchange.is_empty() || (!is_to_queue && about.destination.is_empty()) {
         return Err(Refusal::DefaultExchange);

@@ -2,8 +2,8 @@
 //! `exchange.declare`: creates an exchange, or checks that the existing exchange is equivalent. Creation errors count
 //! only if the exchange is missing.
 
-use super::{Cx, Finished, Running, STRANGE_REPLY, Started, is_reserved, one_line};
-use crate::errors::{About, Compared, Kind, Refusal, of_kernel};
+use super::{Cx, Finished, Running, Started, UNEXPECTED_REPLY, is_reserved, strip_newlines};
+use crate::errors::{Compared, ErrorContext, Kind, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{ExchangeDeclare, ExchangeDeclareOk};
 use crate::wire::{ShortString, Value};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 struct Declaring {
     declare: ExchangeDeclare,
-    about: About,
+    about: ErrorContext,
     /// The error to send if the exchange does not exist.
     missing: Refusal,
 }
@@ -25,7 +25,7 @@ pub fn start(cx: &mut Cx<'_>, mut declare: ExchangeDeclare) -> Result<Started, R
     if !declare.passive {
         map::exchange_kind(&declare.kind, &declare.arguments)?;
     }
-    declare.exchange = one_line(&declare.exchange);
+    declare.exchange = strip_newlines(&declare.exchange);
     if declare.exchange.is_empty() {
         return Err(Refusal::DefaultExchange);
     }
@@ -42,7 +42,7 @@ pub fn start(cx: &mut Cx<'_>, mut declare: ExchangeDeclare) -> Result<Started, R
 
 /// # Errors
 /// The error to send if the exchange does not exist.
-fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &About) -> Result<RoutedTopicSettings, Refusal> {
+fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &ErrorContext) -> Result<RoutedTopicSettings, Refusal> {
     if declare.passive {
         return Err(Refusal::None { object: about.exchange() });
     }
@@ -59,7 +59,7 @@ fn settings(cx: &Cx<'_>, declare: &ExchangeDeclare, about: &About) -> Result<Rou
 
 impl Running for Declaring {
     fn finish(self: Box<Self>, _: &mut Cx<'_>, reply: Reply) -> Result<Finished, Refusal> {
-        let Reply::RoutedTopic(declared) = reply else { return Err(STRANGE_REPLY) };
+        let Reply::RoutedTopic(declared) = reply else { return Err(UNEXPECTED_REPLY) };
         let declared = match declared {
             Ok(declared) => declared,
             Err(QueueError::NoTopic) => return Err(self.missing),
@@ -73,7 +73,7 @@ impl Running for Declaring {
 }
 
 /// Checks that an existing exchange is equivalent to the declaration, in RabbitMQ's order.
-fn compare(settings: &RoutedTopicSettings, declare: &ExchangeDeclare, about: &About) -> Result<(), Refusal> {
+fn compare(settings: &RoutedTopicSettings, declare: &ExchangeDeclare, about: &ErrorContext) -> Result<(), Refusal> {
     let (kind, arguments) = map::exchange_stored(settings);
     let differs = |argument, received, current| {
         Err(Refusal::Inequivalent { argument, object: about.exchange(), received, current })

@@ -2,14 +2,14 @@
 //! `exchange.delete`. Deleting a missing exchange succeeds.
 
 use super::{Cx, Finished, Running, Started, done, is_reserved};
-use crate::errors::{About, Refusal, of_kernel};
+use crate::errors::{ErrorContext, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{ExchangeDelete, ExchangeDeleteOk};
 use kernel::queue::QueueError;
 use kernel::{Command, Reply};
 
 #[derive(Debug)]
-struct Deleting(About);
+struct Deleting(ErrorContext);
 
 /// # Errors
 /// As [`super::start`].

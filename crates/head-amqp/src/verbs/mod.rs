@@ -13,7 +13,7 @@ pub mod queue_declare;
 pub mod queue_delete;
 pub mod queue_purge;
 
-use crate::errors::{About, Refusal};
+use crate::errors::{ErrorContext, Refusal};
 use crate::map::policy::Policies;
 use crate::wire::{Method, ShortString};
 use kernel::catalog::Topic;
@@ -42,16 +42,16 @@ impl Cx<'_> {
     }
 
     /// The context for an error text.
-    pub fn about(&self) -> About {
-        About { vhost: self.vhost.clone(), user: self.user.clone(), ..About::default() }
+    pub fn about(&self) -> ErrorContext {
+        ErrorContext { vhost: self.vhost.clone(), user: self.user.clone(), ..ErrorContext::default() }
     }
 
-    pub fn about_queue(&self, queue: &ShortString) -> About {
-        About { queue: queue.clone(), ..self.about() }
+    pub fn about_queue(&self, queue: &ShortString) -> ErrorContext {
+        ErrorContext { queue: queue.clone(), ..self.about() }
     }
 
-    pub fn about_exchange(&self, exchange: &ShortString) -> About {
-        About { exchange: exchange.clone(), ..self.about() }
+    pub fn about_exchange(&self, exchange: &ShortString) -> ErrorContext {
+        ErrorContext { exchange: exchange.clone(), ..self.about() }
     }
 }
 
@@ -101,7 +101,7 @@ pub enum Finished {
 }
 
 /// The reply's type does not match the command.
-pub const STRANGE_REPLY: Refusal = Refusal::Internal { what: "a command was answered as if it were another" };
+pub const UNEXPECTED_REPLY: Refusal = Refusal::Internal { what: "the kernel's reply does not match the command" };
 
 /// Unwraps `Reply::Done`. The caller maps the inner kernel error.
 ///
@@ -110,7 +110,7 @@ pub const STRANGE_REPLY: Refusal = Refusal::Internal { what: "a command was answ
 pub fn done(reply: Reply) -> Result<Result<u64, QueueError>, Refusal> {
     match reply {
         Reply::Done(done) => Ok(done),
-        _ => Err(STRANGE_REPLY),
+        _ => Err(UNEXPECTED_REPLY),
     }
 }
 
@@ -135,7 +135,7 @@ pub fn start(cx: &mut Cx<'_>, names: &mut Names, method: Method) -> Result<Start
 }
 
 /// Whether the method has `nowait` set.
-pub fn is_silent(method: &Method) -> bool {
+pub fn is_nowait(method: &Method) -> bool {
     match method {
         Method::ExchangeDeclare(method) => method.nowait,
         Method::ExchangeDelete(method) => method.nowait,
@@ -150,7 +150,7 @@ pub fn is_silent(method: &Method) -> bool {
 }
 
 /// Strips CR and LF from a declared name, as RabbitMQ does.
-pub fn one_line(name: &ShortString) -> ShortString {
+pub fn strip_newlines(name: &ShortString) -> ShortString {
     let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
     if !name.as_bytes().iter().any(is_end) {
         return name.clone();

@@ -5,9 +5,9 @@
 //! A stream is a topic with one partition, which Kafka clients can also use. Any topic acts as a stream unless a queue
 //! has its name.
 
-use super::{Cx, Finished, Names, Running, STRANGE_REPLY, Started, is_reserved, one_line};
-use crate::errors::{About, Kind, QueueType, Refusal, of_declare, of_kernel};
-use crate::map::{self, queue::Made};
+use super::{Cx, Finished, Names, Running, Started, UNEXPECTED_REPLY, is_reserved, strip_newlines};
+use crate::errors::{ErrorContext, Kind, QueueType, Refusal, of_declare, of_kernel};
+use crate::map::{self, queue::DeclaredSettings};
 use crate::wire::methods::{QueueDeclare, QueueDeclareOk};
 use kernel::command::{DeclareTopic, TopicSettings};
 use kernel::error::DeclareError;
@@ -21,13 +21,13 @@ pub const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 #[derive(Debug)]
 struct Declaring {
     declare: QueueDeclare,
-    about: About,
+    about: ErrorContext,
     /// The next step if the queue does not exist.
-    missing: Missing,
+    missing: IfMissing,
 }
 
 #[derive(Debug)]
-enum Missing {
+enum IfMissing {
     Refused(Refusal),
     Log(TopicSettings),
 }
@@ -35,13 +35,13 @@ enum Missing {
 /// # Errors
 /// As [`super::start`].
 pub fn start(cx: &mut Cx<'_>, names: &mut Names, mut declare: QueueDeclare) -> Result<Started, Refusal> {
-    declare.queue = one_line(&declare.queue);
-    let is_to_stay = declare.durable && !declare.exclusive && !declare.auto_delete;
-    if is_to_stay && !cx.policies.queue_type.is_empty() && declare.arguments.get("x-queue-type").is_none() {
+    declare.queue = strip_newlines(&declare.queue);
+    let is_long_lived = declare.durable && !declare.exclusive && !declare.auto_delete;
+    if is_long_lived && !cx.policies.queue_type.is_empty() && declare.arguments.get("x-queue-type").is_none() {
         declare.arguments = map::queue::with_argument(&declare.arguments, "x-queue-type", &cx.policies.queue_type);
     }
     if declare.queue == REPLY_TO {
-        names.queue = Some(declare.queue.alone());
+        names.queue = Some(declare.queue.detached());
         return Ok(Started::Answered(
             QueueDeclareOk { queue: declare.queue, message_count: 0, consumer_count: 1 }.into(),
         ));
@@ -59,14 +59,14 @@ pub fn start(cx: &mut Cx<'_>, names: &mut Names, mut declare: QueueDeclare) -> R
     } else {
         declare.queue = names.queue(&declare.queue)?;
     }
-    names.queue = Some(declare.queue.alone());
+    names.queue = Some(declare.queue.detached());
     let about = cx.about_queue(&declare.queue);
     let (settings, missing) = match settings(cx, &declare, is_server_named, &about) {
-        Ok(Made::Queue(settings)) => {
-            (Some(Arc::new(settings)), Missing::Refused(Refusal::None { object: about.queue() }))
+        Ok(DeclaredSettings::Queue(settings)) => {
+            (Some(Arc::new(settings)), IfMissing::Refused(Refusal::None { object: about.queue() }))
         }
-        Ok(Made::Log(settings)) => (None, Missing::Log(settings)),
-        Err(refusal) => (None, Missing::Refused(refusal)),
+        Ok(DeclaredSettings::Log(settings)) => (None, IfMissing::Log(settings)),
+        Err(refusal) => (None, IfMissing::Refused(refusal)),
     };
     let (name, by_policy) = (map::name(&declare.queue)?, declare.arguments.get("x-dead-letter-exchange").is_none());
     let command = Command::DeclareQueue(DeclareQueue { name, settings, by_policy });
@@ -75,7 +75,12 @@ pub fn start(cx: &mut Cx<'_>, names: &mut Names, mut declare: QueueDeclare) -> R
 
 /// # Errors
 /// The error to send if the queue does not exist.
-fn settings(cx: &Cx<'_>, declare: &QueueDeclare, is_server_named: bool, about: &About) -> Result<Made, Refusal> {
+fn settings(
+    cx: &Cx<'_>,
+    declare: &QueueDeclare,
+    is_server_named: bool,
+    about: &ErrorContext,
+) -> Result<DeclaredSettings, Refusal> {
     if declare.passive {
         return Err(Refusal::None { object: about.queue() });
     }
@@ -93,19 +98,19 @@ impl Running for Declaring {
             // This client or a concurrent one created the stream.
             Reply::Declared(Ok(_) | Err(DeclareError::Exists)) => return stream(cx, declare, &about),
             Reply::Declared(Err(error)) => return Err(of_declare(error, &about)),
-            _ => return Err(STRANGE_REPLY),
+            _ => return Err(UNEXPECTED_REPLY),
         };
         let is_reply_to = declare.queue.as_bytes().starts_with(REPLY_TO.as_bytes());
         let declared = match declared {
             Ok(declared) => declared,
             Err(QueueError::NoQueue) => {
                 return match missing {
-                    Missing::Refused(Refusal::None { .. }) if cx.log(&declare.queue).is_some() => {
+                    IfMissing::Refused(Refusal::None { .. }) if cx.log(&declare.queue).is_some() => {
                         stream(cx, declare, &about)
                     }
-                    Missing::Refused(refusal) => Err(refusal),
-                    Missing::Log(_) if cx.log(&declare.queue).is_some() => stream(cx, declare, &about),
-                    Missing::Log(settings) => make(cx, declare, about, settings),
+                    IfMissing::Refused(refusal) => Err(refusal),
+                    IfMissing::Log(_) if cx.log(&declare.queue).is_some() => stream(cx, declare, &about),
+                    IfMissing::Log(settings) => make(cx, declare, about, settings),
                 };
             }
             Err(QueueError::Locked) if is_reply_to => {
@@ -135,7 +140,12 @@ impl Running for Declaring {
 }
 
 /// Creates a stream's topic.
-fn make(cx: &mut Cx<'_>, declare: QueueDeclare, about: About, settings: TopicSettings) -> Result<Finished, Refusal> {
+fn make(
+    cx: &mut Cx<'_>,
+    declare: QueueDeclare,
+    about: ErrorContext,
+    settings: TopicSettings,
+) -> Result<Finished, Refusal> {
     let command = Command::DeclareTopic(DeclareTopic {
         topic: map::topic_id(cx.random),
         name: map::name(&declare.queue)?,
@@ -143,11 +153,11 @@ fn make(cx: &mut Cx<'_>, declare: QueueDeclare, about: About, settings: TopicSet
         settings: settings.clone(),
         validate_only: false,
     });
-    Ok(Finished::Asked(command, Box::new(Declaring { declare, about, missing: Missing::Log(settings) })))
+    Ok(Finished::Asked(command, Box::new(Declaring { declare, about, missing: IfMissing::Log(settings) })))
 }
 
 /// Answers for an existing stream, after checking equivalence.
-fn stream(cx: &Cx<'_>, declare: QueueDeclare, about: &About) -> Result<Finished, Refusal> {
+fn stream(cx: &Cx<'_>, declare: QueueDeclare, about: &ErrorContext) -> Result<Finished, Refusal> {
     if let Some(log) = cx.log(&declare.queue)
         && !declare.passive
     {

@@ -3,14 +3,14 @@
 //! protocol created.
 
 use super::{Cx, Finished, Names, Running, Started, done};
-use crate::errors::{About, Refusal, of_delete, of_kernel};
+use crate::errors::{ErrorContext, Refusal, of_delete, of_kernel};
 use crate::map;
 use crate::wire::methods::{QueueDelete, QueueDeleteOk};
 use kernel::queue::QueueError;
 use kernel::{Command, Reply};
 
 #[derive(Debug)]
-struct Deleting(About);
+struct Deleting(ErrorContext);
 
 /// # Errors
 /// As [`super::start`].

@@ -2,14 +2,14 @@
 //! `queue.purge`: drops ready messages and keeps unacknowledged ones.
 
 use super::{Cx, Finished, Names, Running, Started, done};
-use crate::errors::{About, Refusal, of_kernel};
+use crate::errors::{ErrorContext, Refusal, of_kernel};
 use crate::map;
 use crate::wire::methods::{QueuePurge, QueuePurgeOk};
 use kernel::queue::QueueError;
 use kernel::{Command, Reply};
 
 #[derive(Debug)]
-struct Purging(About);
+struct Purging(ErrorContext);
 
 /// # Errors
 /// As [`super::start`].

@@ -246,7 +246,8 @@ methods! {
         reply_code: u16, reply_text: ShortString, exchange: ShortString, routing_key: ShortString,
     } [];
     "basic.deliver" (60, 60) BasicDeliver [] {
-        consumer_tag: ShortString, delivery_tag: u64, redelivered: bool, exchange: ShortString, routing_key: ShortString,
+        consumer_tag: ShortString, delivery_tag: u64, redelivered: bool, exchange: ShortString,
+        routing_key: ShortString,
     } [];
     "basic.get" (60, 70) BasicGet [u16] { queue: ShortString, no_ack: bool } [];
     "basic.get-ok" (60, 71) BasicGetOk [] {

@@ -28,12 +28,12 @@ pub enum Malformed {
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Malformed::Short => f.write_str("it ends too early"),
-            Malformed::Length => f.write_str("a length in it is wrong"),
-            Malformed::FieldType(tag) => write!(f, "a field in it is of the unknown type {tag}"),
-            Malformed::TooDeep => f.write_str("tables in it are nested too deeply"),
-            Malformed::Property => f.write_str("it has an unknown property"),
-            Malformed::TooLong => f.write_str("something follows its end"),
+            Malformed::Short => f.write_str("truncated input"),
+            Malformed::Length => f.write_str("invalid length"),
+            Malformed::FieldType(tag) => write!(f, "unknown field type {tag}"),
+            Malformed::TooDeep => f.write_str("tables nested too deeply"),
+            Malformed::Property => f.write_str("unknown property flag"),
+            Malformed::TooLong => f.write_str("trailing bytes"),
         }
     }
 }

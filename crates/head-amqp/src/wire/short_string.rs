@@ -42,7 +42,7 @@ impl ShortString {
 
     /// A deep copy for long-lived values, which must not pin the input buffer.
     #[must_use]
-    pub fn alone(&self) -> ShortString {
+    pub fn detached(&self) -> ShortString {
         ShortString(Bytes::copy_from_slice(&self.0))
     }
 

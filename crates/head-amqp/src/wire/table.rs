@@ -97,7 +97,7 @@ impl Table {
     /// # Errors
     /// [`Malformed`]: the encoding is invalid.
     pub fn new(fields: Bytes) -> Result<Table, Malformed> {
-        check(&fields, Inside::Table)?;
+        check(&fields, Container::Table)?;
         Ok(Table(fields))
     }
 
@@ -107,7 +107,7 @@ impl Table {
 
     /// A deep copy for long-lived values, which must not pin the input buffer.
     #[must_use]
-    pub fn alone(&self) -> Table {
+    pub fn detached(&self) -> Table {
         Table(Bytes::copy_from_slice(&self.0))
     }
 
@@ -173,7 +173,7 @@ impl Array {
     /// # Errors
     /// [`Malformed`]: the encoding is invalid.
     pub fn new(values: Bytes) -> Result<Array, Malformed> {
-        check(&values, Inside::Array)?;
+        check(&values, Container::Array)?;
         Ok(Array(values))
     }
 
@@ -309,7 +309,7 @@ fn put(out: &mut BytesMut, value: &Value) {
 
 /// The kind of container being validated.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Inside {
+enum Container {
     Table,
     Array,
 }
@@ -318,7 +318,7 @@ enum Inside {
 enum Extent {
     Fixed(usize),
     Sized,
-    Nested(Inside),
+    Nested(Container),
 }
 
 fn extent(tag: u8) -> Result<Extent, Malformed> {
@@ -330,14 +330,14 @@ fn extent(tag: u8) -> Result<Extent, Malformed> {
         b'D' => Extent::Fixed(5),
         b'l' | b'L' | b'd' | b'T' => Extent::Fixed(8),
         b'S' | b'x' => Extent::Sized,
-        b'A' => Extent::Nested(Inside::Array),
-        b'F' => Extent::Nested(Inside::Table),
+        b'A' => Extent::Nested(Container::Array),
+        b'F' => Extent::Nested(Container::Table),
         tag => return Err(Malformed::FieldType(tag)),
     })
 }
 
 /// Validates in one pass. A fixed array tracks the open containers, so nesting cannot overflow the call stack.
-fn check(bytes: &[u8], outermost: Inside) -> Result<(), Malformed> {
+fn check(bytes: &[u8], outermost: Container) -> Result<(), Malformed> {
     let mut open = [(bytes.len(), outermost); NESTING_MAX];
     let mut depth = 0;
     let mut at = 0;
@@ -350,7 +350,7 @@ fn check(bytes: &[u8], outermost: Inside) -> Result<(), Malformed> {
         }
         // A value must end within its own container, even if more bytes follow.
         let here = &bytes[..end];
-        if inside == Inside::Table {
+        if inside == Container::Table {
             let name_bytes = usize::from(*here.get(at).ok_or(Malformed::Short)?);
             at += 1 + name_bytes;
         }

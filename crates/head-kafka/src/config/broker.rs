@@ -9,8 +9,8 @@
 //! secrets.
 
 pub use super::broker_table::TABLE;
-use super::change::Wrong;
-use super::{DOES_NOTHING, Definition, Kind};
+use super::change::ConfigError;
+use super::{Definition, Kind, NO_EFFECT};
 use crate::Settings;
 use crate::wire::ErrorCode;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub fn find(name: &str) -> Option<&'static (Definition, Mode)> {
 ///
 /// # Errors
 /// The config cannot be altered at this level.
-pub fn find_changeable(name: &str, for_all: bool) -> Result<Option<&'static Definition>, Wrong> {
+pub fn find_changeable(name: &str, for_all: bool) -> Result<Option<&'static Definition>, ConfigError> {
     let refuse = |message: String| Err((ErrorCode::InvalidRequest, message));
     match find(name) {
         None => Ok(None),
@@ -44,44 +44,47 @@ pub fn find_changeable(name: &str, for_all: bool) -> Result<Option<&'static Defi
             refuse(format!("Cannot update these configs at default cluster level: {name}"))
         }
         Some((Definition { kind: Kind::Password, .. }, _)) => {
-            refuse(format!("Secrets are not kept here, for nothing uses them yet: {name}"))
+            refuse(format!("Cannot store a secret that this broker does not use: {name}"))
         }
         Some((definition, _)) => Ok(Some(definition)),
     }
 }
 
 /// The configs that have an effect, with their documentation. Most mirror a node setting.
-pub const DOES: &[(&str, &str)] = &[
-    ("advertised.listeners", "Acts. The node's kafka.advertise, or the address that the client came to."),
-    ("auto.create.topics.enable", "Acts. The node's kafka.auto_create_topics."),
-    ("broker.id", "Acts. This node's number."),
-    ("connections.max.idle.ms", "Acts. The node's kafka.idle_ms_max."),
+pub const EFFECTS: &[(&str, &str)] = &[
+    (
+        "advertised.listeners",
+        "Acts. Set by the node's kafka.advertise, or else the address that the client connected to.",
+    ),
+    ("auto.create.topics.enable", "Acts. Set by the node's kafka.auto_create_topics."),
+    ("broker.id", "Acts. This node's id."),
+    ("connections.max.idle.ms", "Acts. Set by the node's kafka.idle_ms_max."),
     ("default.replication.factor", "Acts. There is one copy, on this node."),
-    ("fetch.max.bytes", "Acts. The node's kafka.fetch_bytes_max."),
+    ("fetch.max.bytes", "Acts. Set by the node's kafka.fetch_bytes_max."),
     ("group.initial.rebalance.delay.ms", "Acts. A new group never waits for more members."),
-    ("group.max.session.timeout.ms", "Acts. The node's kafka.group_session_timeout_ms_max."),
-    ("group.max.size", "Acts. The node's kafka.group_members_max."),
-    ("group.min.session.timeout.ms", "Acts. The node's kafka.group_session_timeout_ms_min."),
-    ("listeners", "Acts. The node's kafka.bind, or its [[kafka.listener]] tables."),
-    ("log.dirs", "Acts. The node's data_dir."),
-    ("log.retention.bytes", "Acts. The retention.bytes of every topic that was given none."),
-    ("log.retention.check.interval.ms", "Acts. The node's retention.check_ms."),
-    ("log.retention.ms", "Acts. The retention.ms of every topic that was given none."),
-    ("max.connections", "The node's connections.max acts; a value given while it runs does not."),
-    ("max.connections.per.ip", "The node's connections.per_address_max acts; a value given while it runs does not."),
-    ("message.max.bytes", "Acts. The max.message.bytes of every topic that was given none; at most 16 MiB."),
-    ("node.id", "Acts. This node's number."),
-    ("num.partitions", "Acts. The node's kafka.default_partitions."),
-    ("offset.metadata.max.bytes", "Acts. The node's kafka.offset_metadata_bytes_max."),
-    ("offsets.retention.check.interval.ms", "Acts. The node's kafka.offsets_check_ms."),
-    ("offsets.retention.minutes", "Acts. The node's kafka.offsets_retention_ms."),
-    ("producer.id.expiration.ms", "The node's producer.expiry_ms acts; a value given while it runs does not."),
-    ("socket.request.max.bytes", "Acts. The node's kafka.request_bytes_max."),
+    ("group.max.session.timeout.ms", "Acts. Set by the node's kafka.group_session_timeout_ms_max."),
+    ("group.max.size", "Acts. Set by the node's kafka.group_members_max."),
+    ("group.min.session.timeout.ms", "Acts. Set by the node's kafka.group_session_timeout_ms_min."),
+    ("listeners", "Acts. Set by the node's kafka.bind, or its [[kafka.listener]] tables."),
+    ("log.dirs", "Acts. Set by the node's data_dir."),
+    ("log.retention.bytes", "Acts. The default for each topic's retention.bytes."),
+    ("log.retention.check.interval.ms", "Acts. Set by the node's retention.check_ms."),
+    ("log.retention.ms", "Acts. The default for each topic's retention.ms."),
+    ("max.connections", "The node's connections.max applies; a value set at runtime has no effect."),
+    ("max.connections.per.ip", "The node's connections.per_address_max applies; a value set at runtime has no effect."),
+    ("message.max.bytes", "Acts. The default for each topic's max.message.bytes; at most 16 MiB."),
+    ("node.id", "Acts. This node's id."),
+    ("num.partitions", "Acts. Set by the node's kafka.default_partitions."),
+    ("offset.metadata.max.bytes", "Acts. Set by the node's kafka.offset_metadata_bytes_max."),
+    ("offsets.retention.check.interval.ms", "Acts. Set by the node's kafka.offsets_check_ms."),
+    ("offsets.retention.minutes", "Acts. Set by the node's kafka.offsets_retention_ms."),
+    ("producer.id.expiration.ms", "The node's producer.expiry_ms applies; a value set at runtime has no effect."),
+    ("socket.request.max.bytes", "Acts. Set by the node's kafka.request_bytes_max."),
 ];
 
 /// The documentation that DescribeConfigs returns.
 pub fn documentation(name: &str) -> &'static str {
-    DOES.iter().find(|row| row.0 == name).map_or(DOES_NOTHING, |row| row.1)
+    EFFECTS.iter().find(|row| row.0 == name).map_or(NO_EFFECT, |row| row.1)
 }
 
 /// The config values derived from the node's settings.
@@ -111,20 +114,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_default_is_a_value_that_is_taken() {
+    fn every_default_is_valid() {
         assert!(TABLE.is_sorted_by(|a, b| a.0.name < b.0.name));
         for (definition, mode) in TABLE {
             if let (Some(default), false) = (definition.default, *mode == Mode::ReadOnly) {
                 assert_eq!(definition.check(default), Ok(()));
             }
         }
-        assert!(DOES.is_sorted_by(|a, b| a.0 < b.0));
-        assert!(DOES.iter().all(|(name, _)| find(name).is_some()));
+        assert!(EFFECTS.is_sorted_by(|a, b| a.0 < b.0));
+        assert!(EFFECTS.iter().all(|(name, _)| find(name).is_some()));
         assert!(values_of(&Settings::default()).keys().all(|name| find(name).is_some()));
     }
 
     #[test]
-    fn what_is_fixed_or_secret_is_not_changed() {
+    fn read_only_and_secret_configs_cannot_be_altered() {
         let code = |name, for_all| find_changeable(name, for_all).map(|_| ()).map_err(|(code, _)| code.number());
         assert_eq!(code("advertised.listeners", false), Err(42));
         assert_eq!(code("listeners", false), Err(42));

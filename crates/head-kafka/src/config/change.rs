@@ -15,7 +15,7 @@ use std::sync::Arc;
 const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Explicitly set values, by name.
-pub type Given = BTreeMap<Arc<str>, Arc<str>>;
+pub type Overrides = BTreeMap<Arc<str>, Arc<str>>;
 
 /// An operation on one config, with the protocol's numbering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub struct Change<'a> {
 }
 
 /// The error code and message that reject all changes to a resource.
-pub type Wrong = (ErrorCode, String);
+pub type ConfigError = (ErrorCode, String);
 
 /// The validation rules for one resource type.
 #[derive(Clone, Copy)]
@@ -60,12 +60,12 @@ pub struct Rules<F> {
 /// # Errors
 /// The first invalid change. No change applies then.
 pub fn apply<'a>(
-    given: &Given,
+    given: &Overrides,
     changes: &[Change<'a>],
     is_complete: bool,
-    rules: &Rules<impl Fn(&str) -> Result<Option<&'static Definition>, Wrong>>,
-) -> Result<Given, Wrong> {
-    let mut after = if is_complete { Given::new() } else { given.clone() };
+    rules: &Rules<impl Fn(&str) -> Result<Option<&'static Definition>, ConfigError>>,
+) -> Result<Overrides, ConfigError> {
+    let mut after = if is_complete { Overrides::new() } else { given.clone() };
     let mut seen: BTreeSet<&'a str> = BTreeSet::new();
     for change in changes {
         let name = change.name;
@@ -123,11 +123,11 @@ mod tests {
     use super::*;
     use crate::config::topic;
 
-    fn given(pairs: &[(&str, &str)]) -> Given {
+    fn given(pairs: &[(&str, &str)]) -> Overrides {
         pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect()
     }
 
-    fn changed(before: &[(&str, &str)], changes: &[(&str, Operation, Option<&str>)]) -> Result<Given, i16> {
+    fn changed(before: &[(&str, &str)], changes: &[(&str, Operation, Option<&str>)]) -> Result<Overrides, i16> {
         let changes: Vec<Change<'_>> = changes
             .iter()
             .map(|(name, operation, value)| Change { name, operation: *operation, value: *value })
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_has_its_number() {
+    fn invalid_changes_get_kafkas_error_codes() {
         use Operation::*;
         let wrong = [
             (("retention.ms", Append, Some("1")), 40),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_complete_set_leaves_nothing_of_the_one_before() {
+    fn a_full_replacement_drops_earlier_overrides() {
         let changes = [Change { name: "segment.ms", operation: Operation::Set, value: Some("3") }];
         let after = apply(&given(&[("retention.ms", "1")]), &changes, true, &topic::RULES);
         assert_eq!(after, Ok(given(&[("segment.ms", "3")])));

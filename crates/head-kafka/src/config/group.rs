@@ -2,7 +2,7 @@
 //! Group configs. They configure KIP-848 consumer groups, share groups and streams groups, which Polylog does not
 //! implement. Values are stored without effect, so that admin tools work. The ranges are Kafka's default broker limits.
 
-use super::change::Wrong;
+use super::change::ConfigError;
 use super::kind::INT;
 use super::{Definition, Kind, named};
 use crate::wire::ErrorCode;
@@ -36,7 +36,7 @@ pub const TABLE: &[Definition] = &[
 ///
 /// # Errors
 /// The name is unknown.
-pub fn find(name: &str) -> Result<Option<&'static Definition>, Wrong> {
+pub fn find(name: &str) -> Result<Option<&'static Definition>, ConfigError> {
     match named(TABLE, name) {
         Some(definition) => Ok(Some(definition)),
         None => Err((ErrorCode::InvalidConfig, format!("Unknown group config name: {name}"))),
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_default_is_a_value_that_is_taken_and_the_brokers() {
+    fn every_default_is_valid_and_matches_the_broker_config() {
         assert!(TABLE.is_sorted_by(|a, b| a.name < b.name));
         for definition in TABLE {
             let default = definition.default.expect("every group setting has a default");

@@ -30,7 +30,7 @@ pub struct Definition {
 }
 
 /// The documentation of a config without effect.
-pub const DOES_NOTHING: &str = "Kept and listed. It is about machinery that does not exist here and changes nothing.";
+pub const NO_EFFECT: &str = "Kept and listed. Has no effect, because Polylog lacks the mechanism that it configures.";
 
 impl Definition {
     const fn kept(name: &'static str, default: Option<&'static str>, kind: Kind) -> Definition {
@@ -43,7 +43,7 @@ impl Definition {
 
     /// The documentation that DescribeConfigs returns.
     pub fn documentation(&self) -> &'static str {
-        if self.does.is_empty() { DOES_NOTHING } else { self.does }
+        if self.does.is_empty() { NO_EFFECT } else { self.does }
     }
 
     /// Validates a value.
@@ -53,7 +53,7 @@ impl Definition {
     pub fn check(&self, value: &str) -> Result<(), String> {
         match self.kind.takes(value) {
             true => Ok(()),
-            false => Err(format!("Invalid value {value} for configuration {}: it takes {}", self.name, self.kind)),
+            false => Err(format!("Invalid value {value} for configuration {}: expected {}", self.name, self.kind)),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Owns: the table, validation across configs, and typed access to the configs that have an effect.
 //! Must not know: the kernel.
 
-use super::change::{Given, Rules, Wrong};
+use super::change::{ConfigError, Overrides, Rules};
 use super::kind::{INT, LONG, items};
 use super::{Definition, Kind, named};
 use crate::wire::ErrorCode;
@@ -18,7 +18,9 @@ pub const TABLE: &[Definition] = &[
         "cleanup.policy",
         Some("delete"),
         Kind::ListOf(&["compact", "delete"]),
-        "Acts. Without delete, retention removes nothing. With compact every record needs a key, and of those with the same key the last is kept: the others go once they are stored (which is where they come from memory) and there are enough of them.",
+        "Acts. Without delete, retention removes nothing. With compact, every record needs a key and the latest \
+         record per key is kept. Superseded records are removed once enough of them have moved from memory to \
+         segments.",
     ),
     Definition::kept("compression.gzip.level", Some("-1"), Kind::GzipLevel),
     Definition::kept("compression.lz4.level", Some("9"), Kind::Int(1, 17)),
@@ -26,14 +28,14 @@ pub const TABLE: &[Definition] = &[
         "compression.type",
         Some("producer"),
         Kind::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
-        "Kept and listed. Batches are stored as their producer made them, whatever this says.",
+        "Kept and listed. Batches always keep the producer's compression.",
     ),
     Definition::kept("compression.zstd.level", Some("3"), Kind::Int(-131_072, 22)),
     Definition::new(
         "delete.retention.ms",
         Some("86400000"),
         Kind::Long(0, LONG),
-        "Acts. How long compaction keeps a record without value, after it found it to be the last of its key.",
+        "Acts. How long a tombstone is kept after compaction first finds it to be its key's latest record.",
     ),
     Definition::kept("file.delete.delay.ms", Some("60000"), Kind::Long(0, LONG)),
     Definition::kept("flush.messages", Some("9223372036854775807"), Kind::Long(1, LONG)),
@@ -47,7 +49,7 @@ pub const TABLE: &[Definition] = &[
         "max.compaction.lag.ms",
         Some("9223372036854775807"),
         Kind::Long(1, LONG),
-        "Acts. A record older than this is compacted, however little there is to do.",
+        "Acts. A record older than this forces a compaction, whatever the dirty ratio.",
     ),
     Definition::new(
         "max.message.bytes",
@@ -71,13 +73,13 @@ pub const TABLE: &[Definition] = &[
         "message.timestamp.type",
         Some("CreateTime"),
         Kind::OneOf(&["CreateTime", "LogAppendTime"]),
-        "Acts. Whose clock stamps the records: the producer's or the broker's.",
+        "Acts. Selects the producer's or the broker's clock for record timestamps.",
     ),
     Definition::new(
         "min.cleanable.dirty.ratio",
         Some("0.5"),
         Kind::Double(0.0, 1.0),
-        "Acts. The part of the stored bytes that must be new since the last compaction for the next to be worth while.",
+        "Acts. The share of stored bytes that must be uncompacted before a compaction starts.",
     ),
     Definition::new(
         "min.compaction.lag.ms",
@@ -93,19 +95,19 @@ pub const TABLE: &[Definition] = &[
         "remote.storage.enable",
         Some("false"),
         Kind::Bool,
-        "true is refused, as by a broker without a second tier.",
+        "true is rejected, as by a Kafka broker without tiered storage.",
     ),
     Definition::new(
         "retention.bytes",
         Some("-1"),
         Kind::Long(i64::MIN, LONG),
-        "Acts. The oldest records of a partition beyond this size are removed; below 0: never for their size.",
+        "Acts. The oldest records of a partition beyond this size are removed; a negative value means no size limit.",
     ),
     Definition::new(
         "retention.ms",
         Some("604800000"),
         Kind::Long(-1, LONG),
-        "Acts. Records older than this are removed; -1: never for their age.",
+        "Acts. Records older than this are removed; -1 means no time limit.",
     ),
     Definition::kept("segment.bytes", Some("1073741824"), Kind::Int(1_048_576, INT)),
     Definition::kept("segment.index.bytes", Some("10485760"), Kind::Int(4, INT)),
@@ -114,7 +116,7 @@ pub const TABLE: &[Definition] = &[
         "segment.ms",
         Some("604800000"),
         Kind::Long(1, LONG),
-        "Acts on compacted topics only: what is older than this leaves memory, so that it can be compacted.",
+        "Acts on compacted topics only: older records move from memory to segments, where they can be compacted.",
     ),
     Definition::kept("unclean.leader.election.enable", Some("false"), Kind::Bool),
 ];
@@ -123,14 +125,14 @@ pub const TABLE: &[Definition] = &[
 ///
 /// # Errors
 /// The name is unknown.
-pub fn find(name: &str) -> Result<Option<&'static Definition>, Wrong> {
+pub fn find(name: &str) -> Result<Option<&'static Definition>, ConfigError> {
     match named(TABLE, name) {
         Some(definition) => Ok(Some(definition)),
         None => Err((ErrorCode::InvalidConfig, format!("Unknown topic config name: {name}"))),
     }
 }
 
-type Find = fn(&str) -> Result<Option<&'static Definition>, Wrong>;
+type Find = fn(&str) -> Result<Option<&'static Definition>, ConfigError>;
 
 /// The rules for altering topic configs.
 pub const RULES: Rules<Find> = Rules { find, wrong_value: ErrorCode::InvalidConfig };
@@ -181,7 +183,7 @@ pub enum Source {
 }
 
 /// The topic configs that inherit their default from a dynamic broker config.
-pub const BROKERS: [&str; 3] = ["max.message.bytes", "retention.bytes", "retention.ms"];
+pub const INHERITED: [&str; 3] = ["max.message.bytes", "retention.bytes", "retention.ms"];
 
 /// Defaults from dynamic broker configs, keyed by topic config name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -195,12 +197,12 @@ impl Defaults {
             let for_all = || all_brokers(name).map(|value| (Arc::from(value), Source::AllBrokers));
             broker(name).map(|value| (Arc::from(value), Source::Broker)).or_else(for_all)
         };
-        Defaults(Arc::new(BROKERS.into_iter().filter_map(|name| Some((name, given(name)?))).collect()))
+        Defaults(Arc::new(INHERITED.into_iter().filter_map(|name| Some((name, given(name)?))).collect()))
     }
 
     /// Whether altering this broker config changes a topic default.
     pub fn are_changed_by(broker_setting: &str) -> bool {
-        BROKERS.iter().any(|name| broker_name(name) == Some(broker_setting))
+        INHERITED.iter().any(|name| broker_name(name) == Some(broker_setting))
     }
 }
 
@@ -235,7 +237,7 @@ impl TopicConfig {
     ///
     /// # Errors
     /// A message for the client.
-    pub fn of(given: &Given) -> Result<TopicConfig, String> {
+    pub fn of(given: &Overrides) -> Result<TopicConfig, String> {
         let given = given.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let config = TopicConfig { given, defaults: Defaults::default() };
         if config.value("remote.storage.enable").trim().eq_ignore_ascii_case("true") {
@@ -362,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn every_default_is_a_value_that_is_taken() {
+    fn every_default_is_valid() {
         for definition in TABLE {
             let default = definition.default.expect("every topic setting has a default");
             assert!(check(definition.name, default).is_ok(), "{}", definition.name);
@@ -374,11 +376,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_or_wrong_is_named() {
+    fn errors_name_the_unknown_or_invalid_config() {
         assert_eq!(check("retention.md", "1").unwrap_err(), "Unknown topic config name: retention.md");
         assert_eq!(
             check("retention.ms", "soon").unwrap_err(),
-            "Invalid value soon for configuration retention.ms: it takes a whole number from -1"
+            "Invalid value soon for configuration retention.ms: expected a whole number from -1"
         );
         assert!(check("cleanup.policy", "delete,shred").is_err());
         assert!(check("remote.storage.enable", "true").is_err(), "there is no second tier");
@@ -409,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_to_the_broker_is_the_default_of_what_was_not_given_to_the_topic() {
+    fn topics_inherit_dynamic_broker_defaults() {
         let broker = |name: &str| (name == "log.retention.bytes").then_some("7");
         let all_brokers = |name: &str| match name {
             "log.retention.bytes" => Some("8"),

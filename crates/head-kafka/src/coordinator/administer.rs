@@ -4,9 +4,9 @@
 //! Owns: how a group is presented.
 //! Must not know: how rebalances work.
 
-use super::group::{Asker, Member, State};
+use super::group::{Member, Requester, State};
 use super::messages::{Answer, Described, DescribedMember, Done, List, Listed, ListedGroup};
-use super::rebalance::Turn;
+use super::rebalance::GroupContext;
 use super::stored::{Group, Stored};
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
@@ -23,8 +23,8 @@ const LISTED_BYTES: usize = 32;
 /// The state of groups that do not exist.
 const DEAD: &str = "Dead";
 
-impl Turn<'_> {
-    pub fn describe(&mut self, asker: Asker) {
+impl GroupContext<'_> {
+    pub fn describe(&mut self, requester: Requester) {
         // During a rebalance, no protocol is agreed.
         let protocol = if self.live.state == State::Stable { self.live.protocol_name.clone() } else { None };
         let member = |(id, member): (&Text, &Member)| DescribedMember {
@@ -44,10 +44,10 @@ impl Turn<'_> {
             members: self.live.members().map(member).collect(),
             offset_count: i32::try_from(self.offsets.len()).unwrap_or(i32::MAX),
         };
-        self.answer(asker, &Answer::Described(described));
+        self.answer(requester, &Answer::Described(described));
     }
 
-    pub fn delete(&mut self, asker: Asker) {
+    pub fn delete(&mut self, requester: Requester) {
         let code = if self.live.state == State::Empty { ErrorCode::None } else { ErrorCode::NonEmptyGroup };
         if code == ErrorCode::None {
             let pending: Vec<Text> = self.live.pending.keys().cloned().collect();
@@ -56,7 +56,7 @@ impl Turn<'_> {
             offsets.into_iter().for_each(|(topic, partition)| self.remove_offset(topic, partition));
             self.forget_group();
         }
-        self.answer(asker, &Answer::Deleted(Done { error_code: code.number() }));
+        self.answer(requester, &Answer::Deleted(Done { error_code: code.number() }));
     }
 }
 

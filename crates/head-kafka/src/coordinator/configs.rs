@@ -12,7 +12,7 @@
 //! config is deleted.
 
 use super::messages::numbered;
-use crate::config::change::{self, Change, Given, Operation, Rules, Wrong};
+use crate::config::change::{self, Change, ConfigError, Operation, Overrides, Rules};
 use crate::config::{Definition, broker, group};
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -118,7 +118,7 @@ type Key = (NamespaceId, i8, Arc<str>);
 /// The dynamic configs of all brokers and groups on a shard.
 #[derive(Debug, Default)]
 pub struct Configs {
-    given: BTreeMap<Key, Given>,
+    given: BTreeMap<Key, Overrides>,
     /// Counted against `BYTES_MAX`.
     bytes: usize,
 }
@@ -133,9 +133,9 @@ impl Configs {
         stored(self.given.get(&key))
     }
 
-    fn alter(&self, namespace: NamespaceId, alter: &Alter) -> Result<Vec<Note>, Wrong> {
+    fn alter(&self, namespace: NamespaceId, alter: &Alter) -> Result<Vec<Note>, ConfigError> {
         let (kind, name) = (alter.resource.resource_type, alter.resource.resource_name.as_str());
-        let find = |setting: &str| -> Result<Option<&'static Definition>, Wrong> {
+        let find = |setting: &str| -> Result<Option<&'static Definition>, ConfigError> {
             match kind {
                 BROKER => broker::find_changeable(setting, name.is_empty()),
                 GROUP => group::find(setting),
@@ -153,7 +153,7 @@ impl Configs {
             });
         }
         let key = (namespace, kind, Arc::from(name));
-        let (none, known) = (Given::new(), self.given.get(&key));
+        let (none, known) = (Overrides::new(), self.given.get(&key));
         let wrong_value = if kind == BROKER { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
         let rules = Rules { find, wrong_value };
         let after = change::apply(known.unwrap_or(&none), &changes, alter.is_complete, &rules)?;
@@ -178,17 +178,17 @@ impl Configs {
     }
 }
 
-fn bytes_of(key: &Key, given: &Given) -> usize {
+fn bytes_of(key: &Key, given: &Overrides) -> usize {
     key.2.len() + given.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
 }
 
-fn stored(given: Option<&Given>) -> Stored {
+fn stored(given: Option<&Overrides>) -> Stored {
     let setting =
         |(name, value): (&Arc<str>, &Arc<str>)| Setting { name: Text::from(&**name), value: Text::from(&**value) };
     Stored { settings: given.into_iter().flatten().map(setting).collect() }
 }
 
-fn note((namespace, kind, name): &Key, given: &Given) -> Note {
+fn note((namespace, kind, name): &Key, given: &Overrides) -> Note {
     let mut key = BytesMut::with_capacity(9 + name.len());
     key.put_u64(namespace.0);
     key.put_i8(*kind);
@@ -246,7 +246,7 @@ impl Coordinator for Configs {
         let settings = note.value.clone().and_then(|value| Stored::read(&mut Reader::new(value), FORMAT).ok());
         if let Some(Stored { settings }) = settings.filter(|stored| !stored.settings.is_empty()) {
             let setting = |setting: Setting| (Arc::from(setting.name.as_str()), Arc::from(setting.value.as_str()));
-            let given: Given = settings.into_iter().map(setting).collect();
+            let given: Overrides = settings.into_iter().map(setting).collect();
             self.bytes += bytes_of(&key, &given);
             self.given.insert(key, given);
         }
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_is_kept_and_read_back_from_its_notes() {
+    fn overrides_are_restored_from_notes() {
         let mut configs = Configs::new();
         let threads = [("background.threads", 0, Some("4")), ("log.cleanup.policy", 2, Some("compact"))];
         assert_eq!(code(ask(&mut configs, 0, &alter(BROKER, "", &threads, false))), (0, 1));
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn all_resources_together_are_bounded_and_what_takes_away_is_taken() {
+    fn the_total_size_is_bounded_but_shrinking_succeeds() {
         let mut configs = Configs::new();
         let padded = format!("50000{}", " ".repeat(30_000));
         let long = [("consumer.session.timeout.ms", 0, Some(&*padded))];
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_changes_nothing() {
+    fn an_invalid_change_changes_nothing() {
         let mut configs = Configs::new();
         let large = "x".repeat(30_000);
         let wrong: [(i8, &str, Operation<'_>, i16); 8] = [

@@ -55,7 +55,7 @@ impl State {
 /// The return address of a pending request. If the connection has closed, the answer is dropped and the member stays
 /// until its session expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asker {
+pub struct Requester {
     pub holder: HolderId,
     pub ticket: Ticket,
 }
@@ -72,8 +72,8 @@ pub struct Member {
     pub rebalance_timeout_ms: u32,
     pub protocols: Protocols,
     pub assignment: Bytes,
-    pub join: Option<Asker>,
-    pub sync: Option<Asker>,
+    pub join: Option<Requester>,
+    pub sync: Option<Requester>,
     /// The member awaits its first join response, so it sends no heartbeats yet.
     pub is_new: bool,
     pub session: Alarm,
@@ -99,7 +99,7 @@ pub fn protocol_bytes<'a>(protocols: impl Iterator<Item = (&'a Text, &'a Bytes)>
 
 /// The volatile half of a group, rebuilt from the group's note after a restart.
 #[derive(Debug)]
-pub struct Live {
+pub struct ActiveGroup {
     pub state: State,
     /// When the group entered `state`, in wall-clock milliseconds.
     pub since_ms: u64,
@@ -122,10 +122,10 @@ pub struct Live {
     bytes: usize,
 }
 
-impl Live {
+impl ActiveGroup {
     /// A new, empty group.
-    pub fn new(since_ms: u64) -> Live {
-        Live {
+    pub fn new(since_ms: u64) -> ActiveGroup {
+        ActiveGroup {
             state: State::Empty,
             since_ms,
             generation: 0,
@@ -146,8 +146,8 @@ impl Live {
     }
 
     /// Restores the last stable generation. The caller starts the session timers.
-    pub fn restore(note: GroupNote) -> Live {
-        let mut live = Live::new(u64::try_from(note.since_ms).unwrap_or(0));
+    pub fn restore(note: GroupNote) -> ActiveGroup {
+        let mut live = ActiveGroup::new(u64::try_from(note.since_ms).unwrap_or(0));
         live.generation = note.generation;
         live.protocol_type = (note.protocol_type != Text::EMPTY).then_some(note.protocol_type);
         live.protocol_name = note.protocol_name;
@@ -268,13 +268,13 @@ impl Live {
     }
 
     /// Registers a pending member id.
-    pub fn expect(&mut self, id: Text) {
+    pub fn add_pending(&mut self, id: Text) {
         self.bytes += MEMBER_BYTES + id.as_str().len();
         self.pending.insert(id, Alarm::default());
     }
 
     /// Removes a pending member id and returns its timer.
-    pub fn unexpect(&mut self, id: &Text) -> Option<Alarm> {
+    pub fn remove_pending(&mut self, id: &Text) -> Option<Alarm> {
         let alarm = self.pending.remove(id)?;
         self.bytes -= MEMBER_BYTES + id.as_str().len();
         Some(alarm)
@@ -312,7 +312,7 @@ impl Live {
     }
 
     /// Moves a returning static member to its new id. Returns the old id's pending join, pending sync and timer.
-    pub fn rename(&mut self, old: &Text, new: Text) -> Option<(Option<Asker>, Option<Asker>, Alarm)> {
+    pub fn rename(&mut self, old: &Text, new: Text) -> Option<(Option<Requester>, Option<Requester>, Alarm)> {
         let mut member = self.take_out(old)?;
         let waited = (member.join.take(), member.sync.take(), std::mem::take(&mut member.session));
         member.is_new = false;
@@ -325,7 +325,7 @@ impl Live {
     }
 
     /// Updates a rejoining member. Returns the pending join that this one replaces.
-    pub fn update(&mut self, id: &Text, renewed: Renewed) -> Option<Asker> {
+    pub fn update(&mut self, id: &Text, renewed: Rejoin) -> Option<Requester> {
         let mut member = self.take_out(id)?;
         let waited = member.join.replace(renewed.join);
         member.protocols = renewed.protocols;
@@ -336,10 +336,10 @@ impl Live {
     }
 
     /// Removes a member's pending join in order to answer it.
-    pub fn take_join(&mut self, id: &Text) -> Option<Asker> {
-        let asker = self.members.get_mut(id)?.join.take()?;
+    pub fn take_join(&mut self, id: &Text) -> Option<Requester> {
+        let requester = self.members.get_mut(id)?.join.take()?;
         self.awaiting_join -= 1;
-        Some(asker)
+        Some(requester)
     }
 
     pub fn assign(&mut self, id: &Text, assignment: Bytes) {
@@ -449,15 +449,15 @@ impl Live {
 
 /// The fields that a rejoin replaces.
 #[derive(Debug)]
-pub struct Renewed {
-    pub join: Asker,
+pub struct Rejoin {
+    pub join: Requester,
     pub protocols: Protocols,
     pub session_timeout_ms: u32,
     pub rebalance_timeout_ms: u32,
 }
 
 #[cfg(test)]
-impl Live {
+impl ActiveGroup {
     /// Checks the invariants listed at the top of this file.
     pub fn check(&self) -> Result<(), String> {
         let members = &self.members;

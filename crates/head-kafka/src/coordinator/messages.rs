@@ -356,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_is_read_back() {
+    fn a_request_round_trips() {
         let ask = Ask::Join(Join {
             group: Text::from("g"),
             member_id: Text::EMPTY,

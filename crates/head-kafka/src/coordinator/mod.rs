@@ -13,7 +13,7 @@
 //! timers    the deadline queue                   subscription  a member's topics
 //! ```
 //! A group has two halves. The persistent half is the latest note of each key and changes only in `apply`. The volatile
-//! half, [`group::Live`], exists while the group has members and is rebuilt from the last stable generation. Members
+//! half, [`group::ActiveGroup`], exists while it has members and is rebuilt from the last stable generation. Members
 //! therefore survive a restart; their sessions restart at the first call that supplies the time.
 //!
 //! Invariants:
@@ -43,7 +43,7 @@ pub use settings::GroupSettings;
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
-use group::{Asker, Live, State};
+use group::{ActiveGroup, Requester, State};
 use kernel::Ctx;
 use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
 use messages::{
@@ -51,7 +51,7 @@ use messages::{
 };
 use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
 use notes::GroupName;
-use rebalance::{Turn, answer, refused_join, refused_sync};
+use rebalance::{GroupContext, answer, refused_join, refused_sync};
 use std::collections::BTreeSet;
 use stored::Stored;
 use timers::{Alarm, Timer, Timers};
@@ -61,10 +61,10 @@ pub const GROUPS: u8 = CoordinatorNumber::KafkaGroups as u8;
 
 /// Work limits of one timer call: deadlines handled, and groups scanned for expired offsets. The next call follows
 /// immediately.
-const DEADLINES_A_SLICE: usize = 1_000;
-const GROUPS_A_SLICE: usize = 1_000;
+const DEADLINES_PER_SLICE: usize = 1_000;
+const GROUPS_PER_SLICE: usize = 1_000;
 /// A slice of deadlines ends at this many notes. Each note records a newly empty group, so it is small.
-const NOTES_A_SLICE: usize = 1_000;
+const NOTES_PER_SLICE: usize = 1_000;
 /// An expiry slice ends once its tombstones exceed this size. The last group may add up to one group's limit.
 const CHECK_NOTES_BYTES_MAX: usize = 1024 * 1024;
 
@@ -118,7 +118,7 @@ impl Groups {
             return;
         }
         let live = group.stored.as_ref().and_then(|stored| stored.restore());
-        group.live = Some(Box::new(live.unwrap_or_else(|| Live::new(now.wall_ms))));
+        group.live = Some(Box::new(live.unwrap_or_else(|| ActiveGroup::new(now.wall_ms))));
         self.asleep.remove(&number);
         self.turn(now, number, &mut Decision::default(), |turn| {
             turn.live.ids().iter().for_each(|id| turn.renew_session(id));
@@ -126,12 +126,12 @@ impl Groups {
     }
 
     /// Runs `act` on an active group.
-    fn turn(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut Turn<'_>)) {
+    fn turn(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut GroupContext<'_>)) {
         let room_bytes = self.settings.memory_bytes_max.saturating_sub(self.stored.bytes);
         if let Some((group, topic_names)) = self.stored.get_with_names(number)
             && let Some(live) = &mut group.live
         {
-            act(&mut Turn {
+            act(&mut GroupContext {
                 settings: &self.settings,
                 now,
                 timers: &mut self.timers,
@@ -158,34 +158,36 @@ impl Groups {
     }
 
     /// Activates a group, runs `act`, and updates the memory accounting.
-    fn visit(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut Turn<'_>)) {
+    fn visit(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut GroupContext<'_>)) {
         self.wake(now, number);
         self.turn(now, number, out, act);
         self.settle(number);
     }
 
-    fn decide(&mut self, now: Now, namespace: NamespaceId, asker: Asker, ask: Ask, out: &mut Decision) {
+    fn decide(&mut self, now: Now, namespace: NamespaceId, requester: Requester, ask: Ask, out: &mut Decision) {
         let name = |group: &Text| GroupName { namespace, group: group.clone() };
         match ask {
-            Ask::Join(join) => self.join(now, &name(&join.group), asker, &join, out),
-            Ask::Sync(sync) => self.sync(now, &name(&sync.group), asker, &sync, out),
-            Ask::Heartbeat(heartbeat) => self.heartbeat(now, &name(&heartbeat.group), asker, &heartbeat, out),
-            Ask::Leave(leave) => self.leave(now, &name(&leave.group), asker, &leave, out),
-            Ask::Commit(commit) => self.commit(now, &name(&commit.group), asker, &commit, out),
+            Ask::Join(join) => self.join(now, &name(&join.group), requester, &join, out),
+            Ask::Sync(sync) => self.sync(now, &name(&sync.group), requester, &sync, out),
+            Ask::Heartbeat(heartbeat) => self.heartbeat(now, &name(&heartbeat.group), requester, &heartbeat, out),
+            Ask::Leave(leave) => self.leave(now, &name(&leave.group), requester, &leave, out),
+            Ask::Commit(commit) => self.commit(now, &name(&commit.group), requester, &commit, out),
             Ask::FetchOffsets(fetch) => {
                 let number = self.stored.number(&name(&fetch.group));
                 let group = number.and_then(|number| self.stored.get(number));
-                answer(out, asker, &offsets::fetch(group, &fetch));
+                answer(out, requester, &offsets::fetch(group, &fetch));
             }
-            Ask::DeleteOffsets(delete) => self.delete_offsets(now, &name(&delete.group), asker, &delete, out),
+            Ask::DeleteOffsets(delete) => self.delete_offsets(now, &name(&delete.group), requester, &delete, out),
             Ask::Describe(describe) => match self.stored.number(&name(&describe.group)) {
-                Some(number) => self.visit(now, number, out, |turn| turn.describe(asker)),
-                None => answer(out, asker, &administer::described_dead()),
+                Some(number) => self.visit(now, number, out, |turn| turn.describe(requester)),
+                None => answer(out, requester, &administer::described_dead()),
             },
-            Ask::List(list) => answer(out, asker, &administer::list(&self.stored, namespace, &list)),
+            Ask::List(list) => answer(out, requester, &administer::list(&self.stored, namespace, &list)),
             Ask::Delete(delete) => match self.stored.number(&name(&delete.group)) {
-                Some(number) => self.visit(now, number, out, |turn| turn.delete(asker)),
-                None => answer(out, asker, &Answer::Deleted(Done { error_code: ErrorCode::GroupIdNotFound.number() })),
+                Some(number) => self.visit(now, number, out, |turn| turn.delete(requester)),
+                None => {
+                    answer(out, requester, &Answer::Deleted(Done { error_code: ErrorCode::GroupIdNotFound.number() }))
+                }
             },
         }
     }
@@ -204,7 +206,7 @@ impl Groups {
         Ok(self.stored.make(name))
     }
 
-    fn join(&mut self, now: Now, name: &GroupName, asker: Asker, join: &Join, out: &mut Decision) {
+    fn join(&mut self, now: Now, name: &GroupName, requester: Requester, join: &Join, out: &mut Decision) {
         let (min_ms, max_ms) = (self.settings.session_timeout_ms_min, self.settings.session_timeout_ms_max);
         let is_session_allowed = u32::try_from(join.session_timeout_ms).is_ok_and(|ms| (min_ms..=max_ms).contains(&ms));
         let number = if name.group == Text::EMPTY {
@@ -217,8 +219,8 @@ impl Groups {
             self.stored.number(name).ok_or(ErrorCode::UnknownMemberId)
         };
         match number {
-            Ok(number) => self.visit(now, number, out, |turn| turn.join(asker, join)),
-            Err(code) => answer(out, asker, &refused_join(join.member_id.clone(), code)),
+            Ok(number) => self.visit(now, number, out, |turn| turn.join(requester, join)),
+            Err(code) => answer(out, requester, &refused_join(join.member_id.clone(), code)),
         }
     }
 
@@ -230,23 +232,30 @@ impl Groups {
         self.stored.number(name).ok_or(otherwise)
     }
 
-    fn sync(&mut self, now: Now, name: &GroupName, asker: Asker, sync: &Sync, out: &mut Decision) {
+    fn sync(&mut self, now: Now, name: &GroupName, requester: Requester, sync: &Sync, out: &mut Decision) {
         match self.known(name, ErrorCode::UnknownMemberId) {
-            Ok(number) => self.visit(now, number, out, |turn| turn.sync(asker, sync)),
-            Err(code) => answer(out, asker, &refused_sync(code)),
+            Ok(number) => self.visit(now, number, out, |turn| turn.sync(requester, sync)),
+            Err(code) => answer(out, requester, &refused_sync(code)),
         }
     }
 
-    fn heartbeat(&mut self, now: Now, name: &GroupName, asker: Asker, heartbeat: &Heartbeat, out: &mut Decision) {
+    fn heartbeat(
+        &mut self,
+        now: Now,
+        name: &GroupName,
+        requester: Requester,
+        heartbeat: &Heartbeat,
+        out: &mut Decision,
+    ) {
         match self.known(name, ErrorCode::UnknownMemberId) {
-            Ok(number) => self.visit(now, number, out, |turn| turn.heartbeat(asker, heartbeat)),
-            Err(code) => answer(out, asker, &Answer::HeartbeatDone(Done { error_code: code.number() })),
+            Ok(number) => self.visit(now, number, out, |turn| turn.heartbeat(requester, heartbeat)),
+            Err(code) => answer(out, requester, &Answer::HeartbeatDone(Done { error_code: code.number() })),
         }
     }
 
-    fn leave(&mut self, now: Now, name: &GroupName, asker: Asker, leave: &Leave, out: &mut Decision) {
+    fn leave(&mut self, now: Now, name: &GroupName, requester: Requester, leave: &Leave, out: &mut Decision) {
         let left = match self.known(name, ErrorCode::UnknownMemberId) {
-            Ok(number) => return self.visit(now, number, out, |turn| turn.leave(asker, leave)),
+            Ok(number) => return self.visit(now, number, out, |turn| turn.leave(requester, leave)),
             // This error is reported per member.
             Err(ErrorCode::UnknownMemberId) => Left {
                 error_code: ErrorCode::None.number(),
@@ -262,27 +271,34 @@ impl Groups {
             },
             Err(code) => Left { error_code: code.number(), members: Vec::new() },
         };
-        answer(out, asker, &Answer::Left(left));
+        answer(out, requester, &Answer::Left(left));
     }
 
-    fn commit(&mut self, now: Now, name: &GroupName, asker: Asker, commit: &Commit, out: &mut Decision) {
+    fn commit(&mut self, now: Now, name: &GroupName, requester: Requester, commit: &Commit, out: &mut Decision) {
         let number = match self.stored.number(name) {
             Some(number) => Ok(number),
             None if commit.generation_id < 0 => self.make(name),
             None => Err(ErrorCode::GroupIdNotFound),
         };
         match number {
-            Ok(number) => self.visit(now, number, out, |turn| turn.commit(asker, commit)),
-            Err(code) => answer(out, asker, &offsets::commit_codes(commit, |_, _| code)),
+            Ok(number) => self.visit(now, number, out, |turn| turn.commit(requester, commit)),
+            Err(code) => answer(out, requester, &offsets::commit_codes(commit, |_, _| code)),
         }
     }
 
-    fn delete_offsets(&mut self, now: Now, name: &GroupName, asker: Asker, delete: &DeleteOffsets, out: &mut Decision) {
+    fn delete_offsets(
+        &mut self,
+        now: Now,
+        name: &GroupName,
+        requester: Requester,
+        delete: &DeleteOffsets,
+        out: &mut Decision,
+    ) {
         match self.known(name, ErrorCode::GroupIdNotFound) {
-            Ok(number) => self.visit(now, number, out, |turn| turn.delete_offsets(asker, delete)),
+            Ok(number) => self.visit(now, number, out, |turn| turn.delete_offsets(requester, delete)),
             Err(code) => {
                 let refused = DeletedOffsets { error_code: code.number(), topics: Vec::new() };
-                answer(out, asker, &Answer::DeletedOffsets(refused));
+                answer(out, requester, &Answer::DeletedOffsets(refused));
             }
         }
     }
@@ -290,7 +306,7 @@ impl Groups {
     /// Scans the next slice of groups for expired offsets.
     fn check_slice(&mut self, now: Now, out: &mut Decision) {
         let numbers: Vec<u64> =
-            self.stored.from(self.check_from).take(GROUPS_A_SLICE).map(|(number, _)| number).collect();
+            self.stored.from(self.check_from).take(GROUPS_PER_SLICE).map(|(number, _)| number).collect();
         let (mut looked_at, mut note_bytes) = (0, 0);
         for number in &numbers {
             if note_bytes > CHECK_NOTES_BYTES_MAX {
@@ -301,7 +317,7 @@ impl Groups {
             self.visit(now, *number, out, |turn| turn.expire_offsets());
             note_bytes += out.notes[before..].iter().map(notes::removal_bytes).sum::<usize>();
         }
-        if looked_at == GROUPS_A_SLICE || looked_at < numbers.len() {
+        if looked_at == GROUPS_PER_SLICE || looked_at < numbers.len() {
             self.check_from = numbers.get(looked_at - 1).map_or(0, |number| number + 1);
             self.set_check(now, 0);
         } else {
@@ -334,7 +350,7 @@ impl Coordinator for Groups {
         self.wake_up(now);
         let mut out = Decision::default();
         match Ask::decode(input.clone()) {
-            Ok(ask) => self.decide(now, ctx.namespace, Asker { holder: ctx.holder, ticket }, ask, &mut out),
+            Ok(ask) => self.decide(now, ctx.namespace, Requester { holder: ctx.holder, ticket }, ask, &mut out),
             // The request is malformed. The sender detects the empty answer.
             Err(_) => out.replies.push((ctx.holder, ticket, Bytes::new())),
         }
@@ -344,8 +360,8 @@ impl Coordinator for Groups {
     fn handle_timeout(&mut self, now: Now) -> Decision {
         self.wake_up(now);
         let mut out = Decision::default();
-        for _ in 0..DEADLINES_A_SLICE {
-            if out.notes.len() >= NOTES_A_SLICE {
+        for _ in 0..DEADLINES_PER_SLICE {
+            if out.notes.len() >= NOTES_PER_SLICE {
                 break;
             }
             match self.timers.take(now.mono_us) {

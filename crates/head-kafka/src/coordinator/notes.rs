@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_are_told_in_words_as_far_as_they_are_known() {
+    fn known_notes_have_a_description() {
         let topic = TopicId([5; 16]);
         let key = Key::Offset { name: name(), topic, partition: 3 }.encode();
         let value = encode(&OffsetNote { offset: 9, leader_epoch: -1, committed_ms: 256, metadata: Text::EMPTY });

@@ -9,13 +9,13 @@
 //! 2. A commit is atomic: all its notes are in one frame.
 //! 3. One decision can always delete a group, because the tombstones of all its offsets fit one frame.
 
-use super::group::{Asker, State};
+use super::group::{Requester, State};
 use super::messages::{
     Answer, CodeOfPartition, CodesOfTopic, Commit, Committed as CommitDone, DeleteOffsets, DeletedOffsets,
     FetchOffsets, FetchedOffsets, OffsetOfPartition, OffsetsOfTopic, PartitionsOfTopic,
 };
 use super::notes::{self, Key};
-use super::rebalance::Turn;
+use super::rebalance::GroupContext;
 use super::stored::{Committed, Group, offset_note, topic_note};
 use crate::wire::{ErrorCode, Text};
 use kernel::coordinator::{DECISION_BYTES_MAX, Note};
@@ -26,9 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Limit on the notes of one commit or group deletion. Leaves room for the decision's other notes.
 pub const NOTES_BYTES_MAX: usize = DECISION_BYTES_MAX - 2 * 1024 * 1024;
 
-impl Turn<'_> {
+impl GroupContext<'_> {
     /// OffsetCommit.
-    pub fn commit(&mut self, asker: Asker, commit: &Commit) {
+    pub fn commit(&mut self, requester: Requester, commit: &Commit) {
         let refused = if planted(Bug::FencedCommitAccepted) { None } else { self.check_commit(commit).err() };
         let done = match refused {
             Some(_) if planted(Bug::KnownOutcomeUnknown) => commit_codes(commit, |_, _| ErrorCode::UnknownServerError),
@@ -41,7 +41,7 @@ impl Turn<'_> {
                 self.put_offsets(commit)
             }
         };
-        self.answer(asker, &done);
+        self.answer(requester, &done);
     }
 
     fn check_commit(&self, commit: &Commit) -> Result<(), ErrorCode> {
@@ -118,7 +118,7 @@ impl Turn<'_> {
     }
 
     /// OffsetDelete.
-    pub fn delete_offsets(&mut self, asker: Asker, delete: &DeleteOffsets) {
+    pub fn delete_offsets(&mut self, requester: Requester, delete: &DeleteOffsets) {
         let refused = self.live.state != State::Empty && !self.live.is_consumer();
         let done = if refused {
             DeletedOffsets { error_code: ErrorCode::NonEmptyGroup.number(), topics: Vec::new() }
@@ -140,7 +140,7 @@ impl Turn<'_> {
             gone.into_iter().for_each(|(topic, partition)| self.remove_offset(topic, partition));
             DeletedOffsets { error_code: ErrorCode::None.number(), topics }
         };
-        self.answer(asker, &Answer::DeletedOffsets(done));
+        self.answer(requester, &Answer::DeletedOffsets(done));
     }
 
     pub fn remove_offset(&mut self, topic: TopicId, partition: i32) {

@@ -10,7 +10,7 @@
 //! 2. Every request gets an answer. A join or sync superseded by the same member is told to rejoin.
 //! 3. A rejected request changes nothing, except that a full group evicts the rejected member, as in Kafka.
 
-use super::group::{Asker, Live, Member, Protocols, Renewed, State, protocol_bytes};
+use super::group::{ActiveGroup, Member, Protocols, Rejoin, Requester, State, protocol_bytes};
 use super::messages::{
     Answer, Assignment, Done, Heartbeat, Join, Joined, JoinedMember, Leave, LeavingMember, Left, LeftMember, Sync,
     Synced,
@@ -30,14 +30,14 @@ use std::collections::{BTreeMap, BTreeSet};
 const NEW_MEMBER_JOIN_MS: u64 = 5 * 60 * 1000;
 
 /// The state borrowed to handle one request or timer for one group.
-pub struct Turn<'a> {
+pub struct GroupContext<'a> {
     pub settings: &'a GroupSettings,
     pub now: Now,
     pub timers: &'a mut Timers,
     pub out: &'a mut Decision,
     pub number: u64,
     pub name: &'a GroupName,
-    pub live: &'a mut Live,
+    pub live: &'a mut ActiveGroup,
     /// The group's committed offsets.
     pub offsets: &'a BTreeMap<(TopicId, i32), Committed>,
     pub offset_bytes: usize,
@@ -48,10 +48,10 @@ pub struct Turn<'a> {
 }
 
 /// The member id and error code for a rejected join.
-type Refused = (Text, ErrorCode);
+type JoinError = (Text, ErrorCode);
 
-pub fn answer(out: &mut Decision, asker: Asker, answer: &Answer) {
-    out.replies.push((asker.holder, asker.ticket, answer.encode()));
+pub fn answer(out: &mut Decision, requester: Requester, answer: &Answer) {
+    out.replies.push((requester.holder, requester.ticket, answer.encode()));
 }
 
 pub fn refused_join(member_id: Text, code: ErrorCode) -> Answer {
@@ -63,7 +63,7 @@ pub fn refused_sync(code: ErrorCode) -> Answer {
 }
 
 /// Copies a long-lived string, so that it does not pin the request buffer.
-fn kept(text: &Text) -> Text {
+fn detached(text: &Text) -> Text {
     Text::from(text.as_str())
 }
 
@@ -75,24 +75,24 @@ fn timeout_ms(value: i32) -> u32 {
 fn distinct(join: &Join) -> Protocols {
     let mut names = BTreeSet::new();
     let first = join.protocols.iter().filter(|protocol| names.insert(&protocol.name));
-    first.map(|protocol| (kept(&protocol.name), Bytes::copy_from_slice(&protocol.metadata))).collect()
+    first.map(|protocol| (detached(&protocol.name), Bytes::copy_from_slice(&protocol.metadata))).collect()
 }
 
-impl Turn<'_> {
-    pub fn answer(&mut self, asker: Asker, what: &Answer) {
-        answer(self.out, asker, what);
+impl GroupContext<'_> {
+    pub fn answer(&mut self, requester: Requester, what: &Answer) {
+        answer(self.out, requester, what);
     }
 
     /// JoinGroup.
-    pub fn join(&mut self, asker: Asker, join: &Join) {
-        if let Err((member_id, code)) = self.try_join(asker, join) {
-            self.answer(asker, &refused_join(member_id, code));
+    pub fn join(&mut self, requester: Requester, join: &Join) {
+        if let Err((member_id, code)) = self.try_join(requester, join) {
+            self.answer(requester, &refused_join(member_id, code));
         }
     }
 
-    fn try_join(&mut self, asker: Asker, join: &Join) -> Result<(), Refused> {
+    fn try_join(&mut self, requester: Requester, join: &Join) -> Result<(), JoinError> {
         self.check_size(join).map_err(|code| (join.member_id.clone(), code))?;
-        if !self.has_room_for(self.place_of(join)) {
+        if !self.has_room_for(self.existing_member_id(join)) {
             self.forget_member(&join.member_id);
             self.complete_join_if_all_joined();
             return Err((Text::EMPTY, ErrorCode::GroupMaxSizeReached));
@@ -102,9 +102,9 @@ impl Turn<'_> {
             return Err((join.member_id.clone(), ErrorCode::InconsistentGroupProtocol));
         }
         if join.member_id == Text::EMPTY {
-            self.join_new(asker, join, protocols)
+            self.join_new(requester, join, protocols)
         } else {
-            self.join_known(asker, join, protocols)
+            self.join_known(requester, join, protocols)
         }
     }
 
@@ -115,7 +115,7 @@ impl Turn<'_> {
         let texts: usize = texts.map(|text| text.as_str().len()).sum();
         let protocols = join.protocols.iter().map(|protocol| (&protocol.name, &protocol.metadata));
         let bytes = texts + protocol_bytes(protocols);
-        let before = self.place_of(join).and_then(|id| Some(self.live.member(id)?.bytes(id))).unwrap_or(0);
+        let before = self.existing_member_id(join).and_then(|id| Some(self.live.member(id)?.bytes(id))).unwrap_or(0);
         let group_bytes = (self.live.bytes() + bytes).saturating_sub(before);
         if bytes > self.settings.member_bytes_max as usize {
             Err(ErrorCode::MessageTooLarge)
@@ -129,7 +129,7 @@ impl Turn<'_> {
     }
 
     /// The joiner's existing member id, found by member id or instance id.
-    fn place_of<'b>(&'b self, join: &'b Join) -> Option<&'b Text> {
+    fn existing_member_id<'b>(&'b self, join: &'b Join) -> Option<&'b Text> {
         match &join.group_instance_id {
             Some(instance_id) if join.member_id == Text::EMPTY => self.live.holder_of(instance_id),
             _ => self.live.member(&join.member_id).map(|_| &join.member_id),
@@ -149,32 +149,32 @@ impl Turn<'_> {
         }
     }
 
-    fn join_new(&mut self, asker: Asker, join: &Join, protocols: Protocols) -> Result<(), Refused> {
-        let id = kept(&join.fresh_member_id);
+    fn join_new(&mut self, requester: Requester, join: &Join, protocols: Protocols) -> Result<(), JoinError> {
+        let id = detached(&join.fresh_member_id);
         if id == Text::EMPTY || self.live.member(&id).is_some() || self.live.pending.contains_key(&id) {
             // The random id collided. The client's retry gets a new id.
             return Err((Text::EMPTY, ErrorCode::CoordinatorNotAvailable));
         }
         let holder = join.group_instance_id.as_ref().and_then(|instance_id| self.live.holder_of(instance_id));
         match (holder.cloned(), &join.group_instance_id) {
-            (Some(old), _) => self.replace_static(asker, join, &old, id, protocols),
+            (Some(old), _) => self.replace_static(requester, join, &old, id, protocols),
             (None, None) if join.must_know_member_id => {
                 if self.live.pending.len() >= self.settings.pending_members_max as usize {
                     return Err((Text::EMPTY, ErrorCode::GroupMaxSizeReached));
                 }
-                self.live.expect(id.clone());
+                self.live.add_pending(id.clone());
                 self.set_session(&id, u64::from(timeout_ms(join.session_timeout_ms)));
-                self.answer(asker, &refused_join(id, ErrorCode::MemberIdRequired));
+                self.answer(requester, &refused_join(id, ErrorCode::MemberIdRequired));
             }
-            (None, _) => self.add_member(asker, join, id, protocols),
+            (None, _) => self.add_member(requester, join, id, protocols),
         }
         Ok(())
     }
 
-    fn join_known(&mut self, asker: Asker, join: &Join, protocols: Protocols) -> Result<(), Refused> {
+    fn join_known(&mut self, requester: Requester, join: &Join, protocols: Protocols) -> Result<(), JoinError> {
         let id = &join.member_id;
         if self.live.pending.contains_key(id) && join.group_instance_id.is_none() {
-            self.add_member(asker, join, kept(id), protocols);
+            self.add_member(requester, join, detached(id), protocols);
             return Ok(());
         }
         self.check_member(id, join.group_instance_id.as_ref()).map_err(|code| (id.clone(), code))?;
@@ -182,11 +182,11 @@ impl Turn<'_> {
         match self.live.state {
             State::Empty => return Err((id.clone(), ErrorCode::UnknownMemberId)),
             // The member may have missed its join response.
-            State::CompletingRebalance if is_same => self.answer(asker, &self.joined(id)),
-            State::Stable if is_same && !self.live.is_leader(id) => self.answer(asker, &self.joined(id)),
+            State::CompletingRebalance if is_same => self.answer(requester, &self.joined(id)),
+            State::Stable if is_same && !self.live.is_leader(id) => self.answer(requester, &self.joined(id)),
             // A rejoining leader asks for a rebalance, for example because topic metadata changed.
             State::PreparingRebalance | State::CompletingRebalance | State::Stable => {
-                self.update_member(asker, join, id, protocols);
+                self.update_member(requester, join, id, protocols);
                 self.rebalance();
             }
         }
@@ -205,20 +205,20 @@ impl Turn<'_> {
         self.live.member(id).map(|_| ()).ok_or(ErrorCode::UnknownMemberId)
     }
 
-    fn add_member(&mut self, asker: Asker, join: &Join, id: Text, protocols: Protocols) {
+    fn add_member(&mut self, requester: Requester, join: &Join, id: Text, protocols: Protocols) {
         self.forget_pending(&id);
         if self.live.member_count() == 0 {
-            self.live.protocol_type = Some(kept(&join.protocol_type));
+            self.live.protocol_type = Some(detached(&join.protocol_type));
         }
         let member = Member {
-            instance_id: join.group_instance_id.as_ref().map(kept),
-            client_id: kept(&join.client_id),
-            client_host: kept(&join.client_host),
+            instance_id: join.group_instance_id.as_ref().map(detached),
+            client_id: detached(&join.client_id),
+            client_host: detached(&join.client_host),
             session_timeout_ms: timeout_ms(join.session_timeout_ms),
             rebalance_timeout_ms: rebalance_timeout_ms(join),
             protocols,
             assignment: Bytes::new(),
-            join: Some(asker),
+            join: Some(requester),
             sync: None,
             is_new: true,
             session: Alarm::default(),
@@ -228,9 +228,9 @@ impl Turn<'_> {
         self.rebalance();
     }
 
-    fn update_member(&mut self, asker: Asker, join: &Join, id: &Text, protocols: Protocols) {
-        let renewed = Renewed {
-            join: asker,
+    fn update_member(&mut self, requester: Requester, join: &Join, id: &Text, protocols: Protocols) {
+        let renewed = Rejoin {
+            join: requester,
             protocols,
             session_timeout_ms: timeout_ms(join.session_timeout_ms),
             rebalance_timeout_ms: rebalance_timeout_ms(join),
@@ -241,23 +241,23 @@ impl Turn<'_> {
     }
 
     /// Gives a restarted static member a new id and fences the old id.
-    fn replace_static(&mut self, asker: Asker, join: &Join, old: &Text, id: Text, protocols: Protocols) {
+    fn replace_static(&mut self, requester: Requester, join: &Join, old: &Text, id: Text, protocols: Protocols) {
         let leader_before = self.live.leader.clone();
         let Some((joining, syncing, mut alarm)) = self.live.rename(old, id.clone()) else { return };
         self.timers.cancel(&mut alarm, self.session_timer(old));
-        if let Some(asker) = joining {
-            self.answer(asker, &refused_join(old.clone(), ErrorCode::FencedInstanceId));
+        if let Some(requester) = joining {
+            self.answer(requester, &refused_join(old.clone(), ErrorCode::FencedInstanceId));
         }
-        if let Some(asker) = syncing {
-            self.answer(asker, &refused_sync(ErrorCode::FencedInstanceId));
+        if let Some(requester) = syncing {
+            self.answer(requester, &refused_sync(ErrorCode::FencedInstanceId));
         }
         let session_ms = self.live.member(&id).map_or(0, |member| u64::from(member.session_timeout_ms));
         self.set_session(&id, session_ms);
-        self.update_member(asker, join, &id, protocols);
+        self.update_member(requester, join, &id, protocols);
         match self.live.state {
             State::Stable if self.live.select_protocol() == self.live.protocol_name => {
                 // No rebalance is needed: the member keeps its assignment under the new id.
-                self.remember();
+                self.persist();
                 self.live.take_join(&id);
                 let is_leader = self.live.is_leader(&id);
                 let joined = match self.joined(&id) {
@@ -271,7 +271,7 @@ impl Turn<'_> {
                     }
                     _ => return,
                 };
-                self.answer(asker, &Answer::Joined(joined));
+                self.answer(requester, &Answer::Joined(joined));
             }
             State::Stable => self.rebalance(),
             // The leader may be assigning to the old id.
@@ -334,11 +334,11 @@ impl Turn<'_> {
             self.live.generation = before.max(1);
         }
         if self.live.state == State::Empty {
-            return self.remember();
+            return self.persist();
         }
         for id in self.live.ids() {
-            if let Some(asker) = self.live.take_join(&id) {
-                self.answer(asker, &self.joined(&id));
+            if let Some(requester) = self.live.take_join(&id) {
+                self.answer(requester, &self.joined(&id));
             }
             self.renew_session(&id);
             if let Some(member) = self.live.member_mut(&id) {
@@ -370,19 +370,19 @@ impl Turn<'_> {
     }
 
     /// Adds a note with the group's current state to the decision.
-    fn remember(&mut self) {
+    fn persist(&mut self) {
         let (key, value) = (Key::Group(self.name.clone()).encode(), notes::encode(&self.live.note()));
         self.out.notes.push(Note { key, value: Some(value) });
     }
 
     /// SyncGroup.
-    pub fn sync(&mut self, asker: Asker, sync: &Sync) {
-        if let Err(code) = self.try_sync(asker, sync) {
-            self.answer(asker, &refused_sync(code));
+    pub fn sync(&mut self, requester: Requester, sync: &Sync) {
+        if let Err(code) = self.try_sync(requester, sync) {
+            self.answer(requester, &refused_sync(code));
         }
     }
 
-    fn try_sync(&mut self, asker: Asker, sync: &Sync) -> Result<(), ErrorCode> {
+    fn try_sync(&mut self, requester: Requester, sync: &Sync) -> Result<(), ErrorCode> {
         let id = &sync.member_id;
         self.check_member(id, sync.group_instance_id.as_ref())?;
         let differs = |given: &Option<Text>, ours: &Option<Text>| given.is_some() && given != ours;
@@ -402,7 +402,7 @@ impl Turn<'_> {
                 if is_leader {
                     self.check_assignments(&sync.assignments)?;
                 }
-                let waited = self.live.member_mut(id).and_then(|member| member.sync.replace(asker));
+                let waited = self.live.member_mut(id).and_then(|member| member.sync.replace(requester));
                 if let Some(waited) = waited {
                     self.answer(waited, &refused_sync(ErrorCode::RebalanceInProgress));
                 }
@@ -416,7 +416,7 @@ impl Turn<'_> {
                 self.synced(id);
                 // The kernel may have rejected earlier syncs for lack of space, so renew the session now.
                 self.renew_session(id);
-                self.answer(asker, &self.assigned(id));
+                self.answer(requester, &self.assigned(id));
                 Ok(())
             }
         }
@@ -452,7 +452,7 @@ impl Turn<'_> {
             self.live.assign(&id, assignment.unwrap_or_default());
         }
         self.live.enter(State::Stable, self.now.wall_ms);
-        self.remember();
+        self.persist();
         for id in self.live.ids() {
             let assigned = self.assigned(&id);
             self.answer_sync(&id, &assigned);
@@ -470,15 +470,15 @@ impl Turn<'_> {
 
     /// Answers the member's pending sync, if any, and renews its session.
     fn answer_sync(&mut self, id: &Text, what: &Answer) {
-        let asker = self.live.member_mut(id).and_then(|member| member.sync.take());
-        if let Some(asker) = asker {
-            self.answer(asker, what);
+        let requester = self.live.member_mut(id).and_then(|member| member.sync.take());
+        if let Some(requester) = requester {
+            self.answer(requester, what);
             self.renew_session(id);
         }
     }
 
     /// Heartbeat.
-    pub fn heartbeat(&mut self, asker: Asker, heartbeat: &Heartbeat) {
+    pub fn heartbeat(&mut self, requester: Requester, heartbeat: &Heartbeat) {
         let id = &heartbeat.member_id;
         let code = match self.check_member(id, heartbeat.group_instance_id.as_ref()) {
             Err(code) => code,
@@ -491,11 +491,11 @@ impl Turn<'_> {
                 }
             }
         };
-        self.answer(asker, &Answer::HeartbeatDone(Done { error_code: code.number() }));
+        self.answer(requester, &Answer::HeartbeatDone(Done { error_code: code.number() }));
     }
 
     /// LeaveGroup: removes each member separately, then rebalances once.
-    pub fn leave(&mut self, asker: Asker, leave: &Leave) {
+    pub fn leave(&mut self, requester: Requester, leave: &Leave) {
         let mut members = Vec::with_capacity(leave.members.len());
         let mut one_left = false;
         for leaving in &leave.members {
@@ -510,7 +510,7 @@ impl Turn<'_> {
         if one_left && self.live.state != State::Empty {
             self.rebalance();
         }
-        self.answer(asker, &Answer::Left(Left { error_code: ErrorCode::None.number(), members }));
+        self.answer(requester, &Answer::Left(Left { error_code: ErrorCode::None.number(), members }));
     }
 
     fn leave_one(&mut self, leaving: &LeavingMember) -> Result<(), ErrorCode> {
@@ -534,16 +534,16 @@ impl Turn<'_> {
         self.forget_pending(id);
         let Some(mut member) = self.live.remove(id) else { return };
         self.timers.cancel(&mut member.session, self.session_timer(id));
-        if let Some(asker) = member.join {
-            self.answer(asker, &refused_join(Text::EMPTY, ErrorCode::UnknownMemberId));
+        if let Some(requester) = member.join {
+            self.answer(requester, &refused_join(Text::EMPTY, ErrorCode::UnknownMemberId));
         }
-        if let Some(asker) = member.sync {
-            self.answer(asker, &refused_sync(ErrorCode::UnknownMemberId));
+        if let Some(requester) = member.sync {
+            self.answer(requester, &refused_sync(ErrorCode::UnknownMemberId));
         }
     }
 
     pub fn forget_pending(&mut self, id: &Text) {
-        if let Some(mut alarm) = self.live.unexpect(id) {
+        if let Some(mut alarm) = self.live.remove_pending(id) {
             self.timers.cancel(&mut alarm, self.session_timer(id));
         }
     }

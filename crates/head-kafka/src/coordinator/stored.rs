@@ -8,7 +8,7 @@
 //! 1. `snapshot` emits the latest value of every key, byte for byte, including unreadable notes from a later version.
 //! 2. Deleting a topic deletes its offsets and its name.
 
-use super::group::Live;
+use super::group::ActiveGroup;
 use super::notes::{self, GroupName, GroupNote, Key, OffsetNote, TopicNote};
 use crate::wire::{Malformed, Text};
 use bytes::Bytes;
@@ -53,8 +53,8 @@ impl StoredGroup {
         Ok(StoredGroup { value, protocol_type: note.protocol_type, has_members: !note.members.is_empty() })
     }
 
-    pub fn restore(&self) -> Option<Live> {
-        notes::decode(self.value.clone()).ok().map(Live::restore)
+    pub fn restore(&self) -> Option<ActiveGroup> {
+        notes::decode(self.value.clone()).ok().map(ActiveGroup::restore)
     }
 }
 
@@ -68,13 +68,13 @@ pub struct Group {
     /// The last offset was deleted. The group stays visible until it is deleted or the next expiry scan runs.
     lingers: bool,
     /// `None` if the group is empty or has not been activated since the restart.
-    pub live: Option<Box<Live>>,
+    pub live: Option<Box<ActiveGroup>>,
     /// This group's share of the total at the last accounting.
     pub counted_bytes: usize,
 }
 
 impl Group {
-    fn is_nothing(&self) -> bool {
+    fn has_no_state(&self) -> bool {
         self.stored.is_none() && self.offsets.is_empty() && self.live.is_none() && !self.lingers
     }
 
@@ -165,10 +165,10 @@ impl Stored {
     /// Updates the memory accounting, and removes a group that has no state left.
     pub fn settle(&mut self, number: u64) {
         let Some(group) = self.groups.get_mut(&number) else { return };
-        let bytes = if group.is_nothing() { 0 } else { group.name.group.as_str().len() + group.bytes() };
+        let bytes = if group.has_no_state() { 0 } else { group.name.group.as_str().len() + group.bytes() };
         self.bytes = self.bytes + bytes - group.counted_bytes;
         group.counted_bytes = bytes;
-        if group.is_nothing()
+        if group.has_no_state()
             && let Some(group) = self.groups.remove(&number)
         {
             self.numbers.remove(&group.name);

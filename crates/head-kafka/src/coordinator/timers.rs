@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn put_off_a_hundred_times_it_is_queued_once_and_fires_once() {
+    fn a_postponed_alarm_is_queued_once_and_fires_once() {
         let (mut timers, mut alarm) = (Timers::default(), Alarm::default());
         for at in 10..110 {
             timers.set(&mut alarm, Timer::Check, at);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn brought_forward_or_cancelled_it_leaves_nothing_behind() {
+    fn an_advanced_or_cancelled_alarm_leaves_no_stale_entry() {
         let (mut timers, mut alarm) = (Timers::default(), Alarm::default());
         timers.set(&mut alarm, Timer::Check, 100);
         timers.set(&mut alarm, Timer::Check, 20);

@@ -82,7 +82,7 @@ fn restart(client: &mut Client<Shards>) {
 }
 
 #[test]
-fn a_topic_is_described_with_what_was_given_and_what_is_the_default() {
+fn a_topic_is_described_with_overrides_and_defaults() {
     for mut client in clients() {
         client.make_topic_with("t", 1, &[("retention.bytes", "5")]);
         let result = describe(&mut client, TOPIC, "t", None);
@@ -103,7 +103,7 @@ fn a_topic_is_described_with_what_was_given_and_what_is_the_default() {
 }
 
 #[test]
-fn only_what_is_asked_for_is_told() {
+fn only_requested_keys_are_described() {
     let mut client = clients().next().unwrap();
     client.make_topic("t", 1);
     for version in 1..=4 {
@@ -122,7 +122,7 @@ fn only_what_is_asked_for_is_told() {
 }
 
 #[test]
-fn what_cannot_be_described_has_its_number() {
+fn invalid_resources_get_their_error_codes() {
     let mut client = clients().next().unwrap();
     let wrong = [
         (TOPIC, "missing", 3),
@@ -177,7 +177,7 @@ fn a_topics_settings_are_changed_act_and_are_kept() {
 }
 
 #[test]
-fn the_older_request_leaves_only_what_it_names() {
+fn alter_configs_replaces_all_overrides() {
     let mut client = clients().next().unwrap();
     client.make_topic_with("t", 1, &[("retention.ms", "5"), ("segment.ms", "6")]);
     for version in 0..=2 {
@@ -200,7 +200,7 @@ fn the_older_request_leaves_only_what_it_names() {
 }
 
 #[test]
-fn what_is_only_checked_changes_nothing() {
+fn validate_only_changes_no_config() {
     for mut client in clients() {
         client.make_topic("t", 1);
         for (kind, name, key, now) in [
@@ -216,7 +216,7 @@ fn what_is_only_checked_changes_nothing() {
 }
 
 #[test]
-fn a_wrong_change_has_its_number_and_changes_nothing() {
+fn a_wrong_change_has_its_code_and_changes_nothing() {
     let mut client = clients().next().unwrap();
     client.make_topic("t", 1);
     let every_type = [
@@ -431,7 +431,7 @@ fn a_groups_settings_are_kept_and_listed() {
 }
 
 #[test]
-fn a_change_that_met_another_is_planned_anew_so_often() {
+fn a_conflicting_change_is_attempted_ten_times() {
     let mut client = Client::with_topic("t", 1);
     for _ in 0..9 {
         client.kernel.instead.push_back(Reply::Altered(Err(AlterError::Changed)));
@@ -448,7 +448,7 @@ fn a_change_that_met_another_is_planned_anew_so_often() {
 }
 
 #[test]
-fn a_broker_that_is_asked_about_over_and_over_is_told_about_so_often_and_no_more() {
+fn repeated_broker_resources_hit_the_row_limit() {
     let mut client = clients().next().unwrap();
     let resource = describe_request(BROKER, "0", Some(&["no.such.setting"])).resources[0].clone();
     let many = DescribeConfigsRequest::default().with_resources(vec![resource; 50_000]);

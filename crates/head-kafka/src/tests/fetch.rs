@@ -104,7 +104,7 @@ fn records_are_read_in_every_version() {
 }
 
 #[test]
-fn records_come_out_as_slices_of_what_was_read() {
+fn fetched_records_are_not_copied() {
     let mut client = Client::with_topic("t", 1);
     client.produce("t", 0, &["x".repeat(5000).as_str()]);
     client.pieces.clear();
@@ -114,7 +114,7 @@ fn records_come_out_as_slices_of_what_was_read() {
 }
 
 #[test]
-fn a_committed_reader_sees_what_is_decided_and_who_aborted() {
+fn read_committed_stops_at_the_stable_offset_and_lists_aborts() {
     let mut client = Client::with_topic("t", 1);
     client.produce("t", 0, &["a", "b", "c"]);
     client.kernel.partition("t", 0).stable = Some(2);
@@ -140,7 +140,7 @@ fn a_committed_reader_sees_what_is_decided_and_who_aborted() {
 }
 
 #[test]
-fn what_cannot_be_read_has_its_number_and_no_bytes() {
+fn a_failed_read_has_an_error_code_and_no_records() {
     let mut client = Client::with_topic("t", 1);
     client.kernel.partition("t", 0).start = 5;
     client.produce("t", 0, &["a"]);
@@ -171,7 +171,7 @@ fn what_cannot_be_read_has_its_number_and_no_bytes() {
 }
 
 #[test]
-fn damage_and_a_silent_medium_are_told_apart() {
+fn corruption_and_io_errors_get_different_codes() {
     let mut client = Client::with_topic("t", 1);
     let corrupt = Corrupt { name: "seg/00/00000000-00000001".into(), at: 1, why: "checksum".into() };
     for (error, code) in [(ReadError::Corrupt(corrupt), 2), (ReadError::Storage, 56), (ReadError::Denied, 29)] {
@@ -250,7 +250,7 @@ fn a_fetch_waits_until_min_bytes_are_there() {
 }
 
 #[test]
-fn an_error_is_told_without_waiting() {
+fn an_error_ends_the_long_poll() {
     let mut client = Client::with_topic("t", 1);
     let answer = client.call(7, &fetch(&[(0, 0), (5, 0)]).with_max_wait_ms(10_000));
     assert_eq!(rows(&answer), [row(0, &[]), (5, 3, vec![])]);
@@ -295,7 +295,7 @@ fn a_watch_that_fires_while_its_read_is_under_way_is_not_lost() {
 }
 
 #[test]
-fn what_follows_a_waiting_fetch_waits_for_it() {
+fn a_long_poll_blocks_later_requests() {
     let mut client = Client::with_topic("t", 1);
     let first = client.send(7, &fetch(&[(0, 0)]).with_max_wait_ms(500));
     let second = client.send(9, &produce_request("t", 0, -1, Some(batch_of(&["a"]))));
@@ -414,7 +414,7 @@ fn a_sessions_wait_costs_one_read_a_partition() {
 }
 
 #[test]
-fn a_partition_whose_bounds_moved_is_told_without_records() {
+fn changed_watermarks_are_reported_without_records() {
     let mut client = Client::with_topic("t", 1);
     client.produce("t", 0, &["a", "b"]);
     let id = client.call(7, &session(0, 0, &[(0, 2)])).session_id;
@@ -481,7 +481,7 @@ fn another_full_fetch_makes_another_session() {
 }
 
 #[test]
-fn an_error_is_told_in_every_answer_of_a_session() {
+fn a_session_repeats_an_error_in_every_response() {
     let mut client = Client::with_topic("t", 1);
     let id = client.call(7, &session(0, 0, &[(0, 0), (9, 0)])).session_id;
     for epoch in 1..4 {
@@ -545,7 +545,7 @@ fn sessions_work_with_topic_ids() {
 }
 
 #[test]
-fn a_topic_that_is_gone_is_told_as_it_was_asked_for() {
+fn a_deleted_topic_is_reported_by_name_or_id_as_requested() {
     let mut client = Client::with_topic("t", 1);
     let topic_id = client.kernel.topic("t").unwrap().id;
     let mut by_id = fetch(&[(0, 0)]).with_max_wait_ms(10_000);
@@ -563,10 +563,10 @@ fn a_topic_that_is_gone_is_told_as_it_was_asked_for() {
 }
 
 #[test]
-fn a_request_that_names_more_than_anybody_needs_ends_its_connection() {
+fn a_request_with_too_many_items_closes_the_connection() {
     let mut client = Client::with_topic("t", 1);
     let wants: Vec<(i32, i64)> = (0..200_001).map(|index| (index, 0)).collect();
     client.send(7, &fetch(&wants));
     assert!(client.output.is_empty());
-    assert!(client.closed.unwrap().contains("names 200002 things"));
+    assert!(client.closed.unwrap().contains("has 200002 items"));
 }

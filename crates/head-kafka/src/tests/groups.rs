@@ -3,7 +3,7 @@
 
 use super::client::{CLIENT_HOST, Client, Kernel, text};
 use super::plain_kernel::who;
-use super::shards::Seat;
+use super::shards::SharedShards;
 use crate::coordinator::messages::{
     self, Answer, Described, DescribedMember, FetchedOffsets, OffsetOfPartition, OffsetsOfTopic,
 };
@@ -27,11 +27,11 @@ use kafka_protocol::messages::{
 use kernel::Reply;
 use kernel::error::CoordinatorError;
 
-type Member = Client<Seat>;
+type Member = Client<SharedShards>;
 
 /// The versions that one client speaks.
 #[derive(Clone, Copy, Debug)]
-struct Line {
+struct Versions {
     join: i16,
     sync: i16,
     heartbeat: i16,
@@ -41,24 +41,24 @@ struct Line {
 }
 
 /// The oldest versions, those of three real clients, and the newest that `kafka-protocol` knows.
-const LINES: [Line; 5] = [
-    Line { join: 0, sync: 0, heartbeat: 0, leave: 0, commit: 2, fetch: 1 },
-    Line { join: 2, sync: 0, heartbeat: 0, leave: 2, commit: 3, fetch: 2 },
-    Line { join: 5, sync: 3, heartbeat: 3, leave: 1, commit: 7, fetch: 7 },
-    Line { join: 7, sync: 5, heartbeat: 4, leave: 3, commit: 8, fetch: 8 },
-    Line { join: 9, sync: 5, heartbeat: 4, leave: 5, commit: 9, fetch: 9 },
+const VERSION_SETS: [Versions; 5] = [
+    Versions { join: 0, sync: 0, heartbeat: 0, leave: 0, commit: 2, fetch: 1 },
+    Versions { join: 2, sync: 0, heartbeat: 0, leave: 2, commit: 3, fetch: 2 },
+    Versions { join: 5, sync: 3, heartbeat: 3, leave: 1, commit: 7, fetch: 7 },
+    Versions { join: 7, sync: 5, heartbeat: 4, leave: 3, commit: 8, fetch: 8 },
+    Versions { join: 9, sync: 5, heartbeat: 4, leave: 5, commit: 9, fetch: 9 },
 ];
-const NEWEST: Line = LINES[4];
+const NEWEST: Versions = VERSION_SETS[4];
 
 fn members(shard_count: u32) -> [Member; 2] {
-    let mut clients = Seat::clients(shard_count, 2);
+    let mut clients = SharedShards::clients(shard_count, 2);
     let second = clients.pop().unwrap();
     let mut first = clients.pop().unwrap();
     first.make_topic("t", 2);
     [first, second]
 }
 
-fn join(line: Line, group: &str, member_id: &str) -> JoinGroupRequest {
+fn join(line: Versions, group: &str, member_id: &str) -> JoinGroupRequest {
     let protocol = |name: &'static str| {
         JoinGroupRequestProtocol::default().with_name(text(name)).with_metadata(Bytes::from_static(b"topics"))
     };
@@ -72,7 +72,7 @@ fn join(line: Line, group: &str, member_id: &str) -> JoinGroupRequest {
 }
 
 /// Joins like a client, retrying after MEMBER_ID_REQUIRED. `None` if the group waits for other members.
-fn enter(member: &mut Member, line: Line, group: &str) -> Option<JoinGroupResponse> {
+fn enter(member: &mut Member, line: Versions, group: &str) -> Option<JoinGroupResponse> {
     let mut request = join(line, group, "");
     if line.join >= 4 {
         let told = member.call(line.join, &request);
@@ -83,12 +83,17 @@ fn enter(member: &mut Member, line: Line, group: &str) -> Option<JoinGroupRespon
     joined(member, line)
 }
 
-fn joined(member: &mut Member, line: Line) -> Option<JoinGroupResponse> {
+fn joined(member: &mut Member, line: Versions) -> Option<JoinGroupResponse> {
     member.run();
     member.receive::<JoinGroupRequest>(line.join).map(|(_, response)| response)
 }
 
-fn sync(line: Line, group: &str, joined: &JoinGroupResponse, assignments: &[(&str, &'static str)]) -> SyncGroupRequest {
+fn sync(
+    line: Versions,
+    group: &str,
+    joined: &JoinGroupResponse,
+    assignments: &[(&str, &'static str)],
+) -> SyncGroupRequest {
     let assignment = |(member_id, assignment): &(&str, &'static str)| {
         SyncGroupRequestAssignment::default().with_member_id(text(member_id)).with_assignment((*assignment).into())
     };
@@ -102,7 +107,7 @@ fn sync(line: Line, group: &str, joined: &JoinGroupResponse, assignments: &[(&st
         .with_assignments(assignments.iter().map(assignment).collect())
 }
 
-fn heartbeat(member: &mut Member, line: Line, group: &str, generation_id: i32, member_id: &str) -> i16 {
+fn heartbeat(member: &mut Member, line: Versions, group: &str, generation_id: i32, member_id: &str) -> i16 {
     let request = HeartbeatRequest::default()
         .with_group_id(text(group).into())
         .with_generation_id(generation_id)
@@ -113,7 +118,7 @@ fn heartbeat(member: &mut Member, line: Line, group: &str, generation_id: i32, m
 /// Commits one offset per partition and returns the error codes.
 fn commit(
     member: &mut Member,
-    line: Line,
+    line: Versions,
     group: &str,
     (generation_id, member_id): (i32, &str),
     partitions: &[(&str, i32, i64)],
@@ -183,7 +188,7 @@ fn row(topic: &str, index: i32, offset: i64, error: i16) -> (String, i32, i64, i
 }
 
 /// Brings two members into generation 2, with `first` as leader.
-fn settle(first: &mut Member, second: &mut Member, line: Line, group: &str) -> [JoinGroupResponse; 2] {
+fn settle(first: &mut Member, second: &mut Member, line: Versions, group: &str) -> [JoinGroupResponse; 2] {
     let alone = enter(first, line, group).expect("nobody to wait for");
     assert_eq!((alone.error_code, alone.generation_id), (0, 1));
     assert_eq!((&alone.leader, alone.members.len()), (&alone.member_id, 1));
@@ -213,7 +218,7 @@ fn settle(first: &mut Member, second: &mut Member, line: Line, group: &str) -> [
     [first_joined, second_joined]
 }
 
-fn assignment(member: &mut Member, line: Line) -> (i16, Vec<u8>) {
+fn assignment(member: &mut Member, line: Versions) -> (i16, Vec<u8>) {
     member.run();
     let (_, synced): (i32, SyncGroupResponse) = member.receive::<SyncGroupRequest>(line.sync).expect("assigned");
     (synced.error_code, synced.assignment.to_vec())
@@ -221,7 +226,7 @@ fn assignment(member: &mut Member, line: Line) -> (i16, Vec<u8>) {
 
 #[test]
 fn two_members_share_a_group_commit_and_leave_in_every_line_of_versions_and_over_a_restart() {
-    for (shard_count, line) in [1, 2].into_iter().flat_map(|count| LINES.map(|line| (count, line))) {
+    for (shard_count, line) in [1, 2].into_iter().flat_map(|count| VERSION_SETS.map(|line| (count, line))) {
         let [mut a, mut b] = members(shard_count);
         let [a_joined, b_joined] = settle(&mut a, &mut b, line, "g");
         let (a_id, b_id) = (a_joined.member_id.to_string(), b_joined.member_id.to_string());
@@ -335,7 +340,7 @@ fn offsets_are_committed_and_fetched_by_topic_id_in_version_10() {
 }
 
 #[test]
-fn what_is_not_there_is_refused_by_itself_and_the_rest_is_committed() {
+fn unknown_partitions_fail_and_the_rest_commit() {
     let [mut a, _] = members(1);
     let all = [("t", 0, 1), ("u", 0, 2), ("t", 2, 3), ("t", -1, 4), ("t", 1, 5)];
     assert_eq!(commit(&mut a, NEWEST, "g", (-1, ""), &all), [0, 3, 3, 3, 0]);
@@ -361,7 +366,7 @@ fn what_is_not_there_is_refused_by_itself_and_the_rest_is_committed() {
 
 #[test]
 fn an_empty_group_id_is_refused_where_apache_kafka_refuses_it() {
-    for line in LINES {
+    for line in VERSION_SETS {
         let [mut a, _] = members(1);
         let refused = a.call(line.join, &join(line, "", ""));
         assert_eq!((refused.error_code, refused.generation_id), (24, -1));
@@ -378,7 +383,7 @@ fn an_empty_group_id_is_refused_where_apache_kafka_refuses_it() {
 }
 
 #[test]
-fn names_without_end_are_no_names_and_large_joins_are_refused() {
+fn overlong_names_and_large_joins_are_rejected() {
     let [mut a, _] = members(1);
     // The longest string that the protocol allows.
     let long = "g".repeat(32_767);
@@ -445,7 +450,7 @@ fn a_member_is_called_after_its_client_or_its_instance_and_its_name_has_an_end()
 }
 
 #[test]
-fn who_waits_for_its_group_is_not_idle_and_what_it_asks_behind_waits_too() {
+fn a_pending_join_suspends_the_idle_timeout_and_blocks_later_requests() {
     let [mut a, mut b] = members(1);
     let alone = enter(&mut a, NEWEST, "g").unwrap();
     let told = b.call(9, &join(NEWEST, "g", ""));
@@ -469,7 +474,7 @@ fn who_waits_for_its_group_is_not_idle_and_what_it_asks_behind_waits_too() {
 }
 
 #[test]
-fn a_client_that_goes_while_it_waits_keeps_nobody_waiting() {
+fn a_disconnected_joiner_does_not_block_the_group() {
     let [mut a, mut b] = members(2);
     let alone = enter(&mut a, NEWEST, "g").unwrap();
     a.call(5, &sync(NEWEST, "g", &alone, &[(&alone.member_id, "all")]));
@@ -562,7 +567,7 @@ fn offsets_of_topics_that_nobody_subscribes_to_can_be_deleted() {
 }
 
 #[test]
-fn what_the_coordinator_cannot_do_is_said_where_each_version_says_it() {
+fn coordinator_errors_use_each_versions_error_field() {
     let errors = [
         (CoordinatorError::Denied, 30, 30),
         (CoordinatorError::NotFound, 16, 16),
@@ -679,11 +684,11 @@ fn null_topics_came_with_version_2_of_offset_fetch() {
 }
 
 #[test]
-fn offsets_of_more_partitions_than_anybody_has_end_the_connection() {
+fn offsets_for_too_many_partitions_close_the_connection() {
     let mut client = Client::with_topic("t", 1);
     let topic =
         OffsetFetchRequestTopic::default().with_name(text("t").into()).with_partition_indexes((0..200_000).collect());
     client.send(1, &OffsetFetchRequest::default().with_topics(Some(vec![topic])));
     assert!(client.output.is_empty());
-    assert!(client.closed.unwrap().contains("names 200001 things"), "the topic counts, too");
+    assert!(client.closed.unwrap().contains("has 200001 items"), "the topic counts, too");
 }

@@ -560,7 +560,7 @@ fn a_count_is_no_reason_to_allocate() {
 }
 
 #[test]
-fn a_list_longer_than_anybody_needs_is_refused_before_it_is_large() {
+fn an_oversized_list_is_rejected_within_the_memory_budget() {
     // Two million empty names: 4 MB on the wire, over 100 MB as structs.
     let mut bytes = BytesMut::from(&2_000_000i32.to_be_bytes()[..]);
     bytes.resize(4 + 4_000_000, 0);

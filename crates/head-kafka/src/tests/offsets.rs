@@ -48,7 +48,7 @@ fn start_and_end_are_found_in_every_version() {
 }
 
 #[test]
-fn a_committed_reader_sees_the_end_of_what_is_decided() {
+fn read_committed_ends_at_the_stable_offset() {
     let mut client = client();
     let committed = request(-1).with_isolation_level(1);
     assert_eq!(ask(&mut client, 2, &committed).offset, 4);
@@ -86,7 +86,7 @@ fn a_time_finds_the_first_record_of_it_or_nothing() {
 }
 
 #[test]
-fn what_cannot_be_asked_has_its_number() {
+fn invalid_lookups_get_their_error_codes() {
     let mut client = client();
     assert_eq!(ask(&mut client, 5, &request_for("u", 0, -1, -1)).error_code, 3);
     assert_eq!(ask(&mut client, 5, &request_for("t", 1, -1, -1)).error_code, 3);

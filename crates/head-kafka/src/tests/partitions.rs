@@ -66,7 +66,7 @@ fn a_topic_gets_more_partitions_that_can_be_used_at_once() {
 }
 
 #[test]
-fn partitions_that_cannot_be_made_have_their_number_and_change_nothing() {
+fn invalid_partition_increases_fail_and_change_nothing() {
     let mut client = clients().next().unwrap();
     client.make_topic("t", 2);
     let wrong: [(CreatePartitionsRequest, i16); 10] = [
@@ -247,7 +247,7 @@ fn a_request_about_very_many_partitions_has_few_commands_under_way() {
 }
 
 #[test]
-fn producers_are_told_by_partition() {
+fn producers_are_listed_by_partition() {
     for mut client in clients() {
         client.make_topic("t", 2);
         let numbering = Numbering { producer_id: ProducerId(44), producer_epoch: ProducerEpoch(2), base_sequence: 0 };

@@ -86,7 +86,7 @@ fn a_topic_or_partition_that_is_not_there_is_unknown_and_not_made() {
 }
 
 #[test]
-fn each_unsound_batch_has_its_number() {
+fn each_unsound_batch_has_its_code() {
     let mut client = Client::with_topic("t", 1);
     let client = &mut client;
     let good = batch_of(&["a", "b"]);
@@ -180,7 +180,7 @@ fn acks_0_that_fails_ends_the_connection() {
 }
 
 #[test]
-fn a_kernel_error_has_its_number_and_says_how_long_to_hold_back() {
+fn a_kernel_error_sets_the_code_and_throttle_time() {
     let mut client = Client::with_topic("t", 1);
     client.kernel.instead.push_back(Reply::Published(Err(PublishError::Overloaded { retry_after_ms: 250 })));
     let answer = client.call(9, &produce_request("t", 0, -1, Some(batch_of(&["a"]))));
@@ -290,7 +290,7 @@ fn a_topic_that_was_not_a_compacted_one_a_moment_ago_is_tried_again() {
 }
 
 #[test]
-fn a_topic_that_vanishes_is_told_by_its_id_where_it_was_named_so() {
+fn a_topic_deleted_during_a_produce_by_id_is_an_unknown_id() {
     let mut client = Client::with_topic("t", 1);
     let mut request = produce_request("t", 0, -1, Some(batch_of(&["a"])));
     request.topic_data[0].topic_id = kafka_uuid(client.kernel.topic("t").unwrap().id.0);

@@ -25,7 +25,7 @@ fn head(length: i32, key: i16, version: i16) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_not_this_protocol_ends_the_connection_at_its_first_bytes() {
+fn another_protocol_is_rejected_at_its_first_bytes() {
     assert!(closes(b"GET / HTTP/1.1\r\n").contains("limit"));
     assert!(closes(&[0x16, 3, 1, 0, 0x80]).contains("limit"), "TLS");
     assert!(closes(&(-1i32).to_be_bytes()).contains("-1"));
@@ -35,8 +35,8 @@ fn what_is_not_this_protocol_ends_the_connection_at_its_first_bytes() {
 
 #[test]
 fn an_unknown_kind_or_version_ends_the_connection_before_its_body_came() {
-    assert!(closes(&head(1_000_000, 17, 1)).contains("kind 17"));
-    assert!(closes(&head(1_000_000, -1, 0)).contains("kind -1"));
+    assert!(closes(&head(1_000_000, 17, 1)).contains("API key 17"));
+    assert!(closes(&head(1_000_000, -1, 0)).contains("API key -1"));
     for version in [-1, 0, 1, 2, 14, i16::MAX] {
         assert!(closes(&head(1_000_000, 0, version)).contains("Produce version"), "announced from 0, taken from 3");
     }
@@ -55,7 +55,7 @@ fn a_request_that_is_not_well_formed_ends_the_connection() {
         frame.extend_from_slice(body);
         frame
     };
-    assert!(closes(&metadata(&[0, 0])).contains("too early"));
+    assert!(closes(&metadata(&[0, 0])).contains("truncated"));
     assert!(closes(&metadata(&[0x7f, 0xff, 0xff, 0xff, 0, 0])).contains("length"));
     assert!(closes(&metadata(&[0, 0, 0, 1, 0, 1, 0xff])).contains("UTF-8"));
     assert!(closes(&metadata(&[0, 0, 0, 1, 0xff, 0xfe])).contains("length"));
@@ -167,7 +167,7 @@ fn a_request_that_does_not_arrive_ends_the_connection() {
     client.advance_ms(1000 + 79);
     assert!(client.closed.is_none());
     client.advance_ms(1);
-    assert!(client.closed.unwrap().contains("does not arrive"), "8 bytes are worth 80 ms");
+    assert!(client.closed.unwrap().contains("too slowly"), "8 bytes are worth 80 ms");
 
     // One byte per second is too slow; the minimum rate is enough.
     let mut client = Client::with(settings.clone());
@@ -200,7 +200,7 @@ fn most_of_a_large_request_buys_no_more_than_a_second_grace() {
     client.advance_ms(1999);
     assert!(client.closed.is_none());
     client.advance_ms(1);
-    assert!(client.closed.expect("closed").contains("does not arrive"));
+    assert!(client.closed.expect("closed").contains("too slowly"));
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_silent_connection_is_closed_and_a_waiting_one_is_not() {
     client.advance_ms(59_999);
     assert!(client.closed.is_none());
     client.advance_ms(1);
-    assert!(client.closed.unwrap().contains("too long"));
+    assert!(client.closed.unwrap().contains("idle timeout"));
 
     let mut client = Client::with(settings);
     client.make_topic("t", 1);

@@ -10,63 +10,64 @@ use std::path::Path;
 const HEAD: &str = "\
 # Kafka's settings
 
-Made from the broker's own tables; a test holds the two together. Every name of Apache Kafka 4.3.1 is known, with its default and type.
-Few of them have anything to act upon here. **Acts** in the last column says that one does; all others are checked, kept and listed, and
-change nothing. `DescribeConfigs` says the same in each setting's documentation.
+This page is generated from the broker's tables. Polylog knows every config of Apache Kafka 4.3.1, with its default and
+type. **Acts** in the last column marks the few configs that have an effect. All other configs are validated, stored and
+listed, but change nothing. `DescribeConfigs` returns the same text as each config's documentation.
 
-Any admin client reads and changes them (`kafka-configs`, `Admin.incrementalAlterConfigs`, `polylog topic alter`). A name that is not in
-its table, or a value of the wrong type, is refused with the number that Apache Kafka answers, and nothing of that resource's change
-happens: INVALID_CONFIG (40) for topics and groups, INVALID_REQUEST (42) for the broker.
+Any admin client can read and alter configs: `kafka-configs`, `Admin.incrementalAlterConfigs`, `polylog topic alter`. An
+unknown topic or group config, or an invalid value, rejects all changes to that resource. The error is Apache Kafka's:
+INVALID_CONFIG (40) for topics and groups, INVALID_REQUEST (42) for the broker.
 ";
 
 const TOPICS: &str = "
 ## Topics
 
-Given when a topic is made or later (`DYNAMIC_TOPIC_CONFIG`), else the default (`DEFAULT_CONFIG`). A change is answered when it is
-durable and every shard acts upon it.
+A topic uses its override (`DYNAMIC_TOPIC_CONFIG`), or else the default (`DEFAULT_CONFIG`). The response to a change
+arrives once the change is durable and in effect on every shard.
 
-| name | default | takes | here |
+| name | default | valid values | effect |
 |---|---|---|---|
 ";
 
 const BROKER_ACTING: &str = "
 ## The broker
 
-These act. Most are this node's own settings under Kafka's name (`polylog settings` explains each), shown as `STATIC_BROKER_CONFIG`:
+These configs have an effect. Most mirror a node setting (see `polylog settings`) and appear as `STATIC_BROKER_CONFIG`:
 
-| name | here |
+| name | effect |
 |---|---|
 ";
 
 const BROKER_CHANGEABLE: &str = "
-These can be changed while the broker runs, for this broker by its id (`DYNAMIC_BROKER_CONFIG`) or, where *all* is said, for every broker
-by the resource without a name (`DYNAMIC_DEFAULT_BROKER_CONFIG`). They are kept as they were given. Three act: they are the defaults of every
-topic that was given no value of its own, of those that are there (the change is answered when all of them follow) and of those made later.
-Should client or broker go in between, the topics that did not follow yet do so with the next change of a default or of the topic.
-The other defaults of topics do not act: give the topic its value.
+The next configs can change at runtime and are stored verbatim. Scope *one* means this broker's id
+(`DYNAMIC_BROKER_CONFIG`); *all* means the cluster default (`DYNAMIC_DEFAULT_BROKER_CONFIG`).
 
-| name | default | takes | for | here |
+Three configs have an effect: they are the defaults for existing and future topics without an override. The response to
+a change arrives once every topic is updated. After a disconnect or crash in between, a topic catches up at the next
+change to a default or to that topic. Topics do not inherit the other defaults; set those values on each topic.
+
+| name | default | valid values | scope | effect |
 |---|---|---|---|---|
 ";
 
 const BROKER_FIXED: &str = "
-These are fixed; a change is refused (42):
+These configs are read-only, so a change fails with INVALID_REQUEST (42):
 
 ";
 
 const BROKER_REST: &str = "
-A name that stands in neither list is taken as it comes, as Apache Kafka takes it for the sake of plug-ins: it is kept and never shown
-again, for it might be a secret. Secrets themselves (`ssl.key.password` and its like) are refused: nothing here uses them yet.
-Of loggers (`BROKER_LOGGER`) none is known by name; metrics of clients (`CLIENT_METRICS`) are not collected, and asking for either's
-change is refused (40 and 42).
+An unknown broker config is stored unchecked, as Apache Kafka does for plugins. Its value is never shown, because it
+might be a secret. Known secrets such as `ssl.key.password` are rejected, because Polylog does not use them. Polylog has
+no named loggers and collects no client metrics, so altering `BROKER_LOGGER` fails with 40 and `CLIENT_METRICS` with 42.
 ";
 
 const GROUPS: &str = "
 ## Groups
 
-For kinds of group that do not exist here yet: kept and listed (`DYNAMIC_GROUP_CONFIG`), so that tools which set them work.
+These configs belong to group types that Polylog does not implement. Polylog stores and lists the values
+(`DYNAMIC_GROUP_CONFIG`), so that admin tools work.
 
-| name | default | takes |
+| name | default | valid values |
 |---|---|---|
 ";
 
@@ -87,7 +88,7 @@ fn page() -> String {
         writeln!(page, "{} | {} |", row(definition), definition.does).unwrap();
     }
     page += BROKER_ACTING;
-    for (name, does) in broker::DOES {
+    for (name, does) in broker::EFFECTS {
         writeln!(page, "| `{name}` | {does} |").unwrap();
     }
     page += BROKER_CHANGEABLE;
@@ -117,7 +118,7 @@ fn wrapped(words: &[String]) -> String {
     let (mut out, mut line) = (String::new(), String::new());
     for (at, word) in words.iter().enumerate() {
         let word = if at + 1 == words.len() { format!("{word}.") } else { format!("{word},") };
-        if line.len() + word.len() > 138 {
+        if line.len() + word.len() > 120 {
             writeln!(out, "{}", line.trim_end()).unwrap();
             line.clear();
         }
@@ -129,12 +130,12 @@ fn wrapped(words: &[String]) -> String {
 }
 
 #[test]
-fn the_page_says_what_the_tables_say() {
+fn the_page_matches_the_tables() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/user/kafka-settings.md");
     let page = page();
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &page).expect("the page");
     }
     let found = std::fs::read_to_string(&path).expect("the page");
-    assert!(found == page, "docs/user/kafka-settings.md is not what the tables say: UPDATE_EXPECT=1 writes it anew");
+    assert!(found == page, "docs/user/kafka-settings.md is stale; regenerate it with UPDATE_EXPECT=1");
 }

@@ -226,16 +226,16 @@ impl Kernel for Shards {
 
 /// One client's handle to shards that several clients share.
 #[derive(Clone)]
-pub struct Seat {
+pub struct SharedShards {
     shards: Rc<RefCell<Shards>>,
     holder: HolderId,
 }
 
-impl Seat {
+impl SharedShards {
     /// Connects `clients` clients to a new set of shards.
-    pub fn clients(shard_count: u32, clients: u64) -> Vec<Client<Seat>> {
+    pub fn clients(shard_count: u32, clients: u64) -> Vec<Client<SharedShards>> {
         let shards = Rc::new(RefCell::new(Shards::new(shard_count)));
-        let seat = |holder| Seat { shards: shards.clone(), holder: HolderId(holder) };
+        let seat = |holder| SharedShards { shards: shards.clone(), holder: HolderId(holder) };
         (1..=clients).map(|holder| Client::of(Settings::default(), seat(holder))).collect()
     }
 
@@ -254,7 +254,7 @@ impl Seat {
     }
 }
 
-impl Kernel for Seat {
+impl Kernel for SharedShards {
     fn catalog(&self) -> Catalog {
         self.shards.borrow().catalog.clone()
     }
@@ -448,7 +448,7 @@ fn a_numbered_batch_lands_once_even_over_a_restart() {
 }
 
 #[test]
-fn what_takes_long_to_look_into_keeps_its_place() {
+fn an_offloaded_key_check_preserves_batch_order() {
     for mut client in clients() {
         client.make_topic_with("t", 1, &[("cleanup.policy", "compact")]);
         let large = |key: Option<&'static [u8]>| {
@@ -500,7 +500,7 @@ fn batches_of_transactions_are_refused_while_there_are_none() {
 }
 
 #[test]
-fn what_was_spilled_reads_as_what_was_not() {
+fn spilled_and_unspilled_records_read_the_same() {
     for mut client in clients() {
         client.make_topic("t", 2);
         let large = "x".repeat(100_000);

@@ -30,7 +30,7 @@ fn software(version: i16) -> ApiVersionsRequest {
 }
 
 #[test]
-fn exactly_what_is_spoken_is_announced() {
+fn exactly_the_supported_versions_are_announced() {
     for version in 0..=4 {
         let mut client = Client::new();
         let answer = client.call(version, &software(version));
@@ -142,7 +142,7 @@ fn names(answer: &MetadataResponse) -> Vec<(String, i16)> {
 }
 
 #[test]
-fn the_broker_and_a_topic_are_told_in_every_version() {
+fn metadata_lists_the_broker_and_a_topic_in_every_version() {
     let settings = Settings {
         cluster_id: "abcdefghijklmnopqrstuv".into(),
         advertised_host: "broker.example".into(),
@@ -187,7 +187,7 @@ fn all_topics_or_none_is_said_differently_in_version_0() {
 }
 
 #[test]
-fn a_missing_topic_is_made_and_told_in_the_same_answer() {
+fn an_auto_created_topic_appears_in_the_same_response() {
     for version in 0..=13 {
         let settings = Settings { default_partitions: 4, ..Settings::default() };
         let mut client = Client::with(settings);
@@ -222,7 +222,7 @@ fn a_bad_name_is_invalid_whether_or_not_it_would_be_made() {
 }
 
 #[test]
-fn each_topic_is_told_once_and_in_order() {
+fn each_topic_is_listed_once_in_request_order() {
     let mut client = Client::with_topic("a", 1);
     let answer = client.call(9, &metadata(Some(&["z", "a", "z", "a"])));
     assert_eq!(names(&answer), [("z".to_owned(), 0), ("a".to_owned(), 0)]);
@@ -250,7 +250,7 @@ fn topics_are_named_by_id_from_version_12_on() {
 }
 
 #[test]
-fn what_the_asker_may_do_is_told_when_asked() {
+fn authorized_operations_are_included_on_request() {
     let mut client = Client::with_topic("t", 1);
     for version in 8..=13 {
         let request = metadata(Some(&["t"])).with_include_topic_authorized_operations(true);
@@ -264,7 +264,7 @@ fn what_the_asker_may_do_is_told_when_asked() {
 }
 
 #[test]
-fn what_keeps_a_topic_from_being_made_is_told() {
+fn auto_creation_errors_are_reported() {
     let mut client = Client::new();
     for (error, code) in [
         (DeclareError::Overloaded { retry_after_ms: 1 }, 5),
@@ -318,7 +318,7 @@ fn topics_are_made_in_every_version() {
 }
 
 #[test]
-fn each_way_a_topic_can_be_wrong_has_its_number() {
+fn each_way_a_topic_can_be_wrong_has_its_code() {
     let mut client = Client::with_topic("exists", 1);
     let client = &mut client;
     assert_eq!(code(client, topic("exists", 1, 1)), 36);
@@ -365,7 +365,7 @@ fn names_that_differ_in_dots_and_underscores_only_are_not_made_together() {
 }
 
 #[test]
-fn a_kernel_error_about_a_topic_has_its_number() {
+fn a_kernel_error_about_a_topic_has_its_code() {
     let mut client = Client::new();
     client.kernel.instead.push_back(Reply::Declared(Err(DeclareError::Overloaded { retry_after_ms: 70 })));
     let answer = client.call(7, &CreateTopicsRequest::default().with_topics(vec![topic("t", 1, 1)]));

@@ -12,34 +12,34 @@ use kernel::error::CoordinatorError;
 use std::collections::VecDeque;
 
 /// Coordinator requests in flight per client request.
-const UNDER_WAY_MAX: usize = 8;
+const IN_FLIGHT_MAX: usize = 8;
 /// Limit on the answers for one request. Answers already in flight may exceed it.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The coordinator's answer and its encoded size.
-pub struct Coordinated {
+pub struct GroupReply {
     pub answer: Result<Answer, CoordinatorError>,
     pub bytes: usize,
 }
 
 /// A window over one client request's coordinator requests.
-pub struct Asks {
+pub struct GroupRequests {
     /// Unsent requests, with each group's index in the client's request.
     waiting: VecDeque<(u32, Ask)>,
-    under_way: usize,
+    in_flight: usize,
     bytes: usize,
 }
 
 /// The result for one group.
-pub enum Told {
+pub enum GroupResult {
     Answer(Answer),
     Refused(ErrorCode),
 }
 
-impl Asks {
+impl GroupRequests {
     /// Queues one coordinator request per group, in order.
-    pub fn new(asks: impl IntoIterator<Item = Ask>) -> Asks {
-        Asks { waiting: (0..).zip(asks).collect(), under_way: 0, bytes: 0 }
+    pub fn new(asks: impl IntoIterator<Item = Ask>) -> GroupRequests {
+        GroupRequests { waiting: (0..).zip(asks).collect(), in_flight: 0, bytes: 0 }
     }
 
     /// Fills the window. Returns the groups rejected because the answers grew too large.
@@ -47,27 +47,27 @@ impl Asks {
         if self.bytes > ANSWER_BYTES_MAX {
             return self.waiting.drain(..).map(|(part, _)| (part, ErrorCode::PolicyViolation)).collect();
         }
-        while self.under_way < UNDER_WAY_MAX
+        while self.in_flight < IN_FLIGHT_MAX
             && let Some((part, ask)) = self.waiting.pop_front()
         {
-            self.under_way += 1;
+            self.in_flight += 1;
             cx.send(part, map::ask(cx.catalog, cx.who, &ask));
         }
         Vec::new()
     }
 
     /// Accounts for an answer and unwraps it.
-    pub fn take(&mut self, coordinated: Coordinated) -> Told {
-        self.under_way = self.under_way.saturating_sub(1);
+    pub fn take(&mut self, coordinated: GroupReply) -> GroupResult {
+        self.in_flight = self.in_flight.saturating_sub(1);
         self.bytes = self.bytes.saturating_add(coordinated.bytes);
         match coordinated.answer {
-            Ok(answer) => Told::Answer(answer),
-            Err(error) => Told::Refused(errors::coordinator(&error)),
+            Ok(answer) => GroupResult::Answer(answer),
+            Err(error) => GroupResult::Refused(errors::coordinator(&error)),
         }
     }
 
     /// Whether every group has a result.
     pub fn are_done(&self) -> bool {
-        self.waiting.is_empty() && self.under_way == 0
+        self.waiting.is_empty() && self.in_flight == 0
     }
 }

@@ -5,7 +5,7 @@
 //! `coordinator/configs.rs` handles all other resources.
 
 use super::{Cx, Outcome, first_error, topic_defaults};
-use crate::config::change::{self, Change, Operation, Wrong};
+use crate::config::change::{self, Change, ConfigError, Operation};
 use crate::config::topic::Defaults;
 use crate::config::{TopicConfig, topic};
 use crate::coordinator::configs::{Alter, AlterOperation, Answer, Ask, BROKER, GROUP, Resource};
@@ -23,14 +23,14 @@ use std::collections::BTreeMap;
 /// Attempts at a contended topic change before it fails with REQUEST_TIMED_OUT.
 const TRIES_MAX: u8 = 10;
 /// Concurrent topic updates after a default changes.
-const SPREAD_WINDOW: usize = 64;
+const PROPAGATION_WINDOW: usize = 64;
 
 pub const TOPIC: i8 = 2;
 pub const BROKER_LOGGER: i8 = 8;
 pub const CLIENT_METRICS: i8 = 16;
 
 /// One resource of a request.
-pub struct Wanted {
+pub struct ResourceChanges {
     pub resource_type: i8,
     pub resource_name: Text,
     pub operations: Vec<AlterOperation>,
@@ -46,11 +46,11 @@ pub struct Result {
 
 /// A config change in flight.
 pub struct Running {
-    resources: Vec<(Wanted, u8)>,
+    resources: Vec<(ResourceChanges, u8)>,
     results: Vec<Result>,
     /// The topic defaults, fetched before any topic is altered.
     defaults: Defaults,
-    spread: Spread,
+    propagation: Propagation,
     throttle_time_ms: i32,
     is_complete: bool,
     validate_only: bool,
@@ -61,12 +61,12 @@ pub struct Running {
 /// With `is_complete`, omitted configs revert to their defaults. `answer` encodes the response for the calling API.
 pub fn start(
     cx: &mut Cx<'_>,
-    wanted: Vec<Wanted>,
+    wanted: Vec<ResourceChanges>,
     is_complete: bool,
     validate_only: bool,
     answer: fn(&Cx<'_>, i32, Vec<Result>) -> Outcome,
 ) -> std::result::Result<Running, Outcome> {
-    let result = |wanted: &Wanted| Result {
+    let result = |wanted: &ResourceChanges| Result {
         // A placeholder until the reply arrives.
         error_code: ErrorCode::RequestTimedOut.number(),
         error_message: None,
@@ -76,7 +76,7 @@ pub fn start(
     let mut running = Running {
         results: wanted.iter().map(result).collect(),
         defaults: Defaults::default(),
-        spread: Spread::default(),
+        propagation: Propagation::default(),
         resources: wanted.into_iter().map(|wanted| (wanted, TRIES_MAX)).collect(),
         throttle_time_ms: 0,
         is_complete,
@@ -94,12 +94,12 @@ pub fn start(
     }
 }
 
-fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> std::result::Result<T, Wrong> {
+fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> std::result::Result<T, ConfigError> {
     Err((code, message.into()))
 }
 
 impl Result {
-    fn set(&mut self, (code, message): Wrong) {
+    fn set(&mut self, (code, message): ConfigError) {
         self.error_code = code.number();
         self.error_message = (!message.is_empty()).then(|| Text::from(message));
     }
@@ -107,7 +107,7 @@ impl Result {
 
 /// Progress of applying a changed default to every topic without an override.
 #[derive(Default)]
-struct Spread {
+struct Propagation {
     /// The indexes of the resources that changed a default.
     causes: Vec<usize>,
     is_running: bool,
@@ -115,7 +115,7 @@ struct Spread {
     behind: String,
     /// The topic and remaining attempts of each command.
     sent: Vec<(TopicId, u8)>,
-    under_way: usize,
+    in_flight: usize,
 }
 
 impl Running {
@@ -141,7 +141,7 @@ impl Running {
         self.finished(cx)
     }
 
-    fn plan(&self, cx: &Cx<'_>, wanted: &Wanted) -> std::result::Result<(ShardId, Command), Wrong> {
+    fn plan(&self, cx: &Cx<'_>, wanted: &ResourceChanges) -> std::result::Result<(ShardId, Command), ConfigError> {
         let name = wanted.resource_name.as_str();
         match wanted.resource_type {
             TOPIC => return self.plan_topic(cx, wanted),
@@ -162,7 +162,7 @@ impl Running {
                 return refuse(ErrorCode::InvalidConfig, format!("Logger {logger} does not exist."));
             }
             CLIENT_METRICS => {
-                return refuse(ErrorCode::InvalidRequest, "Metrics of clients are not collected by this broker.");
+                return refuse(ErrorCode::InvalidRequest, "This broker does not collect client metrics.");
             }
             other => return refuse(ErrorCode::InvalidRequest, format!("Unexpected resource type {other}.")),
         }
@@ -175,13 +175,17 @@ impl Running {
         Ok(map::configs(cx.catalog, cx.who, &ask))
     }
 
-    fn plan_topic(&self, cx: &Cx<'_>, wanted: &Wanted) -> std::result::Result<(ShardId, Command), Wrong> {
+    fn plan_topic(
+        &self,
+        cx: &Cx<'_>,
+        wanted: &ResourceChanges,
+    ) -> std::result::Result<(ShardId, Command), ConfigError> {
         let name = wanted.resource_name.as_str();
         if name.is_empty() {
             return refuse(ErrorCode::InvalidRequest, "Default topic resources are not allowed.");
         }
         if !map::is_topic_name(name) {
-            return refuse(ErrorCode::InvalidTopicException, "This is no topic's name.");
+            return refuse(ErrorCode::InvalidTopicException, "The topic name is invalid.");
         }
         let Ok(topic) = map::topic_named(cx.catalog, cx.who, name) else {
             return refuse(ErrorCode::UnknownTopicOrPartition, format!("The topic '{name}' does not exist."));
@@ -204,14 +208,14 @@ impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, reply: Reply) -> Option<Outcome> {
         match reply {
             Reply::Coordinated(result) if part == topic_defaults::PART => {
-                return match (topic_defaults::read(result), self.spread.is_running) {
+                return match (topic_defaults::read(result), self.propagation.is_running) {
                     (Ok(defaults), false) => {
                         self.defaults = defaults;
                         self.begin(cx)
                     }
                     (Ok(defaults), true) => {
                         self.defaults = defaults;
-                        self.spread(cx)
+                        self.propagation(cx)
                     }
                     (Err(code), false) => {
                         self.results.iter_mut().for_each(|result| result.set((code, String::new())));
@@ -223,10 +227,10 @@ impl Running {
                     }
                 };
             }
-            Reply::Altered(result) if self.spread.is_running => return self.followed(cx, part, result),
+            Reply::Altered(result) if self.propagation.is_running => return self.followed(cx, part, result),
             Reply::Altered(result) => self.topic_altered(cx, part, result)?,
             Reply::Coordinated(result) => self.decided(part, result)?,
-            _ => return Some(Outcome::Close("a reply came for a command of another kind".to_owned())),
+            _ => return Some(Outcome::Close("the kernel's reply does not match the command".to_owned())),
         }
         self.finished(cx)
     }
@@ -275,7 +279,7 @@ impl Running {
                 let is_default =
                     wanted.resource_type == BROKER && (self.is_complete || names(wanted).any(Defaults::are_changed_by));
                 if altered.error_code == 0 && is_default && !self.validate_only {
-                    self.spread.causes.push(part as usize);
+                    self.propagation.causes.push(part as usize);
                 }
                 return Some(());
             }
@@ -285,7 +289,7 @@ impl Running {
         self.outcome(part, outcome)
     }
 
-    fn outcome(&mut self, part: u32, outcome: std::result::Result<(), Wrong>) -> Option<()> {
+    fn outcome(&mut self, part: u32, outcome: std::result::Result<(), ConfigError>) -> Option<()> {
         let result = self.results.get_mut(part as usize)?;
         match outcome {
             Ok(()) => (result.error_code, result.error_message) = (0, None),
@@ -298,8 +302,8 @@ impl Running {
         if self.replies_left > 0 {
             return None;
         }
-        if !self.spread.causes.is_empty() && !self.spread.is_running {
-            self.spread.is_running = true;
+        if !self.propagation.causes.is_empty() && !self.propagation.is_running {
+            self.propagation.is_running = true;
             topic_defaults::ask(cx);
             return None;
         }
@@ -307,19 +311,19 @@ impl Running {
     }
 
     /// Applies the changed defaults to the next topics.
-    fn spread(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
-        while self.spread.under_way < SPREAD_WINDOW {
-            let Some(topic) = cx.catalog.topics_after(cx.who, &self.spread.behind).next() else { break };
-            self.spread.behind = topic.name.to_string();
+    fn propagation(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
+        while self.propagation.in_flight < PROPAGATION_WINDOW {
+            let Some(topic) = cx.catalog.topics_after(cx.who, &self.propagation.behind).next() else { break };
+            self.propagation.behind = topic.name.to_string();
             let config = TopicConfig::stored(&topic.settings.stored).under(&self.defaults);
             if let Some(command) = map::follow(cx.catalog, cx.who, topic, &config) {
-                let part = self.spread.sent.len() as u32;
-                self.spread.sent.push((topic.id, TRIES_MAX));
-                self.spread.under_way += 1;
+                let part = self.propagation.sent.len() as u32;
+                self.propagation.sent.push((topic.id, TRIES_MAX));
+                self.propagation.in_flight += 1;
                 cx.send(part, command);
             }
         }
-        if self.spread.under_way == 0 { self.finished(cx) } else { None }
+        if self.propagation.in_flight == 0 { self.finished(cx) } else { None }
     }
 
     fn followed(
@@ -328,10 +332,10 @@ impl Running {
         part: u32,
         result: std::result::Result<Altered, AlterError>,
     ) -> Option<Outcome> {
-        let (id, tries_left) = self.spread.sent.get_mut(part as usize)?;
+        let (id, tries_left) = self.propagation.sent.get_mut(part as usize)?;
         *tries_left -= 1;
         let (id, may_try) = (*id, *tries_left > 0);
-        self.spread.under_way = self.spread.under_way.saturating_sub(1);
+        self.propagation.in_flight = self.propagation.in_flight.saturating_sub(1);
         match result {
             // A deleted topic needs no update.
             Ok(_) | Err(AlterError::NotFound) => {}
@@ -341,29 +345,29 @@ impl Running {
                 let command =
                     topic.zip(config).and_then(|(topic, config)| map::follow(cx.catalog, cx.who, topic, &config));
                 if let Some(command) = command {
-                    self.spread.under_way += 1;
+                    self.propagation.in_flight += 1;
                     cx.send(part, command);
                 }
             }
             Err(error) => self.not_followed(errors::alter(&error)),
         }
-        self.spread(cx)
+        self.propagation(cx)
     }
 
     /// Reports that the default is stored but has not reached every topic. The client may retry.
     fn not_followed(&mut self, code: ErrorCode) {
-        for at in &self.spread.causes {
-            self.results[*at].set((code, "The value is kept. Not every topic follows it yet.".to_owned()));
+        for at in &self.propagation.causes {
+            self.results[*at].set((code, "The value is stored but has not reached every topic yet.".to_owned()));
         }
     }
 }
 
-fn names(wanted: &Wanted) -> impl Iterator<Item = &str> {
+fn names(wanted: &ResourceChanges) -> impl Iterator<Item = &str> {
     wanted.operations.iter().map(|operation| operation.name.as_str())
 }
 
 /// Checks that a broker resource names this broker, or is empty for the cluster default.
-pub fn is_this_broker(cx: &Cx<'_>, name: &str) -> std::result::Result<(), Wrong> {
+pub fn is_this_broker(cx: &Cx<'_>, name: &str) -> std::result::Result<(), ConfigError> {
     if name.is_empty() {
         return Ok(());
     }

@@ -149,7 +149,7 @@ fn message(error: &AlterError) -> String {
         AlterError::PartitionCount { max } => format!("A topic has at most {max} partitions."),
         AlterError::Fewer { current } => format!("Topic already has {current} partition(s)."),
         AlterError::StorageFull => "The disk is full.".to_owned(),
-        AlterError::Overloaded { .. } => "The broker is busy, nothing was made.".to_owned(),
+        AlterError::Overloaded { .. } => "The broker is busy; nothing was created.".to_owned(),
         AlterError::Setting(why) => (*why).to_owned(),
         AlterError::NotFound
         | AlterError::Denied

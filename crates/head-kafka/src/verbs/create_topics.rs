@@ -101,7 +101,7 @@ fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refus
     if !is_replication_factor(cx, topic.replication_factor) {
         return Err(Refusal::new(
             ErrorCode::InvalidReplicationFactor,
-            format!("There is one broker, and the replication factor is {}.", topic.replication_factor),
+            format!("Replication factor {} is invalid for a cluster of one broker.", topic.replication_factor),
         ));
     }
     match topic.num_partitions {
@@ -140,7 +140,7 @@ fn assigned(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<u32, Refusal> {
     if indexes.iter().enumerate().any(|(at, index)| usize::try_from(*index) != Ok(at)) {
         return Err(Refusal::new(
             ErrorCode::InvalidReplicaAssignment,
-            "Partitions must be numbered from 0, without holes.",
+            "Partitions must be numbered from 0, without gaps.",
         ));
     }
     Ok(indexes.len() as u32)
@@ -217,7 +217,7 @@ fn message(error: &DeclareError) -> Option<String> {
         DeclareError::PartitionCount { max } => Some(format!("A topic has 1 to {max} partitions.")),
         DeclareError::Exists => Some("The topic already exists.".to_owned()),
         DeclareError::StorageFull => Some("The disk is full.".to_owned()),
-        DeclareError::Overloaded { .. } => Some("The broker is busy, nothing was made.".to_owned()),
+        DeclareError::Overloaded { .. } => Some("The broker is busy; nothing was created.".to_owned()),
         DeclareError::Denied | DeclareError::LogFailed | DeclareError::NotOwner => None,
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! `timeout_ms` is ignored: the response leaves when the new start offset is durable.
 
-use super::sent::Sent;
+use super::sent::PendingReplies;
 use super::{Cx, Outcome, first_error};
 use crate::errors;
 use crate::map;
@@ -19,12 +19,14 @@ use std::collections::BTreeSet;
 pub struct Running {
     response: DeleteRecordsResponse,
     /// The topic and partition index in the response for each command.
-    sent: Sent<(u32, u32)>,
+    sent: PendingReplies<(u32, u32)>,
 }
 
 pub fn start(cx: &mut Cx<'_>, request: DeleteRecordsRequest) -> Result<Running, Outcome> {
-    let mut running =
-        Running { response: DeleteRecordsResponse { throttle_time_ms: 0, topics: Vec::new() }, sent: Sent::none() };
+    let mut running = Running {
+        response: DeleteRecordsResponse { throttle_time_ms: 0, topics: Vec::new() },
+        sent: PendingReplies::none(),
+    };
     for topic in request.topics {
         let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str());
         let mut seen = BTreeSet::new();

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! DeleteTopics, by name or by id.
 
-use super::sent::Sent;
+use super::sent::PendingReplies;
 use super::{Cx, Outcome, first_error};
 use crate::errors;
 use crate::map;
@@ -14,14 +14,16 @@ use std::collections::BTreeSet;
 pub struct Running {
     response: DeleteTopicsResponse,
     /// The topic index in the response for each command.
-    sent: Sent<u32>,
+    sent: PendingReplies<u32>,
 }
 
 const NO_ID: Uuid = [0; 16];
 
 pub fn start(cx: &mut Cx<'_>, request: DeleteTopicsRequest) -> Result<Running, Outcome> {
-    let mut running =
-        Running { response: DeleteTopicsResponse { throttle_time_ms: 0, responses: Vec::new() }, sent: Sent::none() };
+    let mut running = Running {
+        response: DeleteTopicsResponse { throttle_time_ms: 0, responses: Vec::new() },
+        sent: PendingReplies::none(),
+    };
     let named = request.topic_names.into_iter().map(|name| (Some(name), NO_ID));
     let stated = request.topics.into_iter().map(|topic| (topic.name, topic.topic_id));
     let mut deleted = BTreeSet::new();

@@ -5,7 +5,7 @@
 
 use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC, is_this_broker};
 use super::{Cx, Outcome, first_error};
-use crate::config::change::Wrong;
+use crate::config::change::ConfigError;
 use crate::config::{Definition, Kind, TopicConfig, broker, group, topic};
 use crate::coordinator::configs::{Answer, Ask, BROKER, GROUP, Get, Resource};
 use crate::errors;
@@ -46,7 +46,7 @@ type Values = BTreeMap<String, Text>;
 
 /// The dynamic values from the coordinator.
 #[derive(Default)]
-struct Given {
+struct DynamicConfigs {
     broker: Values,
     all_brokers: Values,
     groups: BTreeMap<Text, Values>,
@@ -58,7 +58,7 @@ pub fn start(cx: &mut Cx<'_>, request: DescribeConfigsRequest) -> Result<Running
     let is_given_wanted = [TOPIC, BROKER, GROUP].into_iter().any(|kind| of_type(kind).next().is_some());
     let running = Running { groups: groups.into_iter().collect(), request };
     if !is_given_wanted {
-        return Err(running.answer(cx, &Given::default()));
+        return Err(running.answer(cx, &DynamicConfigs::default()));
     }
     let named = |resource_type: i8, name: &str| Resource { resource_type, resource_name: Text::from(name) };
     let mut resources = vec![named(BROKER, &cx.settings.node_id.to_string()), named(BROKER, "")];
@@ -79,7 +79,7 @@ impl Running {
             let setting = |setting: crate::coordinator::configs::Setting| (setting.name.to_string(), setting.value);
             stored.settings.into_iter().map(setting).collect::<Values>()
         });
-        let given = Given {
+        let given = DynamicConfigs {
             broker: found.next().unwrap_or_default(),
             all_brokers: found.next().unwrap_or_default(),
             groups: self.groups.iter().cloned().zip(found).collect(),
@@ -93,7 +93,7 @@ impl Running {
         cx.answer(&DescribeConfigsResponse { throttle_time_ms: 0, results }, code.number())
     }
 
-    fn answer(&self, cx: &Cx<'_>, given: &Given) -> Outcome {
+    fn answer(&self, cx: &Cx<'_>, given: &DynamicConfigs) -> Outcome {
         let mut rows_left = ROWS_MAX;
         let mut results = Vec::with_capacity(self.request.resources.len());
         for resource in &self.request.resources {
@@ -127,8 +127,8 @@ impl Running {
         &self,
         cx: &Cx<'_>,
         resource: &DescribeConfigsResource,
-        given: &Given,
-    ) -> Result<Vec<DescribeConfigsResourceResult>, Wrong> {
+        given: &DynamicConfigs,
+    ) -> Result<Vec<DescribeConfigsResourceResult>, ConfigError> {
         let name = resource.resource_name.as_str();
         let refuse = |code: ErrorCode, message: &str| Err((code, message.to_owned()));
         let may_describe = map::may(cx.who, Action::Describe);
@@ -136,7 +136,9 @@ impl Running {
         let keys = keys.map(|keys| keys.iter().map(Text::as_str).collect());
         let writer = Rows { running: self, keys };
         match resource.resource_type {
-            TOPIC if !map::is_topic_name(name) => refuse(ErrorCode::InvalidTopicException, "This is no topic's name."),
+            TOPIC if !map::is_topic_name(name) => {
+                refuse(ErrorCode::InvalidTopicException, "The topic name is invalid.")
+            }
             TOPIC => match map::topic_named(cx.catalog, cx.who, name) {
                 Err(code) => refuse(code, ""),
                 Ok(topic) => Ok(writer.topic(&TopicConfig::stored(&topic.settings.stored), given)),
@@ -155,13 +157,13 @@ impl Running {
             GROUP if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Group name must not be empty."),
             GROUP if !may_describe => refuse(ErrorCode::GroupAuthorizationFailed, ""),
             GROUP => Ok(writer.group(given.groups.get(&resource.resource_name))),
-            CLIENT_METRICS => refuse(ErrorCode::InvalidRequest, "Metrics of clients are not collected by this broker."),
+            CLIENT_METRICS => refuse(ErrorCode::InvalidRequest, "This broker does not collect client metrics."),
             other => refuse(ErrorCode::InvalidRequest, &format!("Unexpected resource type {other}.")),
         }
     }
 }
 
-fn refused(resource: &DescribeConfigsResource, (code, message): Wrong) -> DescribeConfigsResult {
+fn refused(resource: &DescribeConfigsResource, (code, message): ConfigError) -> DescribeConfigsResult {
     DescribeConfigsResult {
         error_code: code.number(),
         error_message: (!message.is_empty()).then(|| Text::from(message)),
@@ -183,7 +185,7 @@ impl Rows<'_> {
         self.keys.as_ref().is_none_or(|keys| keys.contains(name))
     }
 
-    fn topic(&self, config: &TopicConfig, given: &Given) -> Vec<DescribeConfigsResourceResult> {
+    fn topic(&self, config: &TopicConfig, given: &DynamicConfigs) -> Vec<DescribeConfigsResourceResult> {
         let wanted = topic::TABLE.iter().filter(|definition| self.wants(definition.name));
         let row = |definition: &Definition| {
             let mut values = Vec::new();
@@ -191,7 +193,7 @@ impl Rows<'_> {
                 values.push((definition.name, Text::from(value), Source::Topic));
             }
             let broker_name = topic::broker_name(definition.name);
-            if let Some(name) = broker_name.filter(|_| topic::BROKERS.contains(&definition.name)) {
+            if let Some(name) = broker_name.filter(|_| topic::INHERITED.contains(&definition.name)) {
                 values.extend(given.broker.get(name).map(|value| (name, value.clone(), Source::Broker)));
                 values.extend(given.all_brokers.get(name).map(|value| (name, value.clone(), Source::AllBrokers)));
             }
@@ -201,7 +203,7 @@ impl Rows<'_> {
         wanted.map(row).collect()
     }
 
-    fn broker(&self, cx: &Cx<'_>, given: &Given) -> Vec<DescribeConfigsResourceResult> {
+    fn broker(&self, cx: &Cx<'_>, given: &DynamicConfigs) -> Vec<DescribeConfigsResourceResult> {
         let own = broker::values_of(cx.settings);
         let mut rows = Vec::new();
         for (definition, mode) in broker::TABLE.iter().filter(|row| self.wants(row.0.name)) {
@@ -218,16 +220,18 @@ impl Rows<'_> {
             let names = values.keys().filter(|name| broker::find(name).is_none() && !other.contains_key(*name));
             names.filter(|name| self.wants(name)).cloned().collect::<Vec<String>>()
         };
-        rows.extend(unknown(&given.broker, &Values::new()).iter().map(|name| as_it_came(name, Source::Broker)));
-        rows.extend(unknown(&given.all_brokers, &given.broker).iter().map(|name| as_it_came(name, Source::AllBrokers)));
+        rows.extend(unknown(&given.broker, &Values::new()).iter().map(|name| unknown_config_row(name, Source::Broker)));
+        rows.extend(
+            unknown(&given.all_brokers, &given.broker).iter().map(|name| unknown_config_row(name, Source::AllBrokers)),
+        );
         rows
     }
 
     /// The cluster default lists only explicit values.
-    fn all_brokers(&self, given: &Given) -> Vec<DescribeConfigsResourceResult> {
+    fn all_brokers(&self, given: &DynamicConfigs) -> Vec<DescribeConfigsResourceResult> {
         let wanted = given.all_brokers.iter().filter(|(name, _)| self.wants(name));
         let row = |(name, value): (&String, &Text)| match broker::find(name) {
-            None => as_it_came(name, Source::AllBrokers),
+            None => unknown_config_row(name, Source::AllBrokers),
             Some((definition, _)) => {
                 let values = vec![(definition.name, value.clone(), Source::AllBrokers)];
                 self.row(definition, broker::documentation(definition.name), false, values)
@@ -288,7 +292,7 @@ fn default_of(definition: &Definition, broker_name: Option<&'static str>) -> Opt
 }
 
 /// The row for an unknown config. The value is hidden, because it might be a secret.
-fn as_it_came(name: &str, source: Source) -> DescribeConfigsResourceResult {
+fn unknown_config_row(name: &str, source: Source) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult {
         name: Text::from(name),
         value: None,

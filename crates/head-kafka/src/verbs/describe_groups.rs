@@ -2,8 +2,8 @@
 //! DescribeGroups. A group that does not exist is `Dead` without an error up to version 5, GROUP_ID_NOT_FOUND from then
 //! on.
 
-use super::asks::{Asks, Coordinated, Told};
-use super::{Cx, Outcome, first_error, mixed_up};
+use super::asks::{GroupReply, GroupRequests, GroupResult};
+use super::{Cx, Outcome, first_error, unexpected_reply};
 use crate::coordinator::messages::{self, Answer, Ask, Describe, Described};
 use crate::map;
 use crate::wire::messages::describe_groups::{
@@ -15,11 +15,11 @@ use crate::wire::{ErrorCode, Text};
 pub struct Running {
     response: DescribeGroupsResponse,
     include_authorized_operations: bool,
-    asks: Asks,
+    asks: GroupRequests,
 }
 
 pub fn start(cx: &mut Cx<'_>, request: DescribeGroupsRequest) -> Result<Running, Outcome> {
-    let asks = Asks::new(request.groups.iter().map(|group| Ask::Describe(Describe { group: group.clone() })));
+    let asks = GroupRequests::new(request.groups.iter().map(|group| Ask::Describe(Describe { group: group.clone() })));
     let nothing = |group_id| nothing(group_id, 0, None);
     let groups = request.groups.into_iter().map(nothing).collect();
     let mut running = Running {
@@ -27,29 +27,29 @@ pub fn start(cx: &mut Cx<'_>, request: DescribeGroupsRequest) -> Result<Running,
         include_authorized_operations: request.include_authorized_operations,
         asks,
     };
-    match running.go_on(cx) {
+    match running.advance(cx) {
         None => Ok(running),
         Some(outcome) => Err(outcome),
     }
 }
 
 impl Running {
-    pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, coordinated: Coordinated) -> Option<Outcome> {
+    pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, coordinated: GroupReply) -> Option<Outcome> {
         let told = self.asks.take(coordinated);
         let operations = if self.include_authorized_operations { map::group_operations(cx.who) } else { i32::MIN };
         let group = self.response.groups.get_mut(part as usize)?;
         match told {
-            Told::Answer(Answer::Described(described)) => *group = answered(cx, group, described, operations),
-            Told::Answer(_) => return Some(mixed_up()),
-            Told::Refused(code) => *group = nothing(group.group_id.clone(), code.number(), None),
+            GroupResult::Answer(Answer::Described(described)) => *group = answered(cx, group, described, operations),
+            GroupResult::Answer(_) => return Some(unexpected_reply()),
+            GroupResult::Refused(code) => *group = nothing(group.group_id.clone(), code.number(), None),
         }
-        self.go_on(cx)
+        self.advance(cx)
     }
 
-    fn go_on(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
+    fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
         for (part, code) in self.asks.send(cx) {
             if let Some(group) = self.response.groups.get_mut(part as usize) {
-                let message = "The groups before it are all that one answer can hold.";
+                let message = "The response is full; describe fewer groups per request.";
                 *group = nothing(group.group_id.clone(), code.number(), Some(message.into()));
             }
         }

@@ -12,9 +12,9 @@
 
 use super::{Cx, Outcome};
 use crate::errors;
-pub use crate::fetch_session::FetchMemory;
-use crate::fetch_session::{CaughtUp, FetchSession, Slot, Want, next_epoch};
-use crate::map::{self, Found, Sight, TopicKey, Watermarks};
+pub use crate::fetch_session::FetchState;
+use crate::fetch_session::{CaughtUp, FetchParams, FetchSession, Slot, next_epoch};
+use crate::map::{self, IsolationLevel, PartitionRead, TopicKey, Watermarks};
 use crate::wire::messages::fetch::{
     FetchRequest, FetchResponse, FetchableTopicResponse, ForgottenTopic, PartitionData,
 };
@@ -29,13 +29,13 @@ use std::sync::Arc;
 pub struct Running {
     session: FetchSession,
     kind: Kind,
-    sight: Sight,
+    isolation: IsolationLevel,
     min_bytes: usize,
     bytes_max: usize,
     deadline_us: u64,
     /// Partitions still to read, in order.
     turns: VecDeque<Slot>,
-    reads: BTreeMap<u32, Reading>,
+    reads: BTreeMap<u32, PendingRead>,
     next_part: u32,
     results: BTreeMap<Slot, PartResult>,
     bytes: usize,
@@ -55,17 +55,17 @@ enum Kind {
     Incremental,
 }
 
-struct Reading {
+struct PendingRead {
     slot: Slot,
     partition: PartitionId,
-    want: Want,
+    want: FetchParams,
     bytes_reserved: usize,
     /// The watch fired during this read, so the reported end may be stale.
     woken: bool,
 }
 
 enum PartResult {
-    Found(Found),
+    Found(PartitionRead),
     /// The partition has no new records.
     Nothing(Watermarks),
     Failed(ErrorCode),
@@ -84,7 +84,7 @@ pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Result<Running, Outcome>
     let mut running = Running {
         session,
         kind,
-        sight: Sight { committed_only: request.isolation_level == 1 },
+        isolation: IsolationLevel { committed_only: request.isolation_level == 1 },
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
         bytes_max,
         deadline_us: cx.now.mono_us_after_ms(u64::try_from(request.max_wait_ms).unwrap_or(0)),
@@ -97,7 +97,7 @@ pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Result<Running, Outcome>
         failed: false,
         expired: request.max_wait_ms <= 0,
     };
-    running.turns = running.session.take_turns();
+    running.turns = running.session.take_queued();
     if running.kind != Kind::Incremental && !cx.fetches.unserved.is_empty() {
         running.unserved_first(cx);
     }
@@ -165,7 +165,7 @@ fn want(session: &mut FetchSession, request: &FetchRequest) {
         let key =
             if session.by_id { TopicKey::Id(topic.topic_id) } else { TopicKey::Name(Arc::from(topic.topic.as_str())) };
         for partition in &topic.partitions {
-            let want = Want {
+            let want = FetchParams {
                 fetch_offset: partition.fetch_offset,
                 bytes_max: partition.partition_max_bytes,
                 leader_epoch: partition.current_leader_epoch,
@@ -239,9 +239,9 @@ impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<ReadReply, ReadError>) -> Option<Outcome> {
         let reading = self.reads.remove(&part)?;
         self.bytes_reserved -= reading.bytes_reserved;
-        self.take_out(reading.slot);
+        self.drop_result(reading.slot);
         let result = match result {
-            Ok(reply) => self.take_in(cx, &reading, reply),
+            Ok(reply) => self.accept_read(cx, &reading, reply),
             Err(error) => {
                 self.failed = true;
                 let code = errors::read(&error);
@@ -253,15 +253,15 @@ impl Running {
     }
 
     /// Drops a partition's earlier result, because the new read starts at the same offset.
-    fn take_out(&mut self, slot: Slot) {
+    fn drop_result(&mut self, slot: Slot) {
         if let Some(PartResult::Found(found)) = self.results.remove(&slot) {
             self.bytes -= found.bytes;
         }
     }
 
-    fn take_in(&mut self, cx: &mut Cx<'_>, reading: &Reading, reply: ReadReply) -> PartResult {
+    fn accept_read(&mut self, cx: &mut Cx<'_>, reading: &PendingRead, reply: ReadReply) -> PartResult {
         let from = reading.want.fetch_offset;
-        let found = map::found(u64::try_from(from).unwrap_or(0), self.sight, reply);
+        let found = map::found(u64::try_from(from).unwrap_or(0), self.isolation, reply);
         if reading.woken {
             // The watch may have fired before or after this read, so the partition cannot count as caught up.
             if found.bytes == 0 {
@@ -270,21 +270,21 @@ impl Running {
         } else if let Some(at) = found.caught_up_at {
             let caught_up = CaughtUp {
                 at: i64::try_from(at).unwrap_or(i64::MAX),
-                sight: self.sight,
+                isolation: self.isolation,
                 leader_epoch: reading.want.leader_epoch,
                 watermarks: found.watermarks,
             };
             cx.fetches.set_caught_up(reading.partition, caught_up, cx.settings.fetch_session_partitions_max);
         } else if found.bytes == 0 {
             // The read was empty although more data exists. Retry in the next fetch.
-            self.session.ask_again(reading.slot);
+            self.session.enqueue(reading.slot);
         }
         if found.bytes == 0 {
             return PartResult::Nothing(found.watermarks);
         }
         if self.bytes > 0 && self.bytes + found.bytes > self.bytes_max {
             // The data does not fit and is not the first batch. Defer it to the next fetch.
-            self.session.ask_again(reading.slot);
+            self.session.enqueue(reading.slot);
             if self.kind == Kind::Sessionless {
                 cx.fetches.unserved.push(reading.partition);
             }
@@ -324,18 +324,18 @@ impl Running {
         let (place, from) = match place.and_then(|place| Ok((place, from?))) {
             Ok(both) => both,
             Err(code) => {
-                self.take_out(slot);
+                self.drop_result(slot);
                 self.results.insert(slot, PartResult::Failed(code));
                 self.failed = true;
                 return true;
             }
         };
         if let Some(caught_up) = cx.fetches.caught_up(place.partition)
-            && (caught_up.at, caught_up.sight, caught_up.leader_epoch)
-                == (want.fetch_offset, self.sight, want.leader_epoch)
+            && (caught_up.at, caught_up.isolation, caught_up.leader_epoch)
+                == (want.fetch_offset, self.isolation, want.leader_epoch)
         {
             let watermarks = caught_up.watermarks;
-            self.take_out(slot);
+            self.drop_result(slot);
             self.results.insert(slot, PartResult::Nothing(watermarks));
             return true;
         }
@@ -346,10 +346,10 @@ impl Running {
         }
         let part = self.next_part;
         self.next_part = self.next_part.wrapping_add(1);
-        let command = map::read(&place, from, limit as u32, self.sight, want.leader_epoch);
+        let command = map::read(&place, from, limit as u32, self.isolation, want.leader_epoch);
         cx.send(part, (place.shard, command));
         self.bytes_reserved += limit;
-        let reading = Reading { slot, partition: place.partition, want, bytes_reserved: limit, woken: false };
+        let reading = PendingRead { slot, partition: place.partition, want, bytes_reserved: limit, woken: false };
         self.reads.insert(part, reading);
         true
     }
@@ -369,38 +369,38 @@ impl Running {
             let data = match result {
                 Some(PartResult::Failed(code)) => {
                     // Every response repeats the error until the client resolves it.
-                    wanted.told = None;
+                    wanted.reported = None;
                     if first_error == ErrorCode::None {
                         first_error = code;
                     }
                     PartitionData::refused(wanted.index, code)
                 }
                 Some(PartResult::Nothing(watermarks)) => {
-                    let told = Some((watermarks.high_watermark, watermarks.log_start_offset));
-                    if self.kind == Kind::Incremental && wanted.told == told {
+                    let reported = Some((watermarks.high_watermark, watermarks.log_start_offset));
+                    if self.kind == Kind::Incremental && wanted.reported == reported {
                         continue;
                     }
-                    wanted.told = told;
-                    nothing(wanted.index, watermarks, self.sight)
+                    wanted.reported = reported;
+                    nothing(wanted.index, watermarks, self.isolation)
                 }
                 Some(PartResult::Found(found)) => {
-                    wanted.told = Some((found.watermarks.high_watermark, found.watermarks.log_start_offset));
+                    wanted.reported = Some((found.watermarks.high_watermark, found.watermarks.log_start_offset));
                     let data = map::partition_data(wanted.index, found);
                     // Resend these records until the client advances its offset.
-                    session.ask_again(slot);
+                    session.enqueue(slot);
                     data
                 }
                 None => {
-                    wanted.told = None;
+                    wanted.reported = None;
                     let known = wanted.partition.and_then(|partition| cx.fetches.caught_up(partition));
                     let watermarks = known.map_or(Watermarks::UNKNOWN, |caught_up| caught_up.watermarks);
-                    nothing(wanted.index, watermarks, self.sight)
+                    nothing(wanted.index, watermarks, self.isolation)
                 }
             };
             let failed = data.error_code != 0;
             let topic = session.get(slot).map(|wanted| wanted.topic.clone());
             if failed {
-                session.ask_again(slot);
+                session.enqueue(slot);
             }
             let Some(topic) = topic else { continue };
             match responses.last_mut() {
@@ -444,15 +444,15 @@ impl Running {
             }
             Kind::Incremental => {}
         }
-        session.give_back_turns(turns);
+        session.requeue_front(turns);
         let id = session.id;
         cx.fetches.session = Some(session);
         id
     }
 }
 
-fn nothing(index: i32, watermarks: Watermarks, sight: Sight) -> PartitionData {
-    let aborted = sight.committed_only.then(Vec::new);
-    let found = Found { pieces: Vec::new(), bytes: 0, watermarks, aborted, caught_up_at: None };
+fn nothing(index: i32, watermarks: Watermarks, isolation: IsolationLevel) -> PartitionData {
+    let aborted = isolation.committed_only.then(Vec::new);
+    let found = PartitionRead { pieces: Vec::new(), bytes: 0, watermarks, aborted, caught_up_at: None };
     map::partition_data(index, found)
 }

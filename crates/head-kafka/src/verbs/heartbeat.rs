@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Heartbeat: renews a member's session, and tells the member when to rejoin.
 
-use super::asks::Coordinated;
-use super::{Cx, Outcome, mixed_up};
+use super::asks::GroupReply;
+use super::{Cx, Outcome, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Heartbeat};
 use crate::errors;
 use crate::wire::ErrorCode;
@@ -22,10 +22,10 @@ pub fn start(cx: &mut Cx<'_>, request: HeartbeatRequest) -> Result<(), Outcome> 
     Ok(())
 }
 
-pub fn reply(cx: &Cx<'_>, coordinated: Coordinated) -> Outcome {
+pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
     match coordinated.answer {
         Ok(Answer::HeartbeatDone(done)) => answer(cx, done.error_code),
-        Ok(_) => mixed_up(),
+        Ok(_) => unexpected_reply(),
         Err(error) => answer(cx, errors::coordinator(&error).number()),
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! IncrementalAlterConfigs: changes the named configs and keeps the rest.
 
-use super::config_changes::{self, Result, Running, Wanted};
+use super::config_changes::{self, ResourceChanges, Result, Running};
 use super::{Cx, Outcome};
 use crate::coordinator::configs::AlterOperation;
 use crate::wire::messages::incremental_alter_configs::{
@@ -9,7 +9,7 @@ use crate::wire::messages::incremental_alter_configs::{
 };
 
 pub fn start(cx: &mut Cx<'_>, request: IncrementalAlterConfigsRequest) -> std::result::Result<Running, Outcome> {
-    let wanted = request.resources.into_iter().map(|resource| Wanted {
+    let wanted = request.resources.into_iter().map(|resource| ResourceChanges {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name,
         operations: resource

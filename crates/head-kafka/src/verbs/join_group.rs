@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! JoinGroup: a member joins or rejoins a group. The response waits for all members, up to the rebalance timeout.
 
-use super::asks::Coordinated;
-use super::{Cx, Outcome, mixed_up};
+use super::asks::GroupReply;
+use super::{Cx, Outcome, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Join, Joined, Protocol};
 use crate::errors;
 use crate::wire::messages::join_group::{
@@ -47,10 +47,10 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: JoinGroupRequest) -> Re
 }
 
 impl Running {
-    pub fn reply(&self, cx: &Cx<'_>, coordinated: Coordinated) -> Outcome {
+    pub fn reply(&self, cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
         match coordinated.answer {
             Ok(Answer::Joined(joined)) => answer(cx, joined),
-            Ok(_) => mixed_up(),
+            Ok(_) => unexpected_reply(),
             Err(error) => answer(cx, Joined::refused(self.member_id.clone(), errors::coordinator(&error))),
         }
     }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! LeaveGroup: removes one member, or several from version 3. Admin tools remove static members by instance id alone.
 
-use super::asks::Coordinated;
-use super::{Cx, Outcome, first_error, mixed_up};
+use super::asks::GroupReply;
+use super::{Cx, Outcome, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Leave, LeavingMember, Left, LeftMember};
 use crate::errors;
 use crate::wire::ErrorCode;
@@ -25,10 +25,10 @@ pub fn start(cx: &mut Cx<'_>, request: LeaveGroupRequest) -> Result<(), Outcome>
     Ok(())
 }
 
-pub fn reply(cx: &Cx<'_>, coordinated: Coordinated) -> Outcome {
+pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
     match coordinated.answer {
         Ok(Answer::Left(left)) => answer(cx, left),
-        Ok(_) => mixed_up(),
+        Ok(_) => unexpected_reply(),
         Err(error) => refuse(cx, errors::coordinator(&error)),
     }
 }

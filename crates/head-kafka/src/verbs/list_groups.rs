@@ -2,8 +2,8 @@
 //! ListGroups: lists groups, filtered by state (from version 4) and type (from version 5). A list over 64 MiB fails,
 //! and the client must narrow its filters.
 
-use super::asks::Coordinated;
-use super::{Cx, Outcome, mixed_up};
+use super::asks::GroupReply;
+use super::{Cx, Outcome, unexpected_reply};
 use crate::coordinator::messages::{self, Answer, Ask, List, Listed};
 use crate::errors;
 use crate::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
@@ -12,10 +12,10 @@ pub fn start(cx: &mut Cx<'_>, request: ListGroupsRequest) {
     cx.ask(&Ask::List(List { states: request.states_filter, types: request.types_filter }));
 }
 
-pub fn reply(cx: &Cx<'_>, coordinated: Coordinated) -> Outcome {
+pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
     let (error_code, listed) = match coordinated.answer {
         Ok(Answer::Listed(Listed { error_code, groups })) => (error_code, groups),
-        Ok(_) => return mixed_up(),
+        Ok(_) => return unexpected_reply(),
         Err(error) => (errors::coordinator(&error).number(), Vec::new()),
     };
     let group = |group: messages::ListedGroup| ListedGroup {

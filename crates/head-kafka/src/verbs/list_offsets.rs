@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! ListOffsets: looks up a partition's start, its end, or the offset for a timestamp.
 
-use super::sent::Sent;
+use super::sent::PendingReplies;
 use super::{Cx, Outcome, first_error};
 use crate::errors;
-use crate::map::{self, Question, Sight};
+use crate::map::{self, IsolationLevel, OffsetQuery};
 use crate::wire::ErrorCode;
 use crate::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -18,13 +18,15 @@ use std::collections::BTreeSet;
 pub struct Running {
     response: ListOffsetsResponse,
     /// The topic and partition index in the response for each command.
-    sent: Sent<(u32, u32)>,
+    sent: PendingReplies<(u32, u32)>,
 }
 
 pub fn start(cx: &mut Cx<'_>, request: ListOffsetsRequest) -> Result<Running, Outcome> {
-    let mut running =
-        Running { response: ListOffsetsResponse { throttle_time_ms: 0, topics: Vec::new() }, sent: Sent::none() };
-    let sight = Sight { committed_only: request.isolation_level == 1 };
+    let mut running = Running {
+        response: ListOffsetsResponse { throttle_time_ms: 0, topics: Vec::new() },
+        sent: PendingReplies::none(),
+    };
+    let isolation = IsolationLevel { committed_only: request.isolation_level == 1 };
     for topic in request.topics {
         let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str());
         let mut seen = BTreeSet::new();
@@ -35,10 +37,10 @@ pub fn start(cx: &mut Cx<'_>, request: ListOffsetsRequest) -> Result<Running, Ou
                 let question = map::question(partition.timestamp, cx.format.version);
                 match (place, question) {
                     (Err(code), _) | (_, Err(code)) => refuse(partition, code),
-                    (Ok(_), Ok(Question::Nothing)) => map::located(partition.partition_index, None),
-                    (Ok(place), Ok(Question::Ask(by))) => {
+                    (Ok(_), Ok(OffsetQuery::Nothing)) => map::located(partition.partition_index, None),
+                    (Ok(place), Ok(OffsetQuery::Ask(by))) => {
                         let at = (running.response.topics.len() as u32, partitions.len() as u32);
-                        let command = map::locate(&place, by, sight, partition.current_leader_epoch);
+                        let command = map::locate(&place, by, isolation, partition.current_leader_epoch);
                         running.sent.send(cx, at, (place.shard, command));
                         map::located(partition.partition_index, None)
                     }

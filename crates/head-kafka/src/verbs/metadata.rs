@@ -8,7 +8,7 @@ use super::{Cx, Outcome, first_error, topic_defaults};
 use crate::config::TopicConfig;
 use crate::errors;
 use crate::map;
-use crate::metadata_cache::Asked;
+use crate::metadata_cache::CacheKey;
 use crate::wire::messages::metadata::{
     MetadataBroker, MetadataPartition, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataTopic,
 };
@@ -21,16 +21,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A Metadata request that is creating topics.
 pub struct Running {
-    wanted: Wanted,
+    wanted: TopicSelection,
     include_cluster_operations: bool,
     include_topic_operations: bool,
     /// The topics being created, indexed by `part`.
-    making: Vec<Text>,
+    creating: Vec<Text>,
     failed: BTreeMap<Text, ErrorCode>,
     replies_left: usize,
 }
 
-enum Wanted {
+enum TopicSelection {
     All,
     These(Vec<MetadataRequestTopic>),
 }
@@ -41,19 +41,19 @@ const CREATIONS_MAX: usize = 1_000;
 
 pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outcome> {
     let wanted = match request.topics {
-        None => Wanted::All,
-        Some(topics) if topics.is_empty() && cx.format.version == 0 => Wanted::All,
-        Some(topics) => Wanted::These(topics),
+        None => TopicSelection::All,
+        Some(topics) if topics.is_empty() && cx.format.version == 0 => TopicSelection::All,
+        Some(topics) => TopicSelection::These(topics),
     };
     let mut running = Running {
         wanted,
         include_cluster_operations: request.include_cluster_authorized_operations,
         include_topic_operations: request.include_topic_authorized_operations,
-        making: Vec::new(),
+        creating: Vec::new(),
         failed: BTreeMap::new(),
         replies_left: 0,
     };
-    if let Wanted::These(topics) = &mut running.wanted {
+    if let TopicSelection::These(topics) = &mut running.wanted {
         // The layout has topic ids from version 10, but they are valid only from version 12.
         let by_id_too_early = |topic: &MetadataRequestTopic| topic.name.is_none() || topic.topic_id != NO_ID;
         if cx.format.version < 12 && topics.iter().any(by_id_too_early) {
@@ -70,29 +70,29 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
             for topic in topics.iter().filter(|topic| topic.topic_id == NO_ID) {
                 let Some(name) = &topic.name else { continue };
                 let missing = map::topic_named(cx.catalog, cx.who, name.as_str()).is_err();
-                if !missing || !map::is_topic_name(name.as_str()) || running.making.len() >= CREATIONS_MAX {
+                if !missing || !map::is_topic_name(name.as_str()) || running.creating.len() >= CREATIONS_MAX {
                     continue;
                 }
                 if map::colliding(cx.catalog, cx.who, name.as_str()).is_some() {
                     running.failed.insert(name.clone(), ErrorCode::InvalidTopicException);
                     continue;
                 }
-                running.making.push(name.clone());
+                running.creating.push(name.clone());
             }
         }
     }
-    running.replies_left = running.making.len();
+    running.replies_left = running.creating.len();
     if running.replies_left > 0 {
         topic_defaults::ask(cx);
         return Ok(running);
     }
-    let Wanted::All = running.wanted else {
+    let TopicSelection::All = running.wanted else {
         let topics = running.topics(cx);
         return Err(running.answer(cx, topics));
     };
     let told_at = (&cx.settings.advertised_host, cx.settings.advertised_port);
     let operations = [running.include_cluster_operations, running.include_topic_operations];
-    let asked = Asked::new(cx.who, cx.format, told_at, operations);
+    let asked = CacheKey::new(cx.who, cx.format, told_at, operations);
     let cache = &cx.settings.metadata_cache;
     let answer = cache.find(cx.catalog, &asked).unwrap_or_else(|| {
         let mut writer = Writer::body();
@@ -109,13 +109,13 @@ impl Running {
     /// Creates the topics once the broker's defaults have arrived.
     pub fn defaults(&mut self, cx: &mut Cx<'_>, result: Result<Bytes, CoordinatorError>) -> Option<Outcome> {
         let Ok(defaults) = topic_defaults::read(result) else {
-            let failed = self.making.iter().map(|name| (name.clone(), ErrorCode::LeaderNotAvailable));
+            let failed = self.creating.iter().map(|name| (name.clone(), ErrorCode::LeaderNotAvailable));
             self.failed.extend(failed);
             let topics = self.topics(cx);
             return Some(self.answer(cx, topics));
         };
         let config = TopicConfig::none().under(&defaults);
-        for (part, name) in self.making.iter().enumerate() {
+        for (part, name) in self.creating.iter().enumerate() {
             let count = cx.settings.default_partitions;
             let command = map::declare(cx.catalog, cx.who, cx.random, name.as_str(), count, &config, false);
             cx.send(part as u32, command);
@@ -124,7 +124,7 @@ impl Running {
     }
 
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<Declared, DeclareError>) -> Option<Outcome> {
-        let name = self.making.get(part as usize)?;
+        let name = self.creating.get(part as usize)?;
         match result {
             // Another connection may have created the topic first.
             Ok(_) | Err(DeclareError::Exists) => {}
@@ -142,14 +142,14 @@ impl Running {
 
     /// Describes the requested topics from the current catalog.
     fn topics(&self, cx: &Cx<'_>) -> Vec<MetadataTopic> {
-        let making: BTreeSet<&Text> = self.making.iter().collect();
+        let creating: BTreeSet<&Text> = self.creating.iter().collect();
         match &self.wanted {
-            Wanted::All => map::topics(cx.catalog, cx.who).map(|topic| self.topic(cx, topic)).collect(),
-            Wanted::These(topics) => topics.iter().map(|wanted| self.find(cx, wanted, &making)).collect(),
+            TopicSelection::All => map::topics(cx.catalog, cx.who).map(|topic| self.topic(cx, topic)).collect(),
+            TopicSelection::These(topics) => topics.iter().map(|wanted| self.find(cx, wanted, &creating)).collect(),
         }
     }
 
-    fn find(&self, cx: &Cx<'_>, wanted: &MetadataRequestTopic, making: &BTreeSet<&Text>) -> MetadataTopic {
+    fn find(&self, cx: &Cx<'_>, wanted: &MetadataRequestTopic, creating: &BTreeSet<&Text>) -> MetadataTopic {
         if wanted.topic_id != NO_ID {
             return match map::topic_with_id(cx.catalog, cx.who, wanted.topic_id) {
                 Ok(topic) => self.topic(cx, topic),
@@ -163,7 +163,7 @@ impl Running {
                 let code = match self.failed.get(name) {
                     Some(code) => *code,
                     // The new topic is not visible yet, so the client should retry.
-                    None if making.contains(name) => ErrorCode::LeaderNotAvailable,
+                    None if creating.contains(name) => ErrorCode::LeaderNotAvailable,
                     None if !map::is_topic_name(name.as_str()) => ErrorCode::InvalidTopicException,
                     None => unknown,
                 };

@@ -51,9 +51,9 @@ use crate::coordinator::messages::{Answer, Ask};
 use crate::map;
 use crate::wire::messages as wire;
 use crate::wire::{ApiKey, ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
-use asks::Coordinated;
+use asks::GroupReply;
 use bytes::Bytes;
-use fetch::FetchMemory;
+use fetch::FetchState;
 use kernel::error::CoordinatorError;
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::random::Random;
@@ -69,7 +69,7 @@ pub struct Cx<'a> {
     /// The client's address.
     pub client_host: &'a str,
     pub random: &'a mut Random,
-    pub fetches: &'a mut FetchMemory,
+    pub fetches: &'a mut FetchState,
     pub commands: &'a mut VecDeque<(ShardId, Ticket, Command)>,
     /// The request's sequence number on this connection.
     pub sequence: u32,
@@ -248,7 +248,7 @@ pub enum Running {
 /// # Errors
 /// `Err` is not a failure: it carries an outcome that is known at once.
 pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Running, Outcome> {
-    request.names_at_most()?;
+    request.check_item_count()?;
     match request {
         Request::AlterConfigs(request) => alter_configs::start(cx, request).map(Running::ConfigChanges),
         Request::AlterPartitionReassignments(request) => Err(alter_partition_reassignments::answer(cx, request)),
@@ -319,7 +319,7 @@ impl Running {
             (Running::OffsetForLeaderEpoch(running), Reply::Located(result)) => running.reply(cx, part, result),
             (Running::Produce(running), Reply::Published(result)) => running.reply(cx, part, result),
             (running, Reply::Coordinated(result)) => running.coordinated(cx, part, result),
-            (_, _) => Some(mixed_up()),
+            (_, _) => Some(unexpected_reply()),
         }
     }
 
@@ -328,10 +328,10 @@ impl Running {
         let bytes = result.as_ref().map_or(0, Bytes::len);
         let answer = match result.map(Answer::decode) {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => return Some(mixed_up()),
+            Ok(Err(_)) => return Some(unexpected_reply()),
             Err(error) => Err(error),
         };
-        let coordinated = Coordinated { answer, bytes };
+        let coordinated = GroupReply { answer, bytes };
         match self {
             Running::DeleteGroups(running) => running.reply(cx, part, coordinated),
             Running::DescribeGroups(running) => running.reply(cx, part, coordinated),
@@ -343,7 +343,7 @@ impl Running {
             Running::OffsetDelete(running) => Some(running.reply(cx, coordinated)),
             Running::OffsetFetch(running) => running.reply(cx, part, coordinated),
             Running::SyncGroup => Some(sync_group::reply(cx, coordinated)),
-            _ => Some(mixed_up()),
+            _ => Some(unexpected_reply()),
         }
     }
 
@@ -359,8 +359,8 @@ impl Running {
 }
 
 /// Closes the connection after a reply of the wrong type, which means that the driver confused its tickets.
-fn mixed_up() -> Outcome {
-    Outcome::Close("a reply came for a command of another kind".to_owned())
+fn unexpected_reply() -> Outcome {
+    Outcome::Close("the kernel's reply does not match the command".to_owned())
 }
 
 /// The first non-zero error code.

@@ -2,13 +2,13 @@
 //! Limits the items in a request: partitions, topics, groups, members and configs. A four-byte item costs uninterrupted
 //! work, and often much more space in the response.
 //!
-//! No real client needs more than [`NAMED_MAX`] items. A larger request closes the connection, as does one too large to
+//! No real client needs more than [`ITEMS_MAX`] items. A larger request closes the connection, as does one too large to
 //! decode (`wire/reader.rs`).
 
 use super::{Outcome, Request};
 
 /// Items per request.
-const NAMED_MAX: usize = 200_000;
+const ITEMS_MAX: usize = 200_000;
 
 /// Counts the elements of a list plus their nested items.
 fn with<T>(elements: &[T], inner: impl Fn(&T) -> usize) -> usize {
@@ -18,10 +18,10 @@ fn with<T>(elements: &[T], inner: impl Fn(&T) -> usize) -> usize {
 impl Request {
     /// # Errors
     /// The outcome that closes the connection, if the request has too many items.
-    pub fn names_at_most(&self) -> Result<(), Outcome> {
+    pub fn check_item_count(&self) -> Result<(), Outcome> {
         let count = self.named();
-        if count > NAMED_MAX {
-            return Err(Outcome::Close(format!("a request names {count} things and the limit is {NAMED_MAX}")));
+        if count > ITEMS_MAX {
+            return Err(Outcome::Close(format!("a request has {count} items and the limit is {ITEMS_MAX}")));
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! OffsetCommit. Unknown partitions fail individually; the rest commit atomically.
 
-use super::asks::Coordinated;
-use super::{Cx, Outcome, first_error, mixed_up};
+use super::asks::GroupReply;
+use super::{Cx, Outcome, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Commit, CommitPartition, CommitTopic, Committed};
 use crate::wire::ErrorCode;
 use crate::wire::messages::offset_commit::{
@@ -78,16 +78,16 @@ impl Running {
         Some(CommitTopic { topic_id: found.id.0, name: (&*found.name).into(), partitions: asked })
     }
 
-    pub fn reply(&mut self, cx: &Cx<'_>, coordinated: Coordinated) -> Outcome {
+    pub fn reply(&mut self, cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
         match coordinated.answer {
             Ok(Answer::Committed(Committed { topics })) => {
                 let codes = topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
                 if codes.clone().count() != self.asked.len() {
-                    return mixed_up();
+                    return unexpected_reply();
                 }
                 self.set(codes.map(|code| code_in(cx.format.version, code)));
             }
-            Ok(_) => return mixed_up(),
+            Ok(_) => return unexpected_reply(),
             Err(error) => self.set(std::iter::repeat(errors::commit(&error).number())),
         }
         self.answer(cx)

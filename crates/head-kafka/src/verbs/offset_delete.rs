@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! OffsetDelete: deletes committed offsets, except for topics that a member subscribes to.
 
-use super::asks::Coordinated;
-use super::{Cx, Outcome, first_error, mixed_up};
+use super::asks::GroupReply;
+use super::{Cx, Outcome, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, DeleteOffsets, DeletedOffsets, NamedPartitionsOfTopic};
 use crate::wire::ErrorCode;
 use crate::wire::messages::offset_delete::{
@@ -54,16 +54,16 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetDeleteRequest) -> Result<Running, O
 }
 
 impl Running {
-    pub fn reply(&mut self, cx: &Cx<'_>, coordinated: Coordinated) -> Outcome {
+    pub fn reply(&mut self, cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
         let deleted = match coordinated.answer {
             Ok(Answer::DeletedOffsets(DeletedOffsets { error_code: 0, topics })) => topics,
             Ok(Answer::DeletedOffsets(DeletedOffsets { error_code, .. })) => return refuse(cx, error_code),
-            Ok(_) => return mixed_up(),
+            Ok(_) => return unexpected_reply(),
             Err(error) => return refuse(cx, errors::coordinator(&error).number()),
         };
         let codes = deleted.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
         if codes.clone().count() != self.asked.len() {
-            return mixed_up();
+            return unexpected_reply();
         }
         for ((topic_at, partition_at), code) in self.asked.iter().zip(codes) {
             let topic = self.response.topics.get_mut(*topic_at as usize);

@@ -4,8 +4,8 @@
 //! A missing commit, topic or partition yields offset -1 without an error. An unknown topic id yields UNKNOWN_TOPIC_ID.
 //! `require_stable` is ignored, because no transactional commits exist.
 
-use super::asks::{Asks, Coordinated, Told};
-use super::{Cx, Outcome, first_error, mixed_up};
+use super::asks::{GroupReply, GroupRequests, GroupResult};
+use super::{Cx, Outcome, first_error, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, FetchOffsets, FetchedOffsets, OffsetOfPartition, PartitionsOfTopic};
 use crate::map;
 use crate::wire::messages::offset_fetch::{
@@ -20,23 +20,23 @@ use std::collections::VecDeque;
 /// An OffsetFetch request in flight.
 pub struct Running {
     groups: Vec<Group>,
-    asks: Asks,
+    asks: GroupRequests,
 }
 
 /// One group's request and result.
 struct Group {
     id: Text,
-    wanted: Wanted,
+    wanted: TopicSelection,
     error_code: i16,
     topics: Vec<OffsetFetchResponseTopics>,
 }
 
-enum Wanted {
+enum TopicSelection {
     All,
-    These(Vec<WantedTopic>),
+    These(Vec<RequestedTopic>),
 }
 
-struct WantedTopic {
+struct RequestedTopic {
     name: Text,
     topic_id: Uuid,
     /// `Ok` if the topic exists and went to the coordinator; otherwise the code for all its partitions.
@@ -67,8 +67,8 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Result<Running, Ou
         asked.push(group);
         asks.push(ask);
     }
-    let mut running = Running { groups: asked, asks: Asks::new(asks) };
-    match running.go_on(cx) {
+    let mut running = Running { groups: asked, asks: GroupRequests::new(asks) };
+    match running.advance(cx) {
         None => Ok(running),
         Some(outcome) => Err(outcome),
     }
@@ -86,7 +86,7 @@ fn ask(cx: &Cx<'_>, group: OffsetFetchRequestGroup) -> (Group, Ask) {
         if let Ok(found) = found {
             asked.push(PartitionsOfTopic { topic_id: found.id.0, partitions: topic.partition_indexes.clone() });
         }
-        WantedTopic {
+        RequestedTopic {
             name: topic.name,
             topic_id: topic.topic_id,
             found: found.map(|_| ()).map_err(|_| unknown),
@@ -94,12 +94,12 @@ fn ask(cx: &Cx<'_>, group: OffsetFetchRequestGroup) -> (Group, Ask) {
         }
     };
     let wanted = match group.topics {
-        None => Wanted::All,
-        Some(topics) => Wanted::These(topics.into_iter().map(&mut find).collect()),
+        None => TopicSelection::All,
+        Some(topics) => TopicSelection::These(topics.into_iter().map(&mut find).collect()),
     };
     let ask = Ask::FetchOffsets(FetchOffsets {
         group: group.group_id.clone(),
-        topics: matches!(wanted, Wanted::These(_)).then_some(asked),
+        topics: matches!(wanted, TopicSelection::These(_)).then_some(asked),
         member_id: group.member_id.unwrap_or_default(),
         member_epoch: group.member_epoch,
     });
@@ -107,21 +107,21 @@ fn ask(cx: &Cx<'_>, group: OffsetFetchRequestGroup) -> (Group, Ask) {
 }
 
 impl Running {
-    pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, coordinated: Coordinated) -> Option<Outcome> {
+    pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, coordinated: GroupReply) -> Option<Outcome> {
         let told = self.asks.take(coordinated);
         let group = self.groups.get_mut(part as usize)?;
         match told {
-            Told::Answer(Answer::FetchedOffsets(fetched)) if fetched.error_code != 0 => {
+            GroupResult::Answer(Answer::FetchedOffsets(fetched)) if fetched.error_code != 0 => {
                 group.refuse(fetched.error_code)
             }
-            Told::Answer(Answer::FetchedOffsets(fetched)) => group.fill(cx, fetched),
-            Told::Answer(_) => return Some(mixed_up()),
-            Told::Refused(code) => group.refuse(code.number()),
+            GroupResult::Answer(Answer::FetchedOffsets(fetched)) => group.fill(cx, fetched),
+            GroupResult::Answer(_) => return Some(unexpected_reply()),
+            GroupResult::Refused(code) => group.refuse(code.number()),
         }
-        self.go_on(cx)
+        self.advance(cx)
     }
 
-    fn go_on(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
+    fn advance(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
         for (part, code) in self.asks.send(cx) {
             if let Some(group) = self.groups.get_mut(part as usize) {
                 group.refuse(code.number());
@@ -146,7 +146,7 @@ impl Running {
         } else if let Some(mut group) = groups.into_iter().next() {
             if version < 2 && group.error_code != 0 {
                 // Version 1 has no top-level error field.
-                group.topics = group.nowhere(group.error_code);
+                group.topics = group.without_offsets(group.error_code);
             }
             response.error_code = group.error_code;
             let topic = |topic: OffsetFetchResponseTopics| OffsetFetchResponseTopic {
@@ -172,7 +172,7 @@ impl Group {
     /// Fills in the coordinator's offsets.
     fn fill(&mut self, cx: &Cx<'_>, fetched: FetchedOffsets) {
         match &self.wanted {
-            Wanted::All => {
+            TopicSelection::All => {
                 let topics = fetched.topics.into_iter().filter_map(|topic| {
                     // Skip a topic that was deleted after the coordinator answered.
                     let found = cx.catalog.by_id(cx.who, TopicId(topic.topic_id))?;
@@ -184,13 +184,13 @@ impl Group {
                 });
                 self.topics = topics.collect();
             }
-            Wanted::These(wanted) => {
+            TopicSelection::These(wanted) => {
                 let mut fetched: VecDeque<_> = fetched.topics.into();
-                let topic = |topic: &WantedTopic| {
+                let topic = |topic: &RequestedTopic| {
                     let offsets = topic.found.is_ok().then(|| fetched.pop_front()).flatten();
                     let partitions = match offsets {
                         Some(offsets) => offsets.partitions.into_iter().map(partition).collect(),
-                        None => topic.nowhere(topic.found.err().unwrap_or_default()),
+                        None => topic.without_offsets(topic.found.err().unwrap_or_default()),
                     };
                     OffsetFetchResponseTopics { name: topic.name.clone(), topic_id: topic.topic_id, partitions }
                 };
@@ -200,19 +200,19 @@ impl Group {
     }
 
     /// Every requested partition, with no offset and the same error.
-    fn nowhere(&self, error_code: i16) -> Vec<OffsetFetchResponseTopics> {
-        let Wanted::These(wanted) = &self.wanted else { return Vec::new() };
-        let topic = |topic: &WantedTopic| OffsetFetchResponseTopics {
+    fn without_offsets(&self, error_code: i16) -> Vec<OffsetFetchResponseTopics> {
+        let TopicSelection::These(wanted) = &self.wanted else { return Vec::new() };
+        let topic = |topic: &RequestedTopic| OffsetFetchResponseTopics {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
-            partitions: topic.nowhere(error_code),
+            partitions: topic.without_offsets(error_code),
         };
         wanted.iter().map(topic).collect()
     }
 }
 
-impl WantedTopic {
-    fn nowhere(&self, error_code: i16) -> Vec<OffsetFetchResponsePartition> {
+impl RequestedTopic {
+    fn without_offsets(&self, error_code: i16) -> Vec<OffsetFetchResponsePartition> {
         let partition = |index: &i32| OffsetFetchResponsePartition {
             partition_index: *index,
             committed_offset: -1,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! OffsetForLeaderEpoch: returns a leader epoch's end offset, which lets a consumer detect truncation.
 
-use super::sent::Sent;
+use super::sent::PendingReplies;
 use super::{Cx, Outcome, first_error};
 use crate::errors;
 use crate::map;
@@ -17,13 +17,13 @@ use std::collections::BTreeSet;
 pub struct Running {
     response: OffsetForLeaderEpochResponse,
     /// The topic and partition index in the response for each command.
-    sent: Sent<(u32, u32)>,
+    sent: PendingReplies<(u32, u32)>,
 }
 
 pub fn start(cx: &mut Cx<'_>, request: OffsetForLeaderEpochRequest) -> Result<Running, Outcome> {
     let mut running = Running {
         response: OffsetForLeaderEpochResponse { throttle_time_ms: 0, topics: Vec::new() },
-        sent: Sent::none(),
+        sent: PendingReplies::none(),
     };
     for topic in request.topics {
         let found = map::topic_named(cx.catalog, cx.who, topic.topic.as_str());

@@ -25,13 +25,13 @@ pub struct Walk {
     next: (usize, usize),
     /// The topic and partition index for each command sent.
     sent: Vec<(u32, u32)>,
-    under_way: usize,
+    in_flight: usize,
     producers_max: u32,
 }
 
 impl Walk {
     pub fn new(producers_max: u32) -> Walk {
-        Walk { topics: Vec::new(), next: (0, 0), sent: Vec::new(), under_way: 0, producers_max }
+        Walk { topics: Vec::new(), next: (0, 0), sent: Vec::new(), in_flight: 0, producers_max }
     }
 
     /// How many partitions there are to visit.
@@ -61,7 +61,7 @@ impl Walk {
 
     /// Fills the window. Returns true when every partition has a result.
     pub fn advance(&mut self, cx: &mut Cx<'_>) -> bool {
-        while self.under_way < WINDOW {
+        while self.in_flight < WINDOW {
             let (topic_at, partition_at) = self.next;
             let Some(visited) = self.topics.get(topic_at) else { break };
             let Some((index, _)) = visited.partitions.get(partition_at) else {
@@ -73,10 +73,10 @@ impl Walk {
             let Some(Ok(place)) = place else { continue };
             let part = self.sent.len() as u32;
             self.sent.push((topic_at as u32, partition_at as u32));
-            self.under_way += 1;
+            self.in_flight += 1;
             cx.send(part, map::describe(&place, self.producers_max));
         }
-        self.under_way == 0
+        self.in_flight == 0
     }
 
     /// Handles a reply, mapping errors with `code`. Returns true when every partition has a result.
@@ -87,7 +87,7 @@ impl Walk {
         result: Result<Described, DescribeError>,
         code: fn(&DescribeError) -> ErrorCode,
     ) -> bool {
-        self.under_way = self.under_way.saturating_sub(1);
+        self.in_flight = self.in_flight.saturating_sub(1);
         if let Some((topic_at, partition_at)) = self.sent.get(part as usize)
             && let Some(visited) = self.topics.get_mut(*topic_at as usize)
             && let Some(partition) = visited.partitions.get_mut(*partition_at as usize)

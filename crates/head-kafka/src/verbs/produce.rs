@@ -6,9 +6,9 @@
 //!
 //! `timeout_ms` is ignored: it bounds replication, and a timeout cannot undo an append to the WAL.
 
-use super::sent::Sent;
+use super::sent::PendingReplies;
 use super::{Cx, Outcome, first_error};
-use crate::map::{self, Publishing, Refusal};
+use crate::map::{self, PreparedPublish, Refusal};
 use crate::wire::ErrorCode;
 use crate::wire::messages::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
@@ -22,14 +22,14 @@ use kernel::reply::Published;
 pub struct Running {
     acks: i16,
     response: ProduceResponse,
-    sent: Sent<Place>,
+    sent: PendingReplies<ResponseSlot>,
     /// The remaining decompression budget, out of `map::INFLATED_HERE_MAX`.
     inflated_left: usize,
     holds_back: bool,
 }
 
 /// The context for one partition's reply.
-struct Place {
+struct ResponseSlot {
     /// Indexes into the response.
     topic_at: u32,
     partition_at: u32,
@@ -41,7 +41,7 @@ pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Result<Running, Outcom
     let mut running = Running {
         acks: request.acks,
         response: ProduceResponse { responses: Vec::new(), throttle_time_ms: 0 },
-        sent: Sent::none(),
+        sent: PendingReplies::none(),
         inflated_left: map::INFLATED_HERE_MAX,
         holds_back: false,
     };
@@ -87,9 +87,10 @@ impl Running {
             };
             match publishing {
                 Ok((place, publishing)) => {
-                    let Publishing { command, log_append_time_ms, refusal } = publishing;
+                    let PreparedPublish { command, log_append_time_ms, refusal } = publishing;
                     self.holds_back |= matches!(command, Command::PublishIf { condition: Condition::Keyed, .. });
-                    let at = Place { topic_at, partition_at: responses.len() as u32, log_append_time_ms, refusal };
+                    let at =
+                        ResponseSlot { topic_at, partition_at: responses.len() as u32, log_append_time_ms, refusal };
                     self.sent.send(cx, at, (place.shard, command));
                     // A placeholder until the reply arrives.
                     let unknown = Refusal::new(ErrorCode::RequestTimedOut, "");

@@ -9,14 +9,14 @@ use kernel::Command;
 use model::ShardId;
 
 /// The commands of one request, and the count of missing replies.
-pub struct Sent<P> {
+pub struct PendingReplies<P> {
     places: Vec<P>,
     replies_left: usize,
 }
 
-impl<P> Sent<P> {
-    pub fn none() -> Sent<P> {
-        Sent { places: Vec::new(), replies_left: 0 }
+impl<P> PendingReplies<P> {
+    pub fn none() -> PendingReplies<P> {
+        PendingReplies { places: Vec::new(), replies_left: 0 }
     }
 
     /// Sends a command whose reply belongs to `place`.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! SyncGroup: the leader submits the assignments, and each member receives its own. The response waits for the leader.
 
-use super::asks::Coordinated;
-use super::{Cx, Outcome, mixed_up};
+use super::asks::GroupReply;
+use super::{Cx, Outcome, unexpected_reply};
 use crate::coordinator::messages::{Answer, Ask, Assignment, Sync, Synced};
 use crate::errors;
 use crate::wire::ErrorCode;
@@ -33,10 +33,10 @@ pub fn start(cx: &mut Cx<'_>, request: SyncGroupRequest) -> Result<(), Outcome> 
     Ok(())
 }
 
-pub fn reply(cx: &Cx<'_>, coordinated: Coordinated) -> Outcome {
+pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {
     match coordinated.answer {
         Ok(Answer::Synced(synced)) => answer(cx, synced),
-        Ok(_) => mixed_up(),
+        Ok(_) => unexpected_reply(),
         Err(error) => answer(cx, Synced::refused(errors::coordinator(&error))),
     }
 }

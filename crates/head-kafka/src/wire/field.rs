@@ -183,7 +183,9 @@ macro_rules! messages {
                 format: $crate::wire::Format,
             ) -> Result<$name, $crate::wire::Malformed> {
                 let message = $name {
-                    $( $field: $crate::wire::field::messages!(@read reader format $type $([ $versions => $otherwise ])?), )*
+                    $( $field: $crate::wire::field::messages!(
+                        @read reader format $type $([ $versions => $otherwise ])?
+                    ), )*
                 };
                 reader.skip_tags(format)?;
                 Ok(message)

@@ -50,8 +50,8 @@ impl fmt::Display for FrameError {
             FrameError::TooLarge { bytes, bytes_max } => {
                 write!(f, "a request announces {bytes} bytes and the limit is {bytes_max}")
             }
-            FrameError::UnknownKey(key) => write!(f, "request kind {key} is not spoken here"),
-            FrameError::UnsupportedVersion { key, version } => write!(f, "{key:?} version {version} is not taken"),
+            FrameError::UnknownKey(key) => write!(f, "unsupported API key {key}"),
+            FrameError::UnsupportedVersion { key, version } => write!(f, "{key:?} version {version} is not supported"),
             FrameError::Header(malformed) => write!(f, "a request header is not well formed: {malformed}"),
         }
     }

@@ -34,11 +34,11 @@ pub enum Malformed {
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Malformed::Short => "it ends too early",
-            Malformed::Length => "a length in it is wrong",
-            Malformed::Utf8 => "a string in it is not UTF-8",
-            Malformed::Null => "a field in it is null",
-            Malformed::TooMany => "it has too many elements",
+            Malformed::Short => "truncated input",
+            Malformed::Length => "invalid length",
+            Malformed::Utf8 => "string is not UTF-8",
+            Malformed::Null => "unexpected null",
+            Malformed::TooMany => "too many elements",
         })
     }
 }

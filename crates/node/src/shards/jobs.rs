@@ -17,7 +17,7 @@ use media::disk::real::RealDisk;
 use media::local::wal::SlotPreparation;
 use model::ShardId;
 use model::media::{BlobDone, BlobKind, BlobOp, BlobTag, Blobs};
-use ops::metrics::Making;
+use ops::metrics::BackgroundKind;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -128,7 +128,7 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
             Next::Job(Job::Blob { shard, tag, op }) => {
                 let put = match &op {
                     BlobOp::Put { name, parts } => Some((making(name.kind), total(parts))),
-                    BlobOp::PutPiece { parts, .. } => Some((Making::Merge, total(parts))),
+                    BlobOp::PutPiece { parts, .. } => Some((BackgroundKind::Merge, total(parts))),
                     _ => None,
                 };
                 let made = put.map(|(what, bytes)| (node.metrics.made(what), bytes));
@@ -233,23 +233,23 @@ fn note_read(node: &Node, shard: ShardId, done: &BlobDone, took_us: u64) {
     }
 }
 
-fn made_by(work: &Work) -> Option<Making> {
+fn made_by(work: &Work) -> Option<BackgroundKind> {
     match work {
-        Work::BuildSegment(_) => Some(Making::Segment),
-        Work::EncodeCheckpoint(_) | Work::RenumberCheckpoint { .. } => Some(Making::Checkpoint),
-        Work::MergeCopy(_) | Work::MergeFinish(_) => Some(Making::Merge),
-        Work::CompactNote(_) | Work::CompactCopy(_) => Some(Making::Merge),
+        Work::BuildSegment(_) => Some(BackgroundKind::Segment),
+        Work::EncodeCheckpoint(_) | Work::RenumberCheckpoint { .. } => Some(BackgroundKind::Checkpoint),
+        Work::MergeCopy(_) | Work::MergeFinish(_) => Some(BackgroundKind::Merge),
+        Work::CompactNote(_) | Work::CompactCopy(_) => Some(BackgroundKind::Merge),
         Work::Scan(_) => None,
     }
 }
 
-fn making(kind: BlobKind) -> Making {
+fn making(kind: BlobKind) -> BackgroundKind {
     match kind {
-        BlobKind::Segment => Making::Segment,
-        BlobKind::Checkpoint => Making::Checkpoint,
-        BlobKind::Scratch => Making::Scratch,
+        BlobKind::Segment => BackgroundKind::Segment,
+        BlobKind::Checkpoint => BackgroundKind::Checkpoint,
+        BlobKind::Scratch => BackgroundKind::Scratch,
         // Only the WAL writes slots, so the medium rejects such a put.
-        BlobKind::Slot => Making::Segment,
+        BlobKind::Slot => BackgroundKind::Segment,
     }
 }
 

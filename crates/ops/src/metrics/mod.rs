@@ -96,7 +96,7 @@ const CLOSE_REASONS: [(CloseReason, &str); 4] = [
 
 /// A kind of background write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Making {
+pub enum BackgroundKind {
     Segment = 0,
     Checkpoint = 1,
     /// One step of a segment merge.
@@ -105,16 +105,16 @@ pub enum Making {
     Scratch = 3,
 }
 
-const MAKINGS: [(Making, &str); 4] = [
-    (Making::Segment, "segment"),
-    (Making::Checkpoint, "checkpoint"),
-    (Making::Merge, "merge"),
-    (Making::Scratch, "scratch"),
+const BACKGROUND_KINDS: [(BackgroundKind, &str); 4] = [
+    (BackgroundKind::Segment, "segment"),
+    (BackgroundKind::Checkpoint, "checkpoint"),
+    (BackgroundKind::Merge, "merge"),
+    (BackgroundKind::Scratch, "scratch"),
 ];
 
 /// Metrics for one kind of background write.
 #[derive(Debug, Default)]
-pub struct Made {
+pub struct BackgroundMetrics {
     /// Time spent sorting, compressing and checksumming.
     pub build: Histogram,
     /// Time spent writing and syncing.
@@ -158,7 +158,7 @@ pub struct Metrics {
     pub blob_read: Histogram,
     pub blob_read_bytes: Counter,
     pub blob_read_failures: Counter,
-    made: [Made; MAKINGS.len()],
+    made: [BackgroundMetrics; BACKGROUND_KINDS.len()],
     /// Time for which one mailbox drain held a shard.
     pub shard_drain: Histogram,
     pub shard_handovers: Counter,
@@ -246,7 +246,7 @@ impl Metrics {
     }
 
     /// The metrics for one kind of background write.
-    pub fn made(&self, what: Making) -> &Made {
+    pub fn made(&self, what: BackgroundKind) -> &BackgroundMetrics {
         &self.made[what as usize]
     }
 
@@ -268,7 +268,7 @@ mod tests {
     /// `cargo test --release -p ops -- --ignored --nocapture`
     #[test]
     #[ignore = "a measurement"]
-    fn what_counting_adds_to_a_produce() {
+    fn metrics_overhead_per_produce() {
         const EACH: u64 = 2_000_000;
         for threads in [1, 2, 4] {
             let metrics = Metrics::default();

@@ -20,7 +20,7 @@ pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Resul
     let sum = |figure: Figure| levels.shards.iter().map(figure).sum::<u64>();
     let amqp = metrics.protocol("amqp");
     let mut one = |name: &str, kind: &str, labels: &str, value: u64| {
-        writeln!(out, "# HELP rabbitmq_{name} As RabbitMQ has it")?;
+        writeln!(out, "# HELP rabbitmq_{name} Same as in RabbitMQ")?;
         writeln!(out, "# TYPE rabbitmq_{name} {kind}\nrabbitmq_{name}{labels} {value}")
     };
     let node = format!("polylog@{}", levels.cluster_id);

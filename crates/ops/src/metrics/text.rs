@@ -8,7 +8,7 @@
 //! Every scrape lists every family, even without samples, so the set of names never depends on traffic.
 
 use super::rabbitmq;
-use super::{CLOSE_REASONS, Counter, GroupLevels, Histogram, Levels, MAKINGS, Made, Metrics};
+use super::{BACKGROUND_KINDS, BackgroundMetrics, CLOSE_REASONS, Counter, GroupLevels, Histogram, Levels, Metrics};
 use kernel::shard::ShardFigures;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text};
@@ -45,24 +45,24 @@ struct Page<'a, 'b> {
 
 /// A metric's unit.
 #[derive(Clone, Copy)]
-enum Of {
-    Things,
+enum Measure {
+    Count,
     Bytes,
     Seconds,
 }
 
-impl Of {
+impl Measure {
     fn unit(self) -> Option<Unit> {
         match self {
-            Of::Things => None,
-            Of::Bytes => Some(Unit::Bytes),
-            Of::Seconds => Some(Unit::Seconds),
+            Measure::Count => None,
+            Measure::Bytes => Some(Unit::Bytes),
+            Measure::Seconds => Some(Unit::Seconds),
         }
     }
 }
 
 impl Page<'_, '_> {
-    fn levels(&mut self, name: &str, of: Of, help: &str, samples: Samples<u64>) -> fmt::Result {
+    fn levels(&mut self, name: &str, of: Measure, help: &str, samples: Samples<u64>) -> fmt::Result {
         let unit = of.unit();
         let mut metric = self.encoder.encode_descriptor(name, help, unit.as_ref(), MetricType::Gauge)?;
         for (labels, value) in samples {
@@ -71,7 +71,7 @@ impl Page<'_, '_> {
         Ok(())
     }
 
-    fn counts(&mut self, name: &str, of: Of, help: &str, samples: Samples<u64>) -> fmt::Result {
+    fn counts(&mut self, name: &str, of: Measure, help: &str, samples: Samples<u64>) -> fmt::Result {
         let unit = of.unit();
         let mut metric = self.encoder.encode_descriptor(name, help, unit.as_ref(), MetricType::Counter)?;
         for (labels, value) in samples {
@@ -81,7 +81,7 @@ impl Page<'_, '_> {
     }
 
     fn durations(&mut self, name: &str, help: &str, samples: Samples<&Histogram>) -> fmt::Result {
-        let unit = Of::Seconds.unit();
+        let unit = Measure::Seconds.unit();
         let mut metric = self.encoder.encode_descriptor(name, help, unit.as_ref(), MetricType::Histogram)?;
         for (labels, histogram) in samples {
             let (sum, count, buckets) = histogram.read();
@@ -118,39 +118,35 @@ type ShardFigure = fn(&ShardFigures) -> u64;
 impl Scrape {
     fn node(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let version = vec![(vec![("version", self.levels.version.to_owned())], 1)];
-        page.levels("build_info", Of::Things, "Always 1; the version is the label", version)?;
+        page.levels("build_info", Measure::Count, "Always 1; the version is the label", version)?;
         let started = one(self.levels.started_at_s);
-        page.levels("start_time", Of::Seconds, "When the process started, since 1970", started)?;
-        page.counts("scrapes", Of::Things, "Scrapes of this page", one(self.metrics.scrapes.get()))
+        page.levels("start_time", Measure::Seconds, "Process start time, in Unix seconds", started)?;
+        page.counts("scrapes", Measure::Count, "Scrapes of this page", one(self.metrics.scrapes.get()))
     }
 
     fn connections(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let metrics = &*self.metrics;
-        page.levels("connections", Of::Things, "Open connections of clients", one(metrics.connections()))?;
+        page.levels("connections", Measure::Count, "Open client connections", one(metrics.connections()))?;
         let counts: [(&str, &str, &Counter); 5] = [
-            ("connections_accepted", "Connections let in", &metrics.connections_accepted),
-            (
-                "connections_refused",
-                "Connections closed at once because a bound was reached",
-                &metrics.connections_refused,
-            ),
+            ("connections_accepted", "Connections accepted", &metrics.connections_accepted),
+            ("connections_refused", "Connections rejected at a connection limit", &metrics.connections_refused),
             (
                 "connections_evicted",
-                "Connections without a request asked to close to make room",
+                "Connections evicted to make room before their first request",
                 &metrics.connections_evicted,
             ),
             ("connection_panics", "Connections ended by a bug in the server", &metrics.connection_panics),
             ("accept_failures", "Times that accepting a connection failed", &metrics.accept_failures),
         ];
         for (name, help, counter) in counts {
-            page.counts(name, Of::Things, help, one(counter.get()))?;
+            page.counts(name, Measure::Count, help, one(counter.get()))?;
         }
         let closed = CLOSE_REASONS.map(|(reason, word)| (word, metrics.closed[reason as usize].get()));
-        page.counts("connections_closed", Of::Things, "Connections ended, by reason", labelled("reason", closed))?;
+        page.counts("connections_closed", Measure::Count, "Connections ended, by reason", labelled("reason", closed))?;
         let received = metrics.protocols().into_iter().map(|(name, protocol)| (name, protocol.received.get()));
-        page.counts("received", Of::Bytes, "Came from clients", labelled("protocol", received))?;
+        page.counts("received", Measure::Bytes, "Bytes received from clients", labelled("protocol", received))?;
         let sent = metrics.protocols().into_iter().map(|(name, protocol)| (name, protocol.sent.get()));
-        page.counts("sent", Of::Bytes, "Went to clients", labelled("protocol", sent))
+        page.counts("sent", Measure::Bytes, "Bytes sent to clients", labelled("protocol", sent))
     }
 
     fn requests(&self, page: &mut Page<'_, '_>) -> fmt::Result {
@@ -168,8 +164,8 @@ impl Scrape {
         let help = "Time from the arrival of a request until its answer is queued, including any long-poll wait";
         page.durations("request_duration", help, durations)?;
         let help = "Requests answered, by the first error code of the protocol; 0 is success, and -1 includes nacks";
-        page.counts("requests", Of::Things, help, requests)?;
-        let help = "Asking shards for records until all asked for are there; waiting for new records is not in it";
+        page.counts("requests", Measure::Count, help, requests)?;
+        let help = "Time that shards take to read a fetch's records, excluding the long poll";
         page.durations("fetch_read", help, one(&self.metrics.fetch_read))
     }
 
@@ -177,7 +173,7 @@ impl Scrape {
         let none = GroupLevels::default();
         let groups = self.levels.groups.as_ref();
         let states = labelled("state", groups.unwrap_or(&none).by_state.clone());
-        page.levels("kafka_groups", Of::Things, "Consumer groups, by state", states)?;
+        page.levels("kafka_groups", Measure::Count, "Consumer groups, by state", states)?;
         let lags = groups
             .unwrap_or(&none)
             .lags
@@ -185,17 +181,17 @@ impl Scrape {
             .map(|lag| (vec![("group", lag.group.clone()), ("topic", lag.topic.clone())], lag.records));
         page.levels(
             "kafka_group_lag",
-            Of::Things,
+            Measure::Count,
             "Records that a group has not committed yet, by topic",
             lags.collect(),
         )?;
         let level = |figure: fn(&GroupLevels) -> u64| groups.map_or_else(Vec::new, |groups| one(figure(groups)));
-        let help = "The largest lag of any group on any topic, left out above or not";
-        page.levels("kafka_group_lag_largest", Of::Things, help, level(|groups| groups.lag_max_records))?;
-        let help = "Pairs of group and topic left out above: beyond metrics.group_lag_series_max, or with a long name";
-        page.levels("kafka_group_lag_left_out", Of::Things, help, level(|groups| groups.left_out))?;
-        let help = "How old the figures of groups are";
-        page.levels("kafka_group_lag_age", Of::Seconds, help, level(|groups| groups.age_s))
+        let help = "The largest lag of any group on any topic, including omitted series";
+        page.levels("kafka_group_lag_largest", Measure::Count, help, level(|groups| groups.lag_max_records))?;
+        let help = "Lag series omitted because of metrics.group_lag_series_max or a long name";
+        page.levels("kafka_group_lag_left_out", Measure::Count, help, level(|groups| groups.left_out))?;
+        let help = "Age of the group metrics";
+        page.levels("kafka_group_lag_age", Measure::Seconds, help, level(|groups| groups.age_s))
     }
 
     fn memory(&self, page: &mut Page<'_, '_>) -> fmt::Result {
@@ -208,149 +204,172 @@ impl Scrape {
             ("fetch", metrics.fetch_memory.get()),
             ("read-ahead", levels.shards.iter().map(|figures| figures.read_ahead_bytes).sum()),
         ];
-        let help = "Memory by what it is held for: log not yet in segments, batches on their way to a shard, requests that arrive, answers \
-                    that leave, records for consumers, stored records read ahead of consumers";
-        page.levels("memory", Of::Bytes, help, labelled("owner", owners))?;
+        let help = "Memory by purpose: log tail, shard mailboxes, input, output, fetches, read-ahead";
+        page.levels("memory", Measure::Bytes, help, labelled("owner", owners))?;
         let limits = [
             ("tail", levels.limits.tail_bytes_max),
             ("input and output", levels.limits.request_bytes_max),
             ("fetch", levels.limits.fetch_bytes_max),
             ("read-ahead", levels.limits.read_ahead_bytes_max),
         ];
-        page.levels("memory_limit", Of::Bytes, "What that may become", labelled("owner", limits))?;
+        page.levels("memory_limit", Measure::Bytes, "Memory limit by purpose", labelled("owner", limits))?;
         let resident = levels.resident_bytes.map_or_else(Vec::new, one);
-        page.levels("resident_memory", Of::Bytes, "Memory of the process, as the system counts it", resident)?;
+        page.levels("resident_memory", Measure::Bytes, "Resident set size of the process", resident)?;
         let waits = [("requests", metrics.request_memory_waits.get()), ("fetch", metrics.fetch_memory_waits.get())];
-        page.counts("memory_waits", Of::Things, "Times that a connection waited for memory", labelled("owner", waits))
+        page.counts(
+            "memory_waits",
+            Measure::Count,
+            "Times that a connection waited for memory",
+            labelled("owner", waits),
+        )
     }
 
     fn log(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let metrics = &*self.metrics;
-        page.durations("wal_flush", "Write and sync of the log", one(&metrics.wal_flush))?;
-        page.durations("wal_append", "Frame handed to the log until durable", one(&metrics.wal_append))?;
-        page.counts("wal_frames", Of::Things, "Frames handed to the log", one(metrics.wal_frames.get()))?;
-        page.counts("wal_written", Of::Bytes, "Frame bodies handed to the log", one(metrics.wal_written.get()))?;
+        page.durations("wal_flush", "Duration of one WAL write and fsync", one(&metrics.wal_flush))?;
+        page.durations("wal_append", "Time from submitting a WAL frame until it is durable", one(&metrics.wal_append))?;
+        page.counts("wal_frames", Measure::Count, "Frames submitted to the WAL", one(metrics.wal_frames.get()))?;
+        page.counts(
+            "wal_written",
+            Measure::Bytes,
+            "Size of the frame bodies submitted to the WAL",
+            one(metrics.wal_written.get()),
+        )?;
         page.durations("shard_drain", "Time a shard was held by one drain", one(&metrics.shard_drain))?;
         let help = "Drains of a shard that ran too long for their thread and were handed over";
-        page.counts("shard_handovers", Of::Things, help, one(metrics.shard_handovers.get()))
+        page.counts("shard_handovers", Measure::Count, help, one(metrics.shard_handovers.get()))
     }
 
     fn background(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let metrics = &*self.metrics;
-        page.durations("blob_read", "Cold reads: ranges of segments, from the medium", one(&metrics.blob_read))?;
-        page.counts("blob_read", Of::Bytes, "Bytes of cold reads", one(metrics.blob_read_bytes.get()))?;
+        page.durations("blob_read", "Duration of cold reads from segments", one(&metrics.blob_read))?;
+        page.counts("blob_read", Measure::Bytes, "Bytes of cold reads", one(metrics.blob_read_bytes.get()))?;
         let failures = one(metrics.blob_read_failures.get());
-        page.counts("blob_read_failures", Of::Things, "Cold reads that the medium failed", failures)?;
-        fn of<'a, T>(metrics: &'a Metrics, figure: impl Fn(&'a Made) -> T) -> Samples<T> {
-            labelled("kind", MAKINGS.map(|(what, word)| (word, figure(metrics.made(what)))))
+        page.counts("blob_read_failures", Measure::Count, "Cold reads that failed", failures)?;
+        fn of<'a, T>(metrics: &'a Metrics, figure: impl Fn(&'a BackgroundMetrics) -> T) -> Samples<T> {
+            labelled("kind", BACKGROUND_KINDS.map(|(what, word)| (word, figure(metrics.made(what)))))
         }
         let running = of(metrics, |made| made.running.get());
         page.levels(
             "background_running",
-            Of::Things,
+            Measure::Count,
             "Whether a segment or checkpoint is being built or written",
             running,
         )?;
-        page.durations("blob_build", "Building of segments and checkpoints", of(metrics, |made| &made.build))?;
-        page.durations("blob_put", "Writing and syncing of segments and checkpoints", of(metrics, |made| &made.put))?;
+        page.durations("blob_build", "Time to build a segment or checkpoint", of(metrics, |made| &made.build))?;
+        page.durations("blob_put", "Time to write and sync a segment or checkpoint", of(metrics, |made| &made.put))?;
         page.counts(
             "blob_put",
-            Of::Bytes,
+            Measure::Bytes,
             "Size of segments and checkpoints written",
             of(metrics, |made| made.put_bytes.get()),
         )?;
         let failures = of(metrics, |made| made.put_failures.get());
-        page.counts("blob_put_failures", Of::Things, "Writes of them that failed and are tried again", failures)?;
+        page.counts(
+            "blob_put_failures",
+            Measure::Count,
+            "Segment and checkpoint writes that failed and are retried",
+            failures,
+        )?;
         let disk = |figure: fn(&super::DiskLevels) -> u64| {
             self.levels.disk.as_ref().map_or_else(Vec::new, |disk| one(figure(disk)))
         };
-        page.levels("data", Of::Bytes, "Taken by files of the data directory", disk(|disk| disk.used_bytes))?;
-        page.levels("disk", Of::Bytes, "Size of the file system that it is in", disk(|disk| disk.disk_bytes))?;
-        page.levels("disk_free", Of::Bytes, "What of that this process may still use", disk(|disk| disk.free_bytes))
+        page.levels("data", Measure::Bytes, "Size of the data directory", disk(|disk| disk.used_bytes))?;
+        page.levels("disk", Measure::Bytes, "Size of the data directory's file system", disk(|disk| disk.disk_bytes))?;
+        page.levels(
+            "disk_free",
+            Measure::Bytes,
+            "Free disk space available to this process",
+            disk(|disk| disk.free_bytes),
+        )
     }
 
     fn shards(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let per_shard = |figure: ShardFigure| labelled("shard", self.levels.shards.iter().map(figure).enumerate());
-        let levels: [(&str, Of, &str, ShardFigure); 16] = [
-            ("topics", Of::Things, "Topics in the shard's catalog", |f| f.topics),
-            ("partitions", Of::Things, "Partitions owned", |f| f.partitions),
-            ("queues", Of::Things, "Queues", |f| f.queues),
-            ("queue_consumers", Of::Things, "Consumers of queues", |f| f.queue_consumers),
-            ("queue_ready", Of::Things, "Records in queues that wait for a consumer", |f| f.queue_ready),
-            ("queue_unsettled", Of::Things, "Records of queues that a consumer has, or that are held back", |f| {
+        let levels: [(&str, Measure, &str, ShardFigure); 16] = [
+            ("topics", Measure::Count, "Topics in the shard's catalog", |f| f.topics),
+            ("partitions", Measure::Count, "Partitions owned", |f| f.partitions),
+            ("queues", Measure::Count, "Queues", |f| f.queues),
+            ("queue_consumers", Measure::Count, "Consumers of queues", |f| f.queue_consumers),
+            ("queue_ready", Measure::Count, "Records in queues that wait for a consumer", |f| f.queue_ready),
+            ("queue_unsettled", Measure::Count, "Queue records that are unacknowledged or delayed", |f| {
                 f.queue_unsettled
             }),
-            ("producers", Of::Things, "Idempotent producers remembered, counted per partition", |f| f.producers),
-            ("tail", Of::Bytes, "Log not yet spilled, held in memory", |f| f.tail_bytes),
-            ("tail_batches", Of::Things, "Batches in the memory tail", |f| f.tail_batches),
-            ("segments", Of::Things, "Live segments", |f| f.segment_count),
-            ("segment", Of::Bytes, "Size of live segments", |f| f.segment_bytes),
+            ("producers", Measure::Count, "Idempotent producers remembered, counted per partition", |f| f.producers),
+            ("tail", Measure::Bytes, "Log not yet spilled, held in memory", |f| f.tail_bytes),
+            ("tail_batches", Measure::Count, "Batches in the memory tail", |f| f.tail_batches),
+            ("segments", Measure::Count, "Live segments", |f| f.segment_count),
+            ("segment", Measure::Bytes, "Size of live segments", |f| f.segment_bytes),
             (
                 "segment_live",
-                Of::Bytes,
-                "What of live segments is still needed; the rest is dead and waits for its neighbours",
+                Measure::Bytes,
+                "Segment bytes still in use; the rest is dead space awaiting reclamation",
                 |f| f.segment_live_bytes,
             ),
-            ("lent_slots", Of::Things, "Files of the log in which records of live segments stand", |f| f.lent_slots),
-            ("spill_running", Of::Things, "1 while a spill with its checkpoint is under way", |f| {
+            ("lent_slots", Measure::Count, "WAL files that hold records of live segments", |f| f.lent_slots),
+            ("spill_running", Measure::Count, "1 while a spill and its checkpoint are running", |f| {
                 u64::from(f.spill_running)
             }),
             (
                 "reserve_in_use",
-                Of::Things,
-                "1 while publishes are refused because what is set aside on a full disk is in use",
+                Measure::Count,
+                "1 while a full disk's reserve is in use and publishes are rejected",
                 |f| u64::from(f.reserve_in_use),
             ),
-            ("undurable_frames", Of::Things, "Frames decided and not yet durable", |f| {
+            ("undurable_frames", Measure::Count, "Frames applied but not yet durable", |f| {
                 f.applied.0.saturating_sub(f.durable.0)
             }),
         ];
         for (name, of, help, figure) in levels {
             page.levels(name, of, help, per_shard(figure))?;
         }
-        let counts: [(&str, Of, &str, ShardFigure); 24] = [
-            ("appended_batches", Of::Things, "Batches appended", |f| f.appended_batches),
-            ("appended_records", Of::Things, "Records appended", |f| f.appended_records),
-            ("appended", Of::Bytes, "Size of batches appended", |f| f.appended_bytes),
-            ("read", Of::Bytes, "Size of batches read", |f| f.read_bytes),
-            ("cold_read", Of::Bytes, "Size of batches read from segments", |f| f.cold_read_bytes),
-            (
-                "read_ahead_hits",
-                Of::Things,
-                "Reads of segments that found their records read ahead, or on their way",
-                |f| f.read_ahead_hits,
-            ),
-            ("queue_received", Of::Things, "Records that came for queues, each once", |f| f.queue_received),
-            ("queue_unroutable", Of::Things, "Records for which there was no queue", |f| f.queue_unroutable),
-            ("queue_published", Of::Things, "Records put into queues, counted in each", |f| f.queue_flow.published),
-            ("queue_delivered", Of::Things, "Records given to consumers of queues", |f| {
+        let counts: [(&str, Measure, &str, ShardFigure); 24] = [
+            ("appended_batches", Measure::Count, "Batches appended", |f| f.appended_batches),
+            ("appended_records", Measure::Count, "Records appended", |f| f.appended_records),
+            ("appended", Measure::Bytes, "Size of batches appended", |f| f.appended_bytes),
+            ("read", Measure::Bytes, "Size of batches read", |f| f.read_bytes),
+            ("cold_read", Measure::Bytes, "Size of batches read from segments", |f| f.cold_read_bytes),
+            ("read_ahead_hits", Measure::Count, "Segment reads served by a finished or pending read-ahead", |f| {
+                f.read_ahead_hits
+            }),
+            ("queue_received", Measure::Count, "Records received for queues, before fan-out", |f| f.queue_received),
+            ("queue_unroutable", Measure::Count, "Records that matched no queue", |f| f.queue_unroutable),
+            ("queue_published", Measure::Count, "Records enqueued, after fan-out", |f| f.queue_flow.published),
+            ("queue_delivered", Measure::Count, "Records delivered to queue consumers", |f| {
                 f.queue_flow.delivered + f.queue_flow.delivered_no_ack
             }),
-            ("queue_taken", Of::Things, "Records taken from queues one by one", |f| {
+            ("queue_taken", Measure::Count, "Records fetched from queues by polling", |f| {
                 f.queue_flow.taken + f.queue_flow.taken_no_ack
             }),
-            ("queue_redelivered", Of::Things, "Records of queues given out once more", |f| f.queue_flow.redelivered),
-            ("queue_acked", Of::Things, "Records of queues acknowledged", |f| f.queue_flow.acked),
-            ("spills", Of::Things, "Spills of the memory tail to a segment", |f| f.spills),
+            ("queue_redelivered", Measure::Count, "Queue records redelivered", |f| f.queue_flow.redelivered),
+            ("queue_acked", Measure::Count, "Queue records acknowledged", |f| f.queue_flow.acked),
+            ("spills", Measure::Count, "Spills of the memory tail to a segment", |f| f.spills),
             (
                 "spilled_in_place",
-                Of::Bytes,
-                "Size of batches that a spill left where the log has them, and did not write again",
+                Measure::Bytes,
+                "Size of batches that spills left in their WAL files instead of rewriting",
                 |f| f.spilled_in_place_bytes,
             ),
-            ("spill_failures", Of::Things, "Spills that failed and are tried again", |f| f.spill_failures),
-            ("checkpoints", Of::Things, "Checkpoints written", |f| f.checkpoints),
-            ("merges", Of::Things, "Merges of segments that took effect", |f| f.merges),
-            ("compactions", Of::Things, "Compactions of partitions that took effect", |f| f.compactions),
-            ("retention_removed", Of::Bytes, "Stored bytes that retention has removed", |f| f.retention_bytes),
-            ("parked_publishes", Of::Things, "Publishes that had to wait for room in the tail", |f| f.parked_publishes),
-            ("duplicate_publishes", Of::Things, "Repeated batches of idempotent producers, not appended again", |f| {
-                f.duplicate_publishes
+            ("spill_failures", Measure::Count, "Spills that failed and are retried", |f| f.spill_failures),
+            ("checkpoints", Measure::Count, "Checkpoints written", |f| f.checkpoints),
+            ("merges", Measure::Count, "Merges of segments that took effect", |f| f.merges),
+            ("compactions", Measure::Count, "Compactions of partitions that took effect", |f| f.compactions),
+            ("retention_removed", Measure::Bytes, "Stored bytes that retention has removed", |f| f.retention_bytes),
+            ("parked_publishes", Measure::Count, "Publishes that had to wait for room in the tail", |f| {
+                f.parked_publishes
             }),
-            ("malformed_batches", Of::Things, "Batches whose compressed records are not well formed", |f| {
+            (
+                "duplicate_publishes",
+                Measure::Count,
+                "Repeated batches of idempotent producers, not appended again",
+                |f| f.duplicate_publishes,
+            ),
+            ("malformed_batches", Measure::Count, "Batches whose compressed records are not well formed", |f| {
                 f.malformed_batches
             }),
-            ("corrupt_reads", Of::Things, "Reads refused because the stored bytes are damaged", |f| f.corrupt_reads),
+            ("corrupt_reads", Measure::Count, "Reads refused because the stored bytes are damaged", |f| {
+                f.corrupt_reads
+            }),
         ];
         for (name, of, help, figure) in counts {
             page.counts(name, of, help, per_shard(figure))?;
@@ -362,7 +381,7 @@ impl Scrape {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::{CloseReason, DiskLevels, GroupLag, Making};
+    use crate::metrics::{BackgroundKind, CloseReason, DiskLevels, GroupLag};
     use std::collections::{BTreeMap, BTreeSet};
     use std::path::{Path, PathBuf};
 
@@ -378,7 +397,7 @@ mod tests {
         kafka.ended.add(1);
         metrics.closed(CloseReason::Fault);
         metrics.wal_flush.add_us(120);
-        metrics.made(Making::Checkpoint).put_bytes.add(5);
+        metrics.made(BackgroundKind::Checkpoint).put_bytes.add(5);
         kafka.count(contract::Served { api: "Produce", error_code: 0, count: 1, took_us: 900 });
         kafka.count(contract::Served { api: "Produce", error_code: 3, count: 1, took_us: 900 });
         let groups = GroupLevels {
@@ -400,7 +419,7 @@ mod tests {
 
     /// A parsed metric family.
     #[derive(Debug, Default)]
-    struct Told {
+    struct Family {
         kind: String,
         labels: BTreeSet<String>,
         help: String,
@@ -408,8 +427,8 @@ mod tests {
     }
 
     /// Parses a page into its families, by name.
-    fn families(text: &str) -> BTreeMap<String, Told> {
-        let mut families: BTreeMap<String, Told> = BTreeMap::new();
+    fn families(text: &str) -> BTreeMap<String, Family> {
+        let mut families: BTreeMap<String, Family> = BTreeMap::new();
         let mut kinds = BTreeMap::new();
         for line in text.lines() {
             if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
@@ -545,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dashboard_asks_for_figures_that_exist_and_for_all_of_them() {
+    fn the_dashboard_queries_exactly_the_exported_metrics() {
         let page = full();
         let lines = page.lines().filter(|line| !line.starts_with('#'));
         let series: BTreeSet<&str> = lines.filter_map(|line| line.split(['{', ' ']).next()).collect();
@@ -580,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn panels_have_numbers_of_their_own_and_do_not_lie_on_each_other() {
+    fn panels_have_unique_ids_and_do_not_overlap() {
         let dashboard = dashboard();
         let mut numbers = BTreeSet::new();
         let mut cells = BTreeSet::new();

@@ -2,7 +2,7 @@
 //! Reaches every limit. Rejected requests leave no state. Accepted state can be written, deleted and expired in
 //! decisions that fit a frame.
 
-use super::desk::{Answered, Desk, replayed, snapshot, topic_id};
+use super::harness::{Answered, Harness, replayed, snapshot, topic_id};
 use super::script::subscription;
 use crate::coordinator::GroupSettings;
 use crate::coordinator::messages::{
@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 
 const MIB: usize = 1024 * 1024;
 
-fn desk(settings: GroupSettings) -> Desk {
-    Desk { is_strict: false, ..Desk::new(settings) }
+fn harness(settings: GroupSettings) -> Harness {
+    Harness { is_strict: false, ..Harness::new(settings) }
 }
 
 fn join(group: &str, fresh: &str, protocols: Vec<Protocol>) -> Join {
@@ -86,46 +86,46 @@ fn commit(group: &str, topic: &str, partitions: std::ops::Range<i32>, metadata: 
 
 #[test]
 fn ten_thousand_protocols_are_bounded_and_ten_megabytes_are_refused() {
-    let mut desk = desk(GroupSettings::default());
+    let mut harness = harness(GroupSettings::default());
     let protocols = (0..10_000)
         .map(|number| Protocol { name: Text::from(format!("p{number}")), metadata: Bytes::from_static(b"m") });
     let protocols: Vec<Protocol> = protocols.collect();
-    assert_eq!(code(&desk.ask(1, &Ask::Join(join("g", "a", protocols.clone())))), 0);
-    assert!(desk.groups.stored.bytes < MIB);
+    assert_eq!(code(&harness.ask(1, &Ask::Join(join("g", "a", protocols.clone())))), 0);
+    assert!(harness.groups.stored.bytes < MIB);
     // A second member forces a protocol vote.
-    assert!(desk.ask(2, &Ask::Join(join("g", "b", protocols))).is_empty());
-    let before = desk.groups.stored.bytes;
+    assert!(harness.ask(2, &Ask::Join(join("g", "b", protocols))).is_empty());
+    let before = harness.groups.stored.bytes;
     for group in ["g", "h"] {
         let large = join(group, "c", range(vec![7; 10 * MIB].into()));
-        assert_eq!(code(&desk.ask(3, &Ask::Join(large.clone()))), 10);
-        assert_eq!(code(&desk.ask(3, &Ask::Join(Join { must_know_member_id: true, ..large }))), 10);
+        assert_eq!(code(&harness.ask(3, &Ask::Join(large.clone()))), 10);
+        assert_eq!(code(&harness.ask(3, &Ask::Join(Join { must_know_member_id: true, ..large }))), 10);
     }
-    assert_eq!(desk.groups.stored.bytes, before);
-    assert_eq!(desk.groups.stored.len(), 1);
-    assert!(desk.notes.is_empty());
-    desk.check();
+    assert_eq!(harness.groups.stored.bytes, before);
+    assert_eq!(harness.groups.stored.len(), 1);
+    assert!(harness.notes.is_empty());
+    harness.check();
 }
 
 #[test]
 fn names_of_any_length_are_refused_where_they_cannot_be_kept() {
-    let mut desk = desk(GroupSettings::default());
+    let mut harness = harness(GroupSettings::default());
     let name = "n".repeat(65_536);
-    assert_eq!(code(&desk.ask(1, &Ask::Join(join(&name, "a", range(Bytes::new()))))), 24);
-    assert_eq!(code(&desk.ask(1, &commit(&name, "t", 0..1, ""))), 24);
-    assert_eq!(code(&desk.ask(1, &Ask::Delete(Delete { group: Text::from(name.as_str()) }))), 69);
-    assert_eq!(code(&desk.ask(1, &sync(&name, 1, &name, Vec::new()))), 25);
-    assert_eq!(desk.groups.stored.len(), 0);
-    assert_eq!(desk.groups.stored.bytes, 0);
+    assert_eq!(code(&harness.ask(1, &Ask::Join(join(&name, "a", range(Bytes::new()))))), 24);
+    assert_eq!(code(&harness.ask(1, &commit(&name, "t", 0..1, ""))), 24);
+    assert_eq!(code(&harness.ask(1, &Ask::Delete(Delete { group: Text::from(name.as_str()) }))), 69);
+    assert_eq!(code(&harness.ask(1, &sync(&name, 1, &name, Vec::new()))), 25);
+    assert_eq!(harness.groups.stored.len(), 0);
+    assert_eq!(harness.groups.stored.bytes, 0);
 }
 
 #[test]
 fn a_group_fills_up_and_its_generation_still_fits() {
-    let mut desk = desk(GroupSettings::default());
+    let mut harness = harness(GroupSettings::default());
     let metadata = Bytes::from(vec![1; MIB - 1024]);
     let mut ids = Vec::new();
     let refused = loop {
         let id = format!("m{}", ids.len());
-        let answers = desk.ask(ids.len() as u64, &Ask::Join(join("g", &id, range(metadata.clone()))));
+        let answers = harness.ask(ids.len() as u64, &Ask::Join(join("g", &id, range(metadata.clone()))));
         match answers.last() {
             Some((_, _, Answer::Joined(joined))) if joined.error_code != 0 => break joined.error_code,
             _ => ids.push(id),
@@ -134,159 +134,162 @@ fn a_group_fills_up_and_its_generation_still_fits() {
     assert_eq!((refused, ids.len()), (81, 8));
     // The other members wait for the first to rejoin.
     let again = Join { member_id: Text::from("m0"), ..join("g", "", range(metadata.clone())) };
-    let joined = desk.ask(0, &Ask::Join(again));
+    let joined = harness.ask(0, &Ask::Join(again));
     assert_eq!(joined.len(), 8);
     let assignments = |bytes: usize| {
         let assignment = Bytes::from(vec![2; bytes]);
         ids.iter().map(|id| Assignment { member_id: Text::from(id.as_str()), assignment: assignment.clone() }).collect()
     };
-    assert_eq!(code(&desk.ask(0, &sync("g", 2, "m0", assignments(20_000)))), 10);
-    assert!(desk.notes.is_empty());
-    assert_eq!(code(&desk.ask(0, &sync("g", 2, "m0", assignments(400)))), 0);
-    assert_eq!(desk.notes.len(), 1);
-    desk.check();
-    desk.restart();
+    assert_eq!(code(&harness.ask(0, &sync("g", 2, "m0", assignments(20_000)))), 10);
+    assert!(harness.notes.is_empty());
+    assert_eq!(code(&harness.ask(0, &sync("g", 2, "m0", assignments(400)))), 0);
+    assert_eq!(harness.notes.len(), 1);
+    harness.check();
+    harness.restart();
     let beat =
         Heartbeat { group: Text::from("g"), generation_id: 2, member_id: Text::from("m7"), group_instance_id: None };
-    assert_eq!(code(&desk.ask(1, &Ask::Heartbeat(beat))), 0);
-    desk.check();
+    assert_eq!(code(&harness.ask(1, &Ask::Heartbeat(beat))), 0);
+    harness.check();
 }
 
 #[test]
 fn assignments_take_the_place_of_those_before() {
-    let mut desk = desk(GroupSettings::default());
+    let mut harness = harness(GroupSettings::default());
     let metadata = range(vec![1; MIB - 1024].into());
     let ids = ["m0", "m1", "m2"];
     for (holder, id) in (0..).zip(ids) {
-        desk.ask(holder, &Ask::Join(join("g", id, metadata.clone())));
+        harness.ask(holder, &Ask::Join(join("g", id, metadata.clone())));
     }
     let assignment = Bytes::from(vec![2; MIB - 1024]);
     let assignments = ids.map(|id| Assignment { member_id: Text::from(id), assignment: assignment.clone() });
     // The first member formed generation 1 alone. Each later generation starts with the leader's rejoin.
     for generation in 2..5 {
         for id in if generation == 2 { &ids[..1] } else { &ids[..] } {
-            desk.ask(0, &Ask::Join(Join { member_id: Text::from(*id), ..join("g", "", metadata.clone()) }));
+            harness.ask(0, &Ask::Join(Join { member_id: Text::from(*id), ..join("g", "", metadata.clone()) }));
         }
-        assert_eq!(code(&desk.ask(0, &sync("g", generation, "m0", assignments.to_vec()))), 0, "{generation}");
+        assert_eq!(code(&harness.ask(0, &sync("g", generation, "m0", assignments.to_vec()))), 0, "{generation}");
     }
-    desk.check();
+    harness.check();
 }
 
 #[test]
 fn all_groups_together_have_a_bound() {
-    let mut desk = desk(GroupSettings { memory_bytes_max: 2 * MIB, ..GroupSettings::default() });
+    let mut harness = harness(GroupSettings { memory_bytes_max: 2 * MIB, ..GroupSettings::default() });
     let mut codes = Vec::new();
     for number in 0..4 {
         let group = format!("g{number}");
-        codes.push(code(&desk.ask(1, &Ask::Join(join(&group, "a", range(vec![3; 600_000].into()))))));
+        codes.push(code(&harness.ask(1, &Ask::Join(join(&group, "a", range(vec![3; 600_000].into()))))));
     }
     assert_eq!(codes, [0, 0, 0, 15]);
-    assert_eq!(code(&desk.ask(1, &commit("s", "t", 0..5_000, ""))), 28);
-    assert_eq!(code(&desk.ask(1, &commit("s", "t", 0..1_500, ""))), 0);
-    assert!(desk.groups.stored.bytes <= 2 * MIB);
+    assert_eq!(code(&harness.ask(1, &commit("s", "t", 0..5_000, ""))), 28);
+    assert_eq!(code(&harness.ask(1, &commit("s", "t", 0..1_500, ""))), 0);
+    assert!(harness.groups.stored.bytes <= 2 * MIB);
     // Existing offsets and members keep working.
-    assert_eq!(code(&desk.ask(1, &commit("s", "t", 0..1_500, ""))), 0);
+    assert_eq!(code(&harness.ask(1, &commit("s", "t", 0..1_500, ""))), 0);
     let again = Join { member_id: Text::from("a"), ..join("g0", "", range(vec![3; 600_000].into())) };
-    assert_eq!(code(&desk.ask(1, &Ask::Join(again))), 0);
+    assert_eq!(code(&harness.ask(1, &Ask::Join(again))), 0);
     // Leaving frees memory.
     let leaving = LeavingMember { member_id: Text::from("a"), group_instance_id: None };
-    desk.ask(1, &Ask::Leave(Leave { group: Text::from("g0"), members: vec![leaving] }));
-    assert_eq!(code(&desk.ask(1, &Ask::Join(join("g3", "a", range(vec![3; 600_000].into()))))), 0);
-    desk.check();
+    harness.ask(1, &Ask::Leave(Leave { group: Text::from("g0"), members: vec![leaving] }));
+    assert_eq!(code(&harness.ask(1, &Ask::Join(join("g3", "a", range(vec![3; 600_000].into()))))), 0);
+    harness.check();
 }
 
 #[test]
 fn a_commit_is_one_decision_and_so_is_a_groups_removal() {
-    let mut desk = desk(GroupSettings::default());
+    let mut harness = harness(GroupSettings::default());
     let metadata = "m".repeat(4096);
-    assert_eq!(code(&desk.ask(1, &commit("g", "t", 0..5_000, &metadata))), 28);
-    assert_eq!(code(&desk.ask(1, &commit("g", "t", 0..3_000, &metadata))), 0);
-    assert_eq!(code(&desk.ask(1, &commit("g", "t", 0..3_000, &metadata))), 0);
+    assert_eq!(code(&harness.ask(1, &commit("g", "t", 0..5_000, &metadata))), 28);
+    assert_eq!(code(&harness.ask(1, &commit("g", "t", 0..3_000, &metadata))), 0);
+    assert_eq!(code(&harness.ask(1, &commit("g", "t", 0..3_000, &metadata))), 0);
     // 48 MiB of metadata exceeds one group's limit.
     let codes: Vec<i16> = (1..5)
-        .map(|number| code(&desk.ask(1, &commit("g", "t", number * 3_000..(number + 1) * 3_000, &metadata))))
+        .map(|number| code(&harness.ask(1, &commit("g", "t", number * 3_000..(number + 1) * 3_000, &metadata))))
         .collect();
     assert_eq!(codes, [0, 0, 28, 28]);
-    assert_eq!(desk.notes.len(), 9_001);
+    assert_eq!(harness.notes.len(), 9_001);
     // Existing offsets can always be overwritten.
-    assert_eq!(code(&desk.ask(1, &commit("g", "t", 6_000..9_000, &metadata))), 0);
+    assert_eq!(code(&harness.ask(1, &commit("g", "t", 6_000..9_000, &metadata))), 0);
     let long = "l".repeat(4096);
-    assert_eq!(code(&desk.ask(1, &commit(&long, "t", 0..3_000, ""))), 0);
-    assert_eq!(code(&desk.ask(1, &commit(&long, "t", 3_000..6_000, ""))), 28);
-    desk.check();
+    assert_eq!(code(&harness.ask(1, &commit(&long, "t", 0..3_000, ""))), 0);
+    assert_eq!(code(&harness.ask(1, &commit(&long, "t", 3_000..6_000, ""))), 28);
+    harness.check();
     for (group, left) in [("g", 3_001), (long.as_str(), 1)] {
-        assert_eq!(code(&desk.ask(1, &Ask::Delete(Delete { group: Text::from(group) }))), 0);
-        assert_eq!(desk.notes.len(), left);
+        assert_eq!(code(&harness.ask(1, &Ask::Delete(Delete { group: Text::from(group) }))), 0);
+        assert_eq!(harness.notes.len(), left);
     }
-    desk.check();
+    harness.check();
 }
 
 #[test]
 fn many_offsets_expire_in_slices() {
     // Two scans run: one before the retention ends and one after.
     let offsets_check_ms = 5 * 24 * 60 * 60 * 1000;
-    let mut desk = desk(GroupSettings { offsets_check_ms, ..GroupSettings::default() });
+    let mut harness = harness(GroupSettings { offsets_check_ms, ..GroupSettings::default() });
     for number in 0..4_000 {
-        assert_eq!(code(&desk.ask(1, &commit(&format!("g{number}"), "t", 0..1, ""))), 0);
+        assert_eq!(code(&harness.ask(1, &commit(&format!("g{number}"), "t", 0..1, ""))), 0);
     }
-    assert_eq!(code(&desk.ask(1, &commit("large", "u", 0..20_000, ""))), 0);
-    assert_eq!(desk.notes.len(), 4_000 + 20_000 + 2);
-    desk.advance(2 * offsets_check_ms + 1_000);
-    assert_eq!(desk.groups.stored.len(), 0);
+    assert_eq!(code(&harness.ask(1, &commit("large", "u", 0..20_000, ""))), 0);
+    assert_eq!(harness.notes.len(), 4_000 + 20_000 + 2);
+    harness.advance(2 * offsets_check_ms + 1_000);
+    assert_eq!(harness.groups.stored.len(), 0);
     // Topic names stay until the topics are deleted.
-    assert_eq!(desk.notes.len(), 2);
-    assert_eq!(desk.groups.stored.bytes, 0);
-    desk.check();
+    assert_eq!(harness.notes.len(), 2);
+    assert_eq!(harness.groups.stored.bytes, 0);
+    harness.check();
 }
 
 #[test]
 fn offsets_of_a_live_group_go_when_nobody_subscribes_to_their_topic() {
-    let mut desk = desk(GroupSettings::default());
-    desk.ask(1, &Ask::Join(join("g", "a", range(subscription("t")))));
-    desk.ask(1, &sync("g", 1, "a", Vec::new()));
+    let mut harness = harness(GroupSettings::default());
+    harness.ask(1, &Ask::Join(join("g", "a", range(subscription("t")))));
+    harness.ask(1, &sync("g", 1, "a", Vec::new()));
     for topic in ["t", "u"] {
         let Ask::Commit(mut asked) = commit("g", topic, 0..2, "") else { panic!("a commit") };
         (asked.generation_id, asked.member_id) = (1, Text::from("a"));
-        assert_eq!(code(&desk.ask(1, &Ask::Commit(asked))), 0);
+        assert_eq!(code(&harness.ask(1, &Ask::Commit(asked))), 0);
     }
     let beat =
         Heartbeat { group: Text::from("g"), generation_id: 1, member_id: Text::from("a"), group_instance_id: None };
-    let beats = desk.settings.offsets_retention_ms / 20_000 + 40;
+    let beats = harness.settings.offsets_retention_ms / 20_000 + 40;
     for number in 0..beats {
         if number == beats / 2 {
-            desk.restart();
+            harness.restart();
         }
-        assert_eq!(code(&desk.ask(1, &Ask::Heartbeat(beat.clone()))), 0);
-        desk.advance(20_000);
+        assert_eq!(code(&harness.ask(1, &Ask::Heartbeat(beat.clone()))), 0);
+        harness.advance(20_000);
     }
-    let group = desk.groups.stored.by_name().next().expect("the group");
+    let group = harness.groups.stored.by_name().next().expect("the group");
     let left: Vec<_> = group.offsets.keys().copied().collect();
     assert_eq!(left, [(topic_id("t"), 0), (topic_id("t"), 1)]);
-    desk.check();
+    harness.check();
 }
 
 #[test]
 fn a_thousand_groups_and_a_group_of_five_hundred_come_and_go() {
-    let mut desk = desk(GroupSettings::default());
+    let mut harness = harness(GroupSettings::default());
     for number in 0..1_000 {
         let group = format!("g{number}");
-        assert_eq!(code(&desk.ask(number, &Ask::Join(join(&group, "a", range(subscription("t")))))), 0);
+        assert_eq!(code(&harness.ask(number, &Ask::Join(join(&group, "a", range(subscription("t")))))), 0);
         for other in 1..=number % 8 {
-            assert!(desk.ask(number, &Ask::Join(join(&group, &format!("b{other}"), range(Bytes::new())))).is_empty());
+            assert!(
+                harness.ask(number, &Ask::Join(join(&group, &format!("b{other}"), range(Bytes::new())))).is_empty()
+            );
         }
         let again = Join { member_id: Text::from("a"), ..join(&group, "", range(subscription("t"))) };
-        let joined = desk.ask(number, &Ask::Join(again)).len();
+        let joined = harness.ask(number, &Ask::Join(again)).len();
         assert_eq!(joined as u64, number % 8 + 1);
         let generation = if joined == 1 { 1 } else { 2 };
-        assert_eq!(code(&desk.ask(number, &sync(&group, generation, "a", Vec::new()))), 0);
+        assert_eq!(code(&harness.ask(number, &sync(&group, generation, "a", Vec::new()))), 0);
     }
-    assert_eq!(code(&desk.ask(5_000, &Ask::Join(join("large", "m0", range(Bytes::new()))))), 0);
+    assert_eq!(code(&harness.ask(5_000, &Ask::Join(join("large", "m0", range(Bytes::new()))))), 0);
     for member in 1..500 {
-        let answers = desk.ask(5_000 + member, &Ask::Join(join("large", &format!("m{member}"), range(Bytes::new()))));
+        let answers =
+            harness.ask(5_000 + member, &Ask::Join(join("large", &format!("m{member}"), range(Bytes::new()))));
         assert!(answers.is_empty());
     }
     let again = Join { member_id: Text::from("m0"), ..join("large", "", range(Bytes::new())) };
-    let joined = desk.ask(5_000, &Ask::Join(again));
+    let joined = harness.ask(5_000, &Ask::Join(again));
     let lists = joined.iter().filter_map(|(_, _, answer)| match answer {
         Answer::Joined(joined) if joined.generation_id == 2 => Some(joined.members.len()),
         _ => None,
@@ -298,18 +301,18 @@ fn a_thousand_groups_and_a_group_of_five_hundred_come_and_go() {
         let (group, member_id) = (Text::from(group), Text::from(id));
         Ask::Heartbeat(Heartbeat { group, generation_id: 2, member_id, group_instance_id: None })
     };
-    let deadlines = desk.groups.timers.len();
+    let deadlines = harness.groups.timers.len();
     for _ in 0..10 {
         for member in 0..500 {
-            assert_eq!(code(&desk.ask(1, &beat("large", &format!("m{member}")))), 0);
+            assert_eq!(code(&harness.ask(1, &beat("large", &format!("m{member}")))), 0);
         }
-        desk.advance(1_000);
+        harness.advance(1_000);
     }
-    assert_eq!(desk.groups.timers.len(), deadlines);
-    desk.check();
+    assert_eq!(harness.groups.timers.len(), deadlines);
+    harness.check();
     // All sessions expire at once.
-    desk.advance(90_000);
-    let Answer::Listed(listed) = desk
+    harness.advance(90_000);
+    let Answer::Listed(listed) = harness
         .ask(0, &Ask::List(List { states: vec![Text::from("empty")], types: Vec::new() }))
         .pop()
         .expect("answered")
@@ -318,15 +321,15 @@ fn a_thousand_groups_and_a_group_of_five_hundred_come_and_go() {
         panic!("a list")
     };
     assert_eq!(listed.groups.len(), 1_001);
-    desk.check();
-    desk.advance(600_000);
-    assert_eq!((desk.groups.stored.len(), desk.notes.len(), desk.groups.timers.len()), (0, 0, 1));
+    harness.check();
+    harness.advance(600_000);
+    assert_eq!((harness.groups.stored.len(), harness.notes.len(), harness.groups.timers.len()), (0, 0, 1));
 }
 
 #[test]
 fn a_list_has_a_bound_and_many_filters_cost_no_more_than_few() {
-    let mut desk = desk(GroupSettings::default());
-    let list = |desk: &mut Desk, states: Vec<Text>| match desk
+    let mut harness = harness(GroupSettings::default());
+    let list = |harness: &mut Harness, states: Vec<Text>| match harness
         .ask(1, &Ask::List(List { states, types: Vec::new() }))
         .pop()
         .expect("answered")
@@ -335,35 +338,35 @@ fn a_list_has_a_bound_and_many_filters_cost_no_more_than_few() {
         Answer::Listed(listed) => (listed.error_code, listed.groups.len()),
         other => panic!("{other:?}"),
     };
-    let expect = |desk: &mut Desk, number: usize| {
+    let expect = |harness: &mut Harness, number: usize| {
         let name = format!("{number}{}", "g".repeat(4_000));
         let asked = Join { must_know_member_id: true, ..join(&name, "m", range(Bytes::new())) };
-        assert_eq!(code(&desk.ask(1, &Ask::Join(asked))), 79);
+        assert_eq!(code(&harness.ask(1, &Ask::Join(asked))), 79);
     };
-    (0..16_000).for_each(|number| expect(&mut desk, number));
+    (0..16_000).for_each(|number| expect(&mut harness, number));
     // Evaluating these filters per group would take minutes.
     let mut states = vec![Text::from("none"); 200_000];
-    assert_eq!(list(&mut desk, states.clone()), (0, 0));
+    assert_eq!(list(&mut harness, states.clone()), (0, 0));
     states.push(Text::from("empty"));
-    assert_eq!(list(&mut desk, states), (0, 16_000));
-    (16_000..17_000).for_each(|number| expect(&mut desk, number));
-    assert_eq!(list(&mut desk, Vec::new()), (44, 0));
+    assert_eq!(list(&mut harness, states), (0, 16_000));
+    (16_000..17_000).for_each(|number| expect(&mut harness, number));
+    assert_eq!(list(&mut harness, Vec::new()), (44, 0));
 }
 
 #[test]
-fn who_was_told_an_id_and_never_comes_is_forgotten() {
-    let mut desk = desk(GroupSettings { pending_members_max: 100, ..GroupSettings::default() });
+fn a_pending_member_that_never_joins_expires() {
+    let mut harness = harness(GroupSettings { pending_members_max: 100, ..GroupSettings::default() });
     let expected = |number: usize| Join {
         must_know_member_id: true,
         ..join("g", &format!("m{number}"), range(Bytes::from(vec![1; 100_000])))
     };
-    let codes: Vec<i16> = (0..200).map(|number| code(&desk.ask(1, &Ask::Join(expected(number))))).collect();
+    let codes: Vec<i16> = (0..200).map(|number| code(&harness.ask(1, &Ask::Join(expected(number))))).collect();
     assert_eq!(codes.iter().filter(|code| **code == 79).count(), 100);
     assert_eq!(codes.iter().filter(|code| **code == 81).count(), 100);
     // The metadata of a pending member's first request is not retained.
-    assert!(desk.groups.stored.bytes < 50_000);
-    desk.advance(30_000);
-    assert_eq!((desk.groups.stored.len(), desk.groups.stored.bytes, desk.groups.timers.len()), (0, 0, 1));
+    assert!(harness.groups.stored.bytes < 50_000);
+    harness.advance(30_000);
+    assert_eq!((harness.groups.stored.len(), harness.groups.stored.bytes, harness.groups.timers.len()), (0, 0, 1));
 }
 
 #[test]
@@ -374,21 +377,21 @@ fn a_note_that_names_a_member_twice_is_taken_for_one() {
     }
     value.push(0);
     let key = Bytes::from_static(b"\x01\0\0\0\0\0\0\0\0g");
-    let mut desk = Desk::new(GroupSettings::default());
-    desk.notes.insert(key, value.into());
-    desk.restart();
+    let mut harness = Harness::new(GroupSettings::default());
+    harness.notes.insert(key, value.into());
+    harness.restart();
     let describe = Ask::Describe(Describe { group: Text::from("g") });
-    let answers = desk.ask(0, &describe);
+    let answers = harness.ask(0, &describe);
     let Answer::Described(described) = &answers[0].2 else { panic!("{answers:?}") };
     assert_eq!((described.state.as_str(), described.members.len()), ("Stable", 1));
-    desk.advance(1_000);
-    assert_eq!(desk.groups.timers.len(), 1);
+    harness.advance(1_000);
+    assert_eq!(harness.groups.timers.len(), 1);
 }
 
 proptest! {
     /// Applies arbitrary notes in any order, under valid and invalid keys.
     #[test]
-    fn whatever_was_noted_is_remembered_byte_for_byte(
+    fn any_note_is_preserved_byte_for_byte(
         notes in prop::collection::vec(
             (prop_oneof![
                 prop::collection::vec(any::<u8>(), 0..40),
@@ -400,29 +403,30 @@ proptest! {
                 Just(b"\0\0\0\0\0\0\0\0\0\x09\xff\xff\xff\xff\0\0\0\0\0\0\x01\0\x02m\0".to_vec()),
                 Just(b"\0\0\x02t\0".to_vec()),
                 Just(b"\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\x09consumer\x06range\0\x01\0".to_vec()),
-                Just(b"\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\x09consumer\x06range\0\x02\x02a\0\x02c\x03/h\0\0\0\x04\0\0\0\x05\x03me\x03as\0\0".to_vec()),
+                Just(b"\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\x09consumer\x06range\0\x02\x02a\0\x02c\x03/h\0\0\0\
+                       \x04\0\0\0\x05\x03me\x03as\0\0".to_vec()),
             ])), 0..30),
         topic_goes in any::<bool>(),
     ) {
         let settings = GroupSettings::default();
         let mut expected: BTreeMap<Bytes, Bytes> = BTreeMap::new();
-        let mut desk = Desk::new(settings.clone());
+        let mut harness = Harness::new(settings.clone());
         for (key, value) in notes {
             let note = Note { key: key.into(), value: value.map(Bytes::from) };
-            kernel::coordinator::Coordinator::apply(&mut desk.groups, &note);
+            kernel::coordinator::Coordinator::apply(&mut harness.groups, &note);
             match note.value {
                 Some(value) => expected.insert(note.key, value),
                 None => expected.remove(&note.key),
             };
         }
-        desk.notes = expected;
-        desk.check();
+        harness.notes = expected;
+        harness.check();
         if topic_goes {
-            desk.forget_topic(model::TopicId([7; 16]));
-            prop_assert!(!desk.notes.keys().any(|key| key.len() > 16 && key[0] == 3 && key[1..] == [7; 16]));
+            harness.forget_topic(model::TopicId([7; 16]));
+            prop_assert!(!harness.notes.keys().any(|key| key.len() > 16 && key[0] == 3 && key[1..] == [7; 16]));
         }
-        prop_assert_eq!(snapshot(&replayed(&settings, &desk.notes)), desk.notes.clone());
-        desk.advance(1_000_000);
-        desk.check();
+        prop_assert_eq!(snapshot(&replayed(&settings, &harness.notes)), harness.notes.clone());
+        harness.advance(1_000_000);
+        harness.check();
     }
 }

@@ -10,7 +10,7 @@
 //!
 //! `PLANT=fenced-commit-accepted cargo test -p head-kafka --features planted lives` shows that the test catches a bug.
 
-use super::desk::{Answered, Desk, topic_id};
+use super::harness::{Answered, Harness, topic_id};
 use super::script::subscription;
 use crate::coordinator::GroupSettings;
 use crate::coordinator::messages::{
@@ -68,7 +68,7 @@ struct Client {
 
 /// The coordinator and the model to check it against.
 struct Lives {
-    desk: Desk,
+    harness: Harness,
     clients: Vec<Client>,
     /// The client and generation of each unanswered request.
     waiting: BTreeMap<Ticket, (usize, i32)>,
@@ -94,7 +94,7 @@ fn instance_of(client: usize) -> Option<Text> {
 impl Lives {
     fn new() -> Lives {
         Lives {
-            desk: Desk::new(GroupSettings { members_max: 4, pending_members_max: 2, ..GroupSettings::default() }),
+            harness: Harness::new(GroupSettings { members_max: 4, pending_members_max: 2, ..GroupSettings::default() }),
             clients: vec![Client { generation: -1, ..Client::default() }; CLIENTS],
             waiting: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -108,9 +108,9 @@ impl Lives {
     }
 
     fn ask(&mut self, client: usize, ask: &Ask) -> Vec<(usize, Answer)> {
-        let answers = self.desk.ask(client as u64, ask);
+        let answers = self.harness.ask(client as u64, ask);
         let generation = if let Ask::Sync(sync) = ask { sync.generation_id } else { -1 };
-        self.waiting.insert(Ticket(self.desk.last_ticket), (client, generation));
+        self.waiting.insert(Ticket(self.harness.last_ticket), (client, generation));
         self.answered(answers)
     }
 
@@ -240,7 +240,7 @@ impl Lives {
             }
             Step::TopicGone { topic } => {
                 let topic = topic_id(TOPICS[topic]);
-                self.desk.forget_topic(topic);
+                self.harness.forget_topic(topic);
                 self.offsets.retain(|(of, _), _| *of != topic);
             }
             Step::Delete => {
@@ -253,7 +253,7 @@ impl Lives {
                 }
             }
             Step::Advance { ms } => {
-                let answers = self.desk.advance(ms);
+                let answers = self.harness.advance(ms);
                 self.answered(answers);
             }
             Step::Restart => self.restart(),
@@ -366,7 +366,7 @@ impl Lives {
 
     fn restart(&mut self) {
         let before = self.describe();
-        self.desk.restart();
+        self.harness.restart();
         self.waiting.clear();
         let after = self.describe();
         // A group that only ever had pending members is not persisted.
@@ -393,7 +393,7 @@ impl Lives {
     }
 
     fn end(&mut self) {
-        let answers = self.desk.advance(400_000);
+        let answers = self.harness.advance(400_000);
         self.answered(answers);
         assert!(self.waiting.is_empty(), "everybody is answered: {:?}", self.waiting);
         assert_ne!(self.describe().state.as_str(), "Stable", "nobody is heard of any more");

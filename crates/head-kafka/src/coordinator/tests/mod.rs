@@ -3,6 +3,6 @@
 //! `script.rs` runs the scripts in `../testdata/`, `lives.rs` is a property test, and `bounds.rs` reaches every limit.
 
 mod bounds;
-mod desk;
+mod harness;
 mod lives;
 mod script;

@@ -12,7 +12,7 @@
 //! advance 1000                restart            topic t is gone  set members_max=2 ...
 //! ```
 
-use super::desk::{Desk, topic_id};
+use super::harness::{Harness, topic_id};
 use crate::coordinator::GroupSettings;
 use crate::coordinator::messages::{
     Answer, Ask, Assignment, Commit, CommitPartition, CommitTopic, Delete, DeleteOffsets, Describe, FetchOffsets,
@@ -26,7 +26,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 struct Script {
-    desk: Desk,
+    harness: Harness,
     clients: Vec<String>,
     ids_given: BTreeMap<String, u32>,
 }
@@ -226,7 +226,7 @@ impl Script {
                 name => panic!("{name}"),
             }
         }
-        self.desk = Desk::new(settings);
+        self.harness = Harness::new(settings);
     }
 
     fn run(&mut self, text: &str) -> String {
@@ -243,19 +243,19 @@ impl Script {
                     self.set(&line);
                     Vec::new()
                 }
-                "advance" => self.desk.advance(line.words[1].parse().expect("milliseconds")),
+                "advance" => self.harness.advance(line.words[1].parse().expect("milliseconds")),
                 "restart" => {
-                    self.desk.restart();
+                    self.harness.restart();
                     Vec::new()
                 }
                 "topic" => {
-                    self.desk.forget_topic(topic_id(line.words[1]));
+                    self.harness.forget_topic(topic_id(line.words[1]));
                     Vec::new()
                 }
                 client => {
                     let holder = self.client(client);
                     let ask = self.ask_of(&line);
-                    self.desk.ask(holder, &ask)
+                    self.harness.ask(holder, &ask)
                 }
             };
             for (holder, _, answer) in &answers {
@@ -356,7 +356,7 @@ fn play(name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/coordinator/testdata").join(name);
     let text = std::fs::read_to_string(&path).expect("the script");
     let mut script =
-        Script { desk: Desk::new(GroupSettings::default()), clients: Vec::new(), ids_given: BTreeMap::new() };
+        Script { harness: Harness::new(GroupSettings::default()), clients: Vec::new(), ids_given: BTreeMap::new() };
     let came = script.run(&text);
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &came).expect("the script");
@@ -378,7 +378,7 @@ fn a_static_member_comes_back_without_a_rebalance() {
 }
 
 #[test]
-fn nobody_is_waited_for_longer_than_was_said() {
+fn timeouts_are_enforced() {
     play("time.txt");
 }
 
@@ -398,6 +398,6 @@ fn offsets_expire_when_nobody_needs_them() {
 }
 
 #[test]
-fn what_is_wrong_is_refused_and_changes_nothing() {
+fn invalid_requests_are_rejected_and_change_nothing() {
     play("refused.txt");
 }

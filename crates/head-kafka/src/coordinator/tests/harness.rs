@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// An answer with its recipient and ticket.
 pub type Answered = (HolderId, Ticket, Answer);
 
-pub struct Desk {
+pub struct Harness {
     pub groups: Groups,
     pub settings: GroupSettings,
     pub now: Now,
@@ -33,9 +33,9 @@ pub fn topic_id(name: &str) -> TopicId {
     TopicId(id)
 }
 
-impl Desk {
-    pub fn new(settings: GroupSettings) -> Desk {
-        Desk {
+impl Harness {
+    pub fn new(settings: GroupSettings) -> Harness {
+        Harness {
             groups: Groups::new(settings.clone()),
             settings,
             now: Now { mono_us: 5, wall_ms: 1_700_000_000_000 },
