@@ -12,9 +12,10 @@ contract::declare_settings! {
     struct Declared;
 
     bind: Option<SocketAddr> = "amqp.bind", Kind::AddressOrOff, "127.0.0.1:5672", Some(("amqp", "ADDR")),
-        "Where AMQP 0-9-1 clients connect: the address of the first listener. off = nowhere. If nobody has set it and the port is taken, the node serves without.";
+        "Address of the first AMQP 0-9-1 listener, or off. If unset and the default port is taken, the node starts \
+         without AMQP.";
     heartbeat_ms: u64 = "amqp.heartbeat_ms", Kind::Time { min_ms: 0, max_ms: 65_535 * SECOND }, "1m", None,
-        "Heartbeat that AMQP clients are offered, in whole seconds; each decides for itself. 0 = none.";
+        "Heartbeat interval offered to AMQP clients, in whole seconds. The client's choice wins. 0 = none.";
 }
 
 /// The configured AMQP head.

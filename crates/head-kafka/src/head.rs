@@ -15,47 +15,52 @@ contract::declare_settings! {
     struct Declared;
 
     bind: SocketAddr = "kafka.bind", Kind::Address, "127.0.0.1:9092", Some(("kafka", "ADDR")),
-        "Where Kafka clients connect: the address of the first listener.";
+        "Address of the first Kafka listener.";
     advertise: String = "kafka.advertise", Kind::Host, "", Some(("advertise", "HOST")),
-        "Host, or host:port, that the first listener tells its clients to connect to. Empty = the address it is bound to, or, if bound to all, the one the client came to.";
+        "Host or host:port that the first listener advertises. Empty = the bound address or, for a wildcard, the \
+         address that the client connected to.";
     default_partitions: u64 = "kafka.default_partitions", Kind::Count { min: 1, max: 100_000 }, "1", None,
-        "Partitions of a topic whose maker did not say.";
+        "Partition count of a topic created without one.";
     auto_create_topics: bool = "kafka.auto_create_topics", Kind::Switch, "true", None,
-        "Makes a topic when a client first names it.";
+        "Create a topic when a client first names it.";
     accept_any_replication_factor: bool = "kafka.accept_any_replication_factor", Kind::Switch, "false", None,
-        "Takes replication factors other than 1 and -1, and means 1.";
+        "Accept replication factors other than 1 and -1, and treat them as 1.";
     request_bytes_max: u64 = "kafka.request_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "100MiB", None,
-        "Largest request; a client that announces more is disconnected.";
+        "Maximum request size. A larger request closes the connection.";
     fetch_bytes_max: u64 = "kafka.fetch_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "55MiB", None,
-        "Most that one fetch is answered with, whatever the client would take; one batch always fits.";
-    fetch_session_partitions_max: u64 = "kafka.fetch_session_partitions_max", Kind::Count { min: 0, max: 10_000_000 }, "100000", None,
-        "Partitions remembered in the fetch session of one connection; beyond, the client sends them each time.";
+        "Maximum size of a fetch response, regardless of the client's limit. One batch always fits.";
+    fetch_session_partitions_max: u64 = "kafka.fetch_session_partitions_max",
+        Kind::Count { min: 0, max: 10_000_000 }, "100000", None,
+        "Maximum partitions in a connection's fetch session. Above the limit, the client sends full fetches.";
     inflight_requests_max: u64 = "kafka.inflight_requests_max", Kind::Count { min: 1, max: 10_000 }, "64", None,
-        "Requests of one connection under way at once; beyond, no more is read from it until one is answered.";
+        "Maximum unanswered requests per connection. Reading pauses at the limit.";
     inflight_bytes_max: u64 = "kafka.inflight_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "8MiB", None,
-        "The same in bytes; one request of any size is always taken.";
+        "Maximum bytes in flight per connection. A single request may exceed the limit.";
     output_bytes_max: u64 = "kafka.output_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "1MiB", None,
-        "Answers waiting to be sent on one connection; beyond, no more is read from it until the client takes some.";
+        "Maximum unsent response bytes per connection. Reading pauses at the limit.";
     request_bytes_per_s_min: u64 = "kafka.request_bytes_per_s_min", Kind::Size { min: 0, max: GIB }, "1KiB", None,
-        "A request that has begun must arrive at this pace, after kafka.request_grace_ms, or its connection is closed.";
+        "Minimum arrival rate of a request after kafka.request_grace_ms. A slower request closes the connection.";
     request_grace_ms: u64 = "kafka.request_grace_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "30s", None,
-        "How long a request may take to arrive before its pace is looked at.";
+        "Time that a request may take to arrive before the minimum rate applies.";
     idle_ms_max: u64 = "kafka.idle_ms_max", Kind::Time { min_ms: 10, max_ms: 30 * DAY }, "10m", None,
         "A connection without a request for this long is closed.";
-    group_session_timeout_ms_min: u64 = "kafka.group_session_timeout_ms_min", Kind::Time { min_ms: 1, max_ms: DAY }, "1s", None,
-        "Shortest session time-out that a member of a consumer group may ask for (group.min.session.timeout.ms).";
-    group_session_timeout_ms_max: u64 = "kafka.group_session_timeout_ms_max", Kind::Time { min_ms: 1, max_ms: DAY }, "30m", None,
-        "Longest session time-out that a member of a consumer group may ask for (group.max.session.timeout.ms).";
+    group_session_timeout_ms_min: u64 = "kafka.group_session_timeout_ms_min",
+        Kind::Time { min_ms: 1, max_ms: DAY }, "1s", None,
+        "Minimum session timeout of a consumer group member (group.min.session.timeout.ms).";
+    group_session_timeout_ms_max: u64 = "kafka.group_session_timeout_ms_max",
+        Kind::Time { min_ms: 1, max_ms: DAY }, "30m", None,
+        "Maximum session timeout of a consumer group member (group.max.session.timeout.ms).";
     group_members_max: u64 = "kafka.group_members_max", Kind::Count { min: 1, max: 1_000_000 }, "10000", None,
-        "Members of one consumer group; beyond, a client that wants to join is refused (group.max.size).";
+        "Maximum members per consumer group. Further joins are rejected (group.max.size).";
     groups_max: u64 = "kafka.groups_max", Kind::Count { min: 1, max: 10_000_000 }, "100000", None,
-        "Consumer groups; beyond, what would make another is refused until one is deleted or forgotten.";
+        "Maximum number of consumer groups. At the limit, new groups are rejected.";
     offsets_retention_ms: u64 = "kafka.offsets_retention_ms", Kind::Time { min_ms: 1, max_ms: 3650 * DAY }, "7d", None,
-        "How long a group without members keeps what it committed (offsets.retention.minutes).";
+        "How long an empty group keeps its committed offsets (offsets.retention.minutes).";
     offsets_check_ms: u64 = "kafka.offsets_check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "10m", None,
-        "How often offsets past kafka.offsets_retention_ms are looked for (offsets.retention.check.interval.ms).";
-    offset_metadata_bytes_max: u64 = "kafka.offset_metadata_bytes_max", Kind::Size { min: 0, max: 32 * KIB }, "4KiB", None,
-        "Largest text that a client may keep with a committed offset (offset.metadata.max.bytes).";
+        "Interval between checks for expired offsets (offsets.retention.check.interval.ms).";
+    offset_metadata_bytes_max: u64 = "kafka.offset_metadata_bytes_max",
+        Kind::Size { min: 0, max: 32 * KIB }, "4KiB", None,
+        "Maximum size of a committed offset's metadata (offset.metadata.max.bytes).";
 }
 
 /// The Kafka head, configured for one listener.
