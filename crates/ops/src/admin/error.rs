@@ -106,7 +106,7 @@ impl From<QueueError> for AdminError {
             Locked | ConsumerExclusive => AdminError::conflict("a connection uses the queue exclusively"),
             InUse | ConsumerExists => AdminError::conflict("the object is in use"),
             NotEmpty => AdminError::conflict("the queue is not empty"),
-            NotForThis => AdminError::invalid("the route is internal, or the queue serves consumers only"),
+            Unsupported => AdminError::invalid("the route is internal, or the queue serves consumers only"),
             Bind(cause) => AdminError::invalid(format!("the binding is invalid: {cause:?}")),
             TooCostly => AdminError::invalid("routing the message takes too many steps"),
             TooLarge { bytes_max } => AdminError::invalid(format!("the limit is {bytes_max} bytes")),
