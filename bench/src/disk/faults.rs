@@ -315,7 +315,7 @@ impl FaultRun {
             if status.code() != Some(LOG_FAILED) {
                 return Err(format!("the WAL failed and the broker exited with {status}"));
             }
-            if !told.lines().any(|line| line.contains("cannot go on") && line.contains("wal/")) {
+            if !told.lines().any(|line| line.contains("fatal error") && line.contains("wal/")) {
                 return Err("the WAL failed and the broker did not report it".to_owned());
             }
             self.figures.gave_up += 1;

@@ -69,7 +69,7 @@ fn knows(plan: &KillPlan, bug: &str) -> Result<(), String> {
     let started = Broker::start(&broker, TIMEOUT).map_err(|error| format!("{bug} cannot be planted: {error}"))?;
     started.kill().map_err(|error| error.to_string())?;
     let said = fs::read_to_string(&broker.log).map_err(|error| error.to_string())?;
-    if said.contains(&format!("the bug {bug} is planted")) {
+    if said.contains(&format!("planted bug {bug} is active")) {
         Ok(())
     } else {
         Err(format!("{bug} cannot be planted: the broker did not confirm it"))

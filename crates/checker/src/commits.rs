@@ -29,20 +29,20 @@ struct Write {
     ended: Option<u64>,
     outcome: Outcome,
     found: bool,
-    what: What,
+    what: WriteKind,
 }
 
 #[derive(Clone, Copy)]
-enum What {
+enum WriteKind {
     Commit { group: u32, partition: u64, offset: u64, at_us: u64 },
     Forget { group: Option<u32>, partition: u64, count: u64 },
 }
 
-impl What {
+impl WriteKind {
     fn forgets(&self, (group, partition): (u32, u64)) -> bool {
         match *self {
-            What::Commit { .. } => false,
-            What::Forget { group: of, partition: first, count } => {
+            WriteKind::Commit { .. } => false,
+            WriteKind::Forget { group: of, partition: first, count } => {
                 of.is_none_or(|of| of == group) && (first..first.saturating_add(count)).contains(&partition)
             }
         }
@@ -57,7 +57,7 @@ struct Register {
     op: Op,
 }
 
-struct Open {
+struct PendingRecall {
     key: (u32, u64),
     floor: Register,
 }
@@ -68,10 +68,10 @@ pub struct Commits {
     moment: u64,
     writes: BTreeMap<Op, Write>,
     /// Writes that have not ended.
-    under_way: BTreeSet<Op>,
+    in_flight: BTreeSet<Op>,
     forgets: Vec<Op>,
     registers: BTreeMap<(u32, u64), Register>,
-    open: BTreeMap<Op, Open>,
+    open: BTreeMap<Op, PendingRecall>,
     lapses_after_us: Option<u64>,
 }
 
@@ -81,7 +81,7 @@ impl Commits {
         match entry.event {
             Event::Commit { op, group, partition, offset, .. } => {
                 self.registers.entry((group, partition)).or_default();
-                self.begin(op, What::Commit { group, partition, offset, at_us: entry.at_us });
+                self.begin(op, WriteKind::Commit { group, partition, offset, at_us: entry.at_us });
             }
             Event::CommitOk { op } => {
                 report.commits += 1;
@@ -91,12 +91,14 @@ impl Commits {
             Event::CommitFail { op } => {
                 self.end(op, Outcome::Fail);
                 if self.writes.get(&op).is_some_and(|write| write.found) {
-                    report.add(Rule::RefusedCommitIsNeverFound, || format!("commit {op} was found, and refused then"));
+                    report.add(Rule::RefusedCommitIsNeverFound, || {
+                        format!("commit {op} was visible before it was refused")
+                    });
                 }
             }
             Event::Forget { op, group, partition, count } => {
                 self.forgets.push(op);
-                self.begin(op, What::Forget { group, partition, count });
+                self.begin(op, WriteKind::Forget { group, partition, count });
             }
             Event::ForgetOk { op } => {
                 self.end(op, Outcome::Ok);
@@ -108,7 +110,7 @@ impl Commits {
             Event::Recall { op, group, partition, .. } => {
                 let key = (group, partition);
                 let floor = self.registers.get(&key).copied().unwrap_or_default();
-                self.open.insert(op, Open { key, floor });
+                self.open.insert(op, PendingRecall { key, floor });
             }
             Event::RecallOk { op, found } => {
                 let Some(open) = self.open.remove(&op) else { return };
@@ -124,7 +126,7 @@ impl Commits {
                 self.lapses_after_us = Some(self.lapses_after_us.map_or(after_us, |before| before.min(after_us)));
             }
             Event::Restart { .. } => {
-                for op in std::mem::take(&mut self.under_way) {
+                for op in std::mem::take(&mut self.in_flight) {
                     if let Some(write) = self.writes.get_mut(&op) {
                         write.ended = Some(self.moment);
                     }
@@ -134,14 +136,14 @@ impl Commits {
         }
     }
 
-    fn begin(&mut self, op: Op, what: What) {
+    fn begin(&mut self, op: Op, what: WriteKind) {
         let write = Write { began: self.moment, ended: None, outcome: Outcome::Unknown, found: false, what };
         self.writes.insert(op, write);
-        self.under_way.insert(op);
+        self.in_flight.insert(op);
     }
 
     fn end(&mut self, op: Op, outcome: Outcome) {
-        self.under_way.remove(&op);
+        self.in_flight.remove(&op);
         if let Some(write) = self.writes.get_mut(&op) {
             write.outcome = outcome;
             write.ended.get_or_insert(self.moment);
@@ -157,14 +159,14 @@ impl Commits {
             }
         };
         match write.what {
-            What::Commit { group, partition, .. } => raise(self.registers.entry((group, partition)).or_default()),
-            What::Forget { .. } => {
+            WriteKind::Commit { group, partition, .. } => raise(self.registers.entry((group, partition)).or_default()),
+            WriteKind::Forget { .. } => {
                 self.registers.iter_mut().filter(|(key, _)| write.what.forgets(**key)).for_each(|(_, it)| raise(it));
             }
         }
     }
 
-    fn found(&mut self, op: Op, open: &Open, commit: Op, offset: u64, report: &mut Report) {
+    fn found(&mut self, op: Op, open: &PendingRecall, commit: Op, offset: u64, report: &mut Report) {
         let (group, partition) = open.key;
         let place = || format!("recall {op}, group {group}, partition {partition}");
         let floor = open.floor;
@@ -174,11 +176,11 @@ impl Commits {
             return;
         };
         match write.what {
-            What::Commit { group: of, partition: at, offset: committed, .. }
+            WriteKind::Commit { group: of, partition: at, offset: committed, .. }
                 if (of, at) == open.key && committed == offset => {}
             _ => {
                 report.add(Rule::CommitsNotInvented, || {
-                    format!("{}: offset {offset} as commit {commit}, which was another", place())
+                    format!("{}: offset {offset} does not match commit {commit}", place())
                 });
                 return;
             }
@@ -192,10 +194,10 @@ impl Commits {
         }
         if write.ended.is_some_and(|ended| ended < floor.floor) {
             match over_it {
-                Some(What::Forget { .. }) => report.add(Rule::ForgottenStaysForgotten, || {
+                Some(WriteKind::Forget { .. }) => report.add(Rule::ForgottenStaysForgotten, || {
                     format!("{}: commit {commit} (offset {offset}) was forgotten by {}", place(), floor.op)
                 }),
-                Some(What::Commit { offset: later, .. }) => report.add(Rule::CommitsNeverBack, || {
+                Some(WriteKind::Commit { offset: later, .. }) => report.add(Rule::CommitsNeverBack, || {
                     format!("{}: offset {offset} of commit {commit}, after {later} of commit {}", place(), floor.op)
                 }),
                 None => {}
@@ -205,10 +207,10 @@ impl Commits {
         self.happened(commit);
     }
 
-    fn found_nothing(&mut self, op: Op, open: &Open, now_us: u64, report: &mut Report) {
+    fn found_nothing(&mut self, op: Op, open: &PendingRecall, now_us: u64, report: &mut Report) {
         let floor = open.floor;
         let Some(over) = self.writes.get(&floor.op) else { return };
-        let What::Commit { offset, at_us, .. } = over.what else { return };
+        let WriteKind::Commit { offset, at_us, .. } = over.what else { return };
         if self.lapses_after_us.is_some_and(|after_us| at_us.saturating_add(after_us) <= now_us) {
             return;
         }
@@ -267,20 +269,20 @@ mod tests {
     }
 
     #[test]
-    fn an_overwritten_one_is_not() {
+    fn an_overwritten_commit_is_not_found() {
         broken(Rule::CommitsNeverBack, &format!("{TWO}{RECALL}9 ok recall 9 offset=10 commit=1"));
         broken(Rule::CommitsNeverBack, &format!("{TWO}5 restart kill\n{RECALL}9 ok recall 9"));
     }
 
     #[test]
-    fn one_that_nobody_told_about_may_be_found_or_not() {
+    fn a_commit_with_unknown_outcome_may_be_found_or_not() {
         let third = "5 invoke commit 3 client=1 group=1 partition=7 offset=30\n6 info commit 3\n";
         clean(&format!("{TWO}{third}{RECALL}9 ok recall 9 offset=20 commit=2"));
         clean(&format!("{TWO}{third}{RECALL}9 ok recall 9 offset=30 commit=3"));
     }
 
     #[test]
-    fn what_was_found_once_is_not_lost_by_a_restart() {
+    fn an_observed_commit_survives_a_restart() {
         let third = "5 invoke commit 3 client=1 group=1 partition=7 offset=30\n
             6 invoke recall 4 client=2 group=1 partition=7\n6 ok recall 4 offset=30 commit=3\n7 restart power\n";
         broken(Rule::CommitsNeverBack, &format!("{TWO}{third}{RECALL}9 ok recall 9 offset=20 commit=2"));
@@ -296,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_one_is_never_found() {
+    fn a_refused_commit_is_never_found() {
         let refused = "5 invoke commit 3 client=1 group=1 partition=7 offset=30\n6 fail commit 3\n";
         broken(Rule::RefusedCommitIsNeverFound, &format!("{TWO}{refused}{RECALL}9 ok recall 9 offset=30 commit=3"));
         let early = "5 invoke commit 3 client=1 group=1 partition=7 offset=30\n";
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_forgotten_stays_so_until_the_next_commit() {
+    fn a_deleted_offset_stays_deleted_until_the_next_commit() {
         let forget = "5 invoke forget 5 partitions=0+1000\n6 ok forget 5\n";
         clean(&format!("{TWO}{forget}{RECALL}9 ok recall 9"));
         broken(Rule::ForgottenStaysForgotten, &format!("{TWO}{forget}{RECALL}9 ok recall 9 offset=20 commit=2"));
@@ -324,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lapses_may_be_gone_after_its_time_and_not_before() {
+    fn an_offset_may_expire_only_after_its_retention() {
         broken(Rule::CommitsNeverBack, &format!("1 lapses after=7\n{TWO}{RECALL}9 ok recall 9"));
         clean(&format!("1 lapses after=6\n{TWO}{RECALL}9 ok recall 9"));
     }

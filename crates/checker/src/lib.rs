@@ -59,21 +59,21 @@ impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Rule::AckedIsReadable => "an acknowledged record is readable",
-            Rule::SeenDoesNotVanish => "what was seen does not vanish",
-            Rule::OneValueAnOffset => "one value an offset for ever",
-            Rule::OnceOnly => "one send lands once",
+            Rule::SeenDoesNotVanish => "a seen record never vanishes",
+            Rule::OneValueAnOffset => "an offset never changes its value",
+            Rule::OnceOnly => "a send is stored at most once",
             Rule::FailedIsNeverSeen => "a refused send is never seen",
-            Rule::NothingInvented => "nobody sees what nobody sent",
+            Rule::NothingInvented => "every visible record was sent",
             Rule::ProducerOrder => "a producer's order is kept",
             Rule::ContiguousReads => "reads are contiguous",
             Rule::WatermarksNeverBack => "watermarks never go back",
-            Rule::TrimsConserve => "records go only where someone trimmed",
+            Rule::TrimsConserve => "only trims remove records",
             Rule::PartitionsStay => "partitions stay until they are removed",
             Rule::NoFalseAlarm => "damage is reported only where it was done",
             Rule::CommitsNeverBack => "a committed offset never goes back",
             Rule::RefusedCommitIsNeverFound => "a refused commit is never found",
-            Rule::CommitsNotInvented => "nobody finds what nobody committed",
-            Rule::ForgottenStaysForgotten => "a forgotten commit does not come back",
+            Rule::CommitsNotInvented => "every visible offset was committed",
+            Rule::ForgottenStaysForgotten => "a deleted offset never reappears",
         })
     }
 }
@@ -197,7 +197,7 @@ struct Sent {
 }
 
 /// An operation in flight, and the watermarks observed before it began.
-struct Open {
+struct PendingOperation {
     partition: u64,
     from: u64,
     next: u64,
@@ -256,7 +256,7 @@ struct Checker {
     /// Sorted by first value.
     sent: Vec<Sent>,
     by_op: BTreeMap<Op, usize>,
-    open: BTreeMap<Op, Open>,
+    open: BTreeMap<Op, PendingOperation>,
     drops: BTreeMap<Op, u64>,
     trims: BTreeMap<Op, u64>,
     partitions: BTreeMap<u64, Partition>,
@@ -280,7 +280,7 @@ impl Checker {
         for pair in sent.windows(2) {
             if pair[0].1.first + u64::from(pair[0].1.count) > pair[1].1.first {
                 report.add(Rule::NothingInvented, || {
-                    format!("the history itself is wrong: two sends carry value {}", pair[1].1.first)
+                    format!("invalid history: two sends carry value {}", pair[1].1.first)
                 });
             }
         }
@@ -365,7 +365,7 @@ impl Checker {
                     state.absent = true;
                     if !state.drop_asked {
                         self.report.add(Rule::PartitionsStay, || {
-                            format!("op {op}: partition {} is said not to exist; nobody removed it", open.partition)
+                            format!("op {op}: partition {} is reported missing but was never deleted", open.partition)
                         });
                     }
                 }
@@ -431,7 +431,7 @@ impl Checker {
 
     fn begin(&mut self, op: Op, partition: u64, from: u64) {
         let state = self.partitions.entry(partition).or_default();
-        let open = Open {
+        let open = PendingOperation {
             partition,
             from,
             next: from,
@@ -484,7 +484,7 @@ impl Checker {
         }
         if before != offset {
             self.report.add(Rule::OnceOnly, || {
-                format!("value {value} of partition {partition} stands at offset {before}, {how} at {offset} too")
+                format!("value {value} of partition {partition} is at offset {before}, but also {how} at {offset}")
             });
         }
         known == NOT_A_VALUE || known == value
@@ -502,7 +502,7 @@ impl Checker {
         open.seen_high = open.seen_high.max(open.next);
         if std::mem::take(&mut open.after_drop) {
             self.report
-                .add(Rule::PartitionsStay, || format!("op {op}: partition {partition} was removed, and is read"));
+                .add(Rule::PartitionsStay, || format!("op {op}: partition {partition} is readable after its deletion"));
         }
         if expected != offset {
             self.report.add(Rule::ContiguousReads, || {
@@ -533,7 +533,7 @@ impl Checker {
         state.high_floor = state.high_floor.max(offset.saturating_add(u64::from(count)));
     }
 
-    fn marks(&mut self, open: &Open, start: Option<u64>, high: Option<u64>) {
+    fn marks(&mut self, open: &PendingOperation, start: Option<u64>, high: Option<u64>) {
         let partition = open.partition;
         let state = self.partitions.entry(partition).or_default();
         if let Some(start) = start {
@@ -573,7 +573,7 @@ impl Checker {
                 Outcome::Fail => {
                     if let Some(base) = sent.base {
                         self.report.add(Rule::FailedIsNeverSeen, || {
-                            format!("value {first} was refused, and stands at {base} of partition {}", sent.partition)
+                            format!("value {first} was refused but is stored at {base} of partition {}", sent.partition)
                         });
                     }
                 }
@@ -641,7 +641,8 @@ impl Checker {
         for (partition, client, before, at, value, offset) in found {
             self.report.add(Rule::ProducerOrder, || {
                 format!(
-                    "client {client} sent value {value} before {before}; partition {partition} has them at {offset} and {at}"
+                    "client {client} sent value {value} before {before}; partition {partition} has them at {offset} \
+                     and {at}"
                 )
             });
         }

@@ -48,7 +48,7 @@ pub fn check(history: &History) -> Linear {
             Ok(false) => linear.given_up += 1,
             Err(op) => {
                 let what = operations.iter().find(|operation| operation.op == op).map(|operation| &operation.what);
-                let wrong = format!("no order explains partition {partition}: op {op} fits nowhere: {what:?}");
+                let wrong = format!("partition {partition} is not linearizable at op {op}: {what:?}");
                 linear.wrong.get_or_insert(wrong);
             }
         }
@@ -57,7 +57,7 @@ pub fn check(history: &History) -> Linear {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum What {
+enum OperationKind {
     Append {
         first: u64,
         count: u32,
@@ -86,7 +86,7 @@ struct Operation {
     ended: Option<usize>,
     /// An operation without an outcome takes effect before this position or never.
     last: usize,
-    what: What,
+    what: OperationKind,
 }
 
 /// Groups operations by partition, sorted by start. Omits the skipped partitions.
@@ -97,25 +97,25 @@ fn operations(history: &History) -> BTreeMap<u64, Vec<Operation>> {
     let mut given_up: Vec<Op> = Vec::new();
     let mut places: BTreeMap<u64, u64> = BTreeMap::new();
     for (now, entry) in history.entries().iter().enumerate() {
-        let read = || What::Read { seen: Vec::new(), start: None, high: None };
+        let read = || OperationKind::Read { seen: Vec::new(), start: None, high: None };
         let mut begin = |op, partition, what| {
             open.insert(op, (partition, Operation { op, began: now, ended: None, last: usize::MAX, what }));
         };
         match entry.event {
             Event::Send { op, partition, first, count, .. } => {
-                begin(op, partition, What::Append { first, count, at: None })
+                begin(op, partition, OperationKind::Append { first, count, at: None })
             }
             Event::Read { op, partition, .. } | Event::Look { op, partition, .. } => begin(op, partition, read()),
-            Event::Trim { op, partition, before } => begin(op, partition, What::Trim { before, start: None }),
+            Event::Trim { op, partition, before } => begin(op, partition, OperationKind::Trim { before, start: None }),
             Event::SendOk { op, offset } => {
                 end(&mut open, &mut done, op, now, |what| {
-                    if let What::Append { at, .. } = what {
+                    if let OperationKind::Append { at, .. } = what {
                         *at = Some(offset);
                     }
                 });
             }
             Event::Saw { op, offset, first, count } => {
-                if let Some((_, Operation { what: What::Read { seen, .. }, .. })) = open.get_mut(&op) {
+                if let Some((_, Operation { what: OperationKind::Read { seen, .. }, .. })) = open.get_mut(&op) {
                     seen.push((offset, first, count));
                 }
                 for step in 0..u64::from(count) {
@@ -126,14 +126,14 @@ fn operations(history: &History) -> BTreeMap<u64, Vec<Operation>> {
             | Event::ReadOutOfRange { op, start, high }
             | Event::LookOk { op, start, high } => {
                 end(&mut open, &mut done, op, now, |what| {
-                    if let What::Read { start: first, high: last, .. } = what {
+                    if let OperationKind::Read { start: first, high: last, .. } = what {
                         (*first, *last) = (start, high);
                     }
                 });
             }
             Event::TrimOk { op, start } => {
                 end(&mut open, &mut done, op, now, |what| {
-                    if let What::Trim { start: first, .. } = what {
+                    if let OperationKind::Trim { start: first, .. } = what {
                         *first = Some(start);
                     }
                 });
@@ -159,18 +159,18 @@ fn operations(history: &History) -> BTreeMap<u64, Vec<Operation>> {
         }
     }
     for (partition, operation) in open.values() {
-        if matches!(operation.what, What::Trim { before: None, .. }) {
+        if matches!(operation.what, OperationKind::Trim { before: None, .. }) {
             left_out.insert(*partition);
         }
     }
     // Unfinished writes may have taken effect. Unfinished reads are irrelevant.
-    done.extend(open.into_values().filter(|(_, operation)| !matches!(operation.what, What::Read { .. })));
+    done.extend(open.into_values().filter(|(_, operation)| !matches!(operation.what, OperationKind::Read { .. })));
     let mut by_partition: BTreeMap<u64, Vec<Operation>> = BTreeMap::new();
     for (partition, mut operation) in done {
         if left_out.contains(&partition) {
             continue;
         }
-        if let What::Append { first, at, .. } = &mut operation.what {
+        if let OperationKind::Append { first, at, .. } = &mut operation.what {
             *at = at.or_else(|| places.get(first).copied());
         }
         by_partition.entry(partition).or_default().push(operation);
@@ -186,7 +186,7 @@ fn end(
     done: &mut Vec<(u64, Operation)>,
     op: Op,
     now: usize,
-    told: impl FnOnce(&mut What),
+    told: impl FnOnce(&mut OperationKind),
 ) {
     if let Some((partition, mut operation)) = open.remove(&op) {
         operation.ended = Some(now);
@@ -315,7 +315,7 @@ impl<'a> Search<'a> {
         });
         let rank = |at: &usize| match &self.operations[*at] {
             Operation { ended: Some(ended), .. } => *ended,
-            Operation { what: What::Append { at: Some(_), .. }, .. } => usize::MAX - 1,
+            Operation { what: OperationKind::Append { at: Some(_), .. }, .. } => usize::MAX - 1,
             _ => usize::MAX,
         };
         candidates.sort_by_key(|at| std::cmp::Reverse(rank(at)));
@@ -325,9 +325,9 @@ impl<'a> Search<'a> {
     /// A cheap filter. `true` does not guarantee that the operation fits.
     fn may_fit(&self, at: usize, next: u64) -> bool {
         match &self.operations[at].what {
-            What::Append { at, .. } => at.is_none_or(|at| at == next),
-            What::Read { high, .. } => high.is_none_or(|high| high == next),
-            What::Trim { .. } => true,
+            OperationKind::Append { at, .. } => at.is_none_or(|at| at == next),
+            OperationKind::Read { high, .. } => high.is_none_or(|high| high == next),
+            OperationKind::Trim { .. } => true,
         }
     }
 
@@ -335,8 +335,8 @@ impl<'a> Search<'a> {
     fn take(&mut self, at: usize) -> Option<Undo> {
         let next = self.records.len() as u64;
         let undo = match &self.operations[at].what {
-            What::Append { at: place, .. } if place.is_some_and(|place| place != next) => return None,
-            What::Append { first, count, .. } => {
+            OperationKind::Append { at: place, .. } if place.is_some_and(|place| place != next) => return None,
+            OperationKind::Append { first, count, .. } => {
                 for step in 0..u64::from(*count) {
                     let before = self.records.last().map_or(0, |(_, hash)| *hash);
                     let value = first.saturating_add(step);
@@ -344,7 +344,7 @@ impl<'a> Search<'a> {
                 }
                 Undo::Shorten(*count)
             }
-            What::Read { seen, start, high } => {
+            OperationKind::Read { seen, start, high } => {
                 let told = start.is_none_or(|start| start == self.start) && high.is_none_or(|high| high == next);
                 let stand = |(offset, first, count): &(u64, u64, u32)| {
                     let (from, count) = (*offset as usize, *count as usize);
@@ -356,7 +356,7 @@ impl<'a> Search<'a> {
                 }
                 Undo::Nothing
             }
-            What::Trim { before, start } => {
+            OperationKind::Trim { before, start } => {
                 // Partitions with a trim of unknown extent were skipped earlier.
                 let before = before.or(*start).unwrap_or(next);
                 let moved = self.start.max(before);
@@ -418,9 +418,10 @@ mod tests {
     const SENT: &str = "1 invoke send 1 client=0 partition=7 values=10+2\n2 ok send 1 offset=0\n";
 
     #[test]
-    fn one_thing_after_another_is_an_order() {
+    fn a_sequential_history_is_linearizable() {
         explained(&format!(
-            "{SENT}3 invoke read 2 client=9 partition=7 from=0\n4 saw 2 offset=0 values=10+2\n5 ok read 2 start=0 high=2\n"
+            "{SENT}3 invoke read 2 client=9 partition=7 from=0\n4 saw 2 offset=0 values=10+2\n5 ok read 2 start=0 \
+             high=2\n"
         ));
     }
 
@@ -440,9 +441,10 @@ mod tests {
     }
 
     #[test]
-    fn what_one_reader_saw_a_later_one_sees_too_though_nobody_knows_the_senders_fate() {
+    fn an_observed_record_stays_visible_without_an_ack() {
         let begun = "1 invoke send 1 client=0 partition=7 values=10+1\n2 info send 1\n\
-                     3 invoke read 2 client=9 partition=7 from=0\n4 saw 2 offset=0 values=10+1\n5 ok read 2 start=0 high=1\n\
+                     3 invoke read 2 client=9 partition=7 from=0\n4 saw 2 offset=0 values=10+1\n5 ok read 2 start=0 \
+                     high=1\n\
                      6 invoke read 3 client=8 partition=7 from=0\n";
         explained(&format!("{begun}7 saw 3 offset=0 values=10+1\n8 ok read 3 start=0 high=1\n"));
         not_explained(&format!("{begun}8 ok read 3 start=0 high=0\n"));
@@ -461,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_up_does_not_happen_after_a_restart() {
+    fn an_abandoned_send_has_no_effect_after_a_restart() {
         let begun = "1 invoke send 1 client=0 partition=7 values=10+1\n2 info send 1\n3 restart kill\n\
                      4 invoke look 2 client=9 partition=7\n5 ok look 2 high=";
         explained(&format!("{begun}1\n"));
@@ -480,7 +482,8 @@ mod tests {
     #[test]
     fn a_refused_send_that_shows_fits_nowhere() {
         not_explained(
-            "1 invoke send 1 client=0 partition=7 values=10+1\n2 fail send 1\n3 invoke read 2 client=9 partition=7 from=0\n\
+            "1 invoke send 1 client=0 partition=7 values=10+1\n2 fail send 1\n3 invoke read 2 client=9 partition=7 \
+             from=0\n\
              4 saw 2 offset=0 values=10+1\n5 ok read 2 start=0 high=1\n",
         );
     }
@@ -495,7 +498,8 @@ mod tests {
     #[test]
     fn everything_is_trimmed_up_to_what_was_visible_when_that_was_decided() {
         let text = format!(
-            "{SENT}3 invoke send 2 client=0 partition=7 values=20+1\n4 invoke trim 3 partition=7\n5 ok send 2 offset=2\n\
+            "{SENT}3 invoke send 2 client=0 partition=7 values=20+1\n4 invoke trim 3 partition=7\n5 ok send 2 \
+             offset=2\n\
              6 invoke look 4 client=9 partition=7\n7 ok look 4 start=0 high=3\n8 ok trim 3 start=2\n"
         );
         explained(&text);
@@ -503,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn many_at_once_of_unknown_fate_are_searched_within_bounds() {
+    fn the_search_is_bounded_with_many_unknown_outcomes() {
         let mut text = String::new();
         for op in 0..40 {
             text +=

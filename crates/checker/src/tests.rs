@@ -72,7 +72,7 @@ fn a_send_of_unknown_fate_may_be_there_or_not() {
 }
 
 #[test]
-fn what_was_seen_must_not_vanish_even_if_never_acknowledged() {
+fn a_seen_record_must_not_vanish_even_without_an_ack() {
     let seen = [
         "8 invoke send 4 client=1 partition=5 values=13+1",
         "9 invoke read 5 client=2 partition=5 from=3",
@@ -91,7 +91,7 @@ fn an_offset_must_not_change_its_value() {
 }
 
 #[test]
-fn a_value_must_not_stand_twice() {
+fn a_value_must_not_be_stored_twice() {
     let twice = ["94 invoke read 91 client=9 partition=5 from=3", "95 saw 91 offset=3 values=12+1", "96 ok read 91"];
     broken(Rule::OnceOnly, &[GOOD, FINAL, &twice]);
     assert_eq!(judge(&[GOOD, FINAL, &twice]).duplicated(), 1);
@@ -106,7 +106,7 @@ fn a_refused_send_must_not_be_seen() {
 }
 
 #[test]
-fn nobody_sees_what_nobody_sent() {
+fn every_visible_record_must_have_been_sent() {
     let seen = ["94 invoke read 91 client=9 partition=5 from=3", "95 saw 91 offset=3 values=99+1", "96 ok read 91"];
     broken(Rule::NothingInvented, &[GOOD, FINAL, &seen]);
     let damaged = ["94 invoke read 91 client=9 partition=5 from=3", "95 saw 91 offset=3 values=18446744073709551615+1"];

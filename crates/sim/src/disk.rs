@@ -52,7 +52,7 @@ pub struct Knobs {
     pub write_error_one_in: u64,
     pub read_error_one_in: u64,
     /// Percentage of in-flight operations that take effect when the process dies.
-    pub under_way_percent: u64,
+    pub in_flight_percent: u64,
     /// Frequency of reads that return one page as it was at the last restart.
     pub stale_read_one_in: u64,
 }
@@ -69,7 +69,7 @@ impl Knobs {
             sync_error_one_in: 0,
             write_error_one_in: 0,
             read_error_one_in: 0,
-            under_way_percent: 50,
+            in_flight_percent: 50,
             stale_read_one_in: 0,
         }
     }
@@ -125,7 +125,7 @@ struct PendingName {
     change: NameChange,
 }
 
-struct UnderWay {
+struct InFlight {
     user: u32,
     due_us: u64,
     sequence: u64,
@@ -141,7 +141,7 @@ struct State {
     names: BTreeMap<FileName, usize>,
     durable_names: BTreeMap<FileName, usize>,
     pending_names: Vec<PendingName>,
-    under_way: Vec<UnderWay>,
+    in_flight: Vec<InFlight>,
     sequence: u64,
     users: u32,
     fuse: Option<u64>,
@@ -184,7 +184,7 @@ impl SimDisk {
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
             pending_names: Vec::new(),
-            under_way: Vec::new(),
+            in_flight: Vec::new(),
             sequence: 0,
             users: 0,
             fuse: None,
@@ -213,7 +213,7 @@ impl SimDisk {
 
     /// Time of the next completion.
     pub fn next_due_us(&self) -> Option<u64> {
-        self.state.borrow().under_way.iter().map(|under_way| under_way.due_us).min()
+        self.state.borrow().in_flight.iter().map(|in_flight| in_flight.due_us).min()
     }
 
     /// The process dies after this many more submits and completions.
@@ -351,7 +351,7 @@ impl State {
             due_us += 1_000_000;
         }
         self.note(&op, user);
-        self.under_way.push(UnderWay { user, due_us, sequence: self.sequence, tag, op });
+        self.in_flight.push(InFlight { user, due_us, sequence: self.sequence, tag, op });
         if !self.dead {
             self.burn();
         }
@@ -378,25 +378,25 @@ impl State {
     }
 
     fn next_of(&self, user: u32) -> Option<usize> {
-        let mine = self.under_way.iter().enumerate().filter(|(_, under_way)| under_way.user == user);
-        mine.min_by_key(|(_, under_way)| (under_way.due_us, under_way.sequence)).map(|(index, _)| index)
+        let mine = self.in_flight.iter().enumerate().filter(|(_, in_flight)| in_flight.user == user);
+        mine.min_by_key(|(_, in_flight)| (in_flight.due_us, in_flight.sequence)).map(|(index, _)| index)
     }
 
     fn answer(&mut self, index: usize) -> (u64, Result<DiskDone, DiskError>) {
-        let under_way = self.under_way.swap_remove(index);
+        let in_flight = self.in_flight.swap_remove(index);
         if self.dead {
-            return (under_way.tag, Err(DiskError::Io("the power is off".into())));
+            return (in_flight.tag, Err(DiskError::Io("the power is off".into())));
         }
-        let outcome = self.execute(under_way.op, under_way.sequence);
+        let outcome = self.execute(in_flight.op, in_flight.sequence);
         if let Err(error) = &outcome {
-            self.clock.note(3, [under_way.tag, 0, 0], format_args!("disk {} answers {error:?}", under_way.user));
+            self.clock.note(3, [in_flight.tag, 0, 0], format_args!("disk {} answers {error:?}", in_flight.user));
         }
         self.burn();
         if self.dead {
             // The operation took effect, but the process died before the completion.
-            return (under_way.tag, Err(DiskError::Io("the power is off".into())));
+            return (in_flight.tag, Err(DiskError::Io("the power is off".into())));
         }
-        (under_way.tag, outcome)
+        (in_flight.tag, outcome)
     }
 
     fn full(&self) -> bool {
@@ -560,13 +560,13 @@ impl State {
     }
 
     fn end_of_process(&mut self) {
-        let mut under_way = std::mem::take(&mut self.under_way);
-        self.rng.shuffle(&mut under_way);
+        let mut in_flight = std::mem::take(&mut self.in_flight);
+        self.rng.shuffle(&mut in_flight);
         self.dead = false;
         self.locked = false;
         self.fuse = None;
-        for UnderWay { op, sequence, .. } in under_way {
-            if !self.rng.percent(self.knobs.under_way_percent) {
+        for InFlight { op, sequence, .. } in in_flight {
+            if !self.rng.percent(self.knobs.in_flight_percent) {
                 continue;
             }
             // Only writes can apply partially.
@@ -628,13 +628,13 @@ impl Disk for DiskHandle {
     fn poll_done(&mut self) -> Option<(u64, Result<DiskDone, DiskError>)> {
         let mut state = self.state.borrow_mut();
         let index = state.next_of(self.user)?;
-        (state.dead || state.under_way[index].due_us <= state.clock.us()).then(|| state.answer(index))
+        (state.dead || state.in_flight[index].due_us <= state.clock.us()).then(|| state.answer(index))
     }
 
     fn wait_done(&mut self) -> (u64, Result<DiskDone, DiskError>) {
         let mut state = self.state.borrow_mut();
         let index = state.next_of(self.user).expect("something was submitted");
-        state.clock.advance_to(state.under_way[index].due_us);
+        state.clock.advance_to(state.in_flight[index].due_us);
         state.answer(index)
     }
 }
@@ -647,8 +647,8 @@ impl Drop for DiskHandle {
             return;
         }
         while let Some(index) = state.next_of(self.user) {
-            let under_way = state.under_way.swap_remove(index);
-            let _ = state.execute(under_way.op, under_way.sequence);
+            let in_flight = state.in_flight.swap_remove(index);
+            let _ = state.execute(in_flight.op, in_flight.sequence);
         }
     }
 }

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 /// The latency, fragmentation and bandwidth of a connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Manner {
+pub struct LinkProfile {
     pub latency_us: u64,
     pub jitter_bits: u64,
     /// Largest fragment. 1 delivers byte by byte.
@@ -35,7 +35,7 @@ pub enum Arrival {
 /// One direction of a connection.
 #[derive(Clone, Debug, Default)]
 pub struct Pipe {
-    under_way: VecDeque<(u64, Arrival)>,
+    in_flight: VecDeque<(u64, Arrival)>,
     last_due_us: u64,
     /// The link is busy with earlier bytes until this time.
     full_until_us: u64,
@@ -50,56 +50,56 @@ const STALL_US_MAX: u64 = 1_000_000;
 
 impl Pipe {
     /// Sends bytes in random fragments.
-    pub fn send(&mut self, now_us: u64, manner: Manner, rng: &mut Rng, mut bytes: Bytes) {
+    pub fn send(&mut self, now_us: u64, profile: LinkProfile, rng: &mut Rng, mut bytes: Bytes) {
         let mut pieces = 0;
         while !bytes.is_empty() {
-            let piece = if pieces >= PIECES_MAX { bytes.len() as u64 } else { 1 + rng.below(manner.piece_bytes_max) };
+            let piece = if pieces >= PIECES_MAX { bytes.len() as u64 } else { 1 + rng.below(profile.piece_bytes_max) };
             let piece = bytes.split_to((piece as usize).min(bytes.len()));
-            self.push(now_us, manner, rng, Arrival::Bytes(piece));
+            self.push(now_us, profile, rng, Arrival::Bytes(piece));
             pieces += 1;
         }
     }
 
     /// Closes the direction.
-    pub fn end(&mut self, now_us: u64, manner: Manner, rng: &mut Rng) {
-        self.push(now_us, manner, rng, Arrival::End);
+    pub fn end(&mut self, now_us: u64, profile: LinkProfile, rng: &mut Rng) {
+        self.push(now_us, profile, rng, Arrival::End);
     }
 
-    fn push(&mut self, now_us: u64, manner: Manner, rng: &mut Rng, arrival: Arrival) {
+    fn push(&mut self, now_us: u64, profile: LinkProfile, rng: &mut Rng, arrival: Arrival) {
         if self.dead {
             return;
         }
         self.full_until_us = self.full_until_us.max(now_us);
-        if let (Arrival::Bytes(bytes), 1..) = (&arrival, manner.bytes_per_ms) {
-            self.full_until_us += bytes.len() as u64 * 1000 / manner.bytes_per_ms;
+        if let (Arrival::Bytes(bytes), 1..) = (&arrival, profile.bytes_per_ms) {
+            self.full_until_us += bytes.len() as u64 * 1000 / profile.bytes_per_ms;
         }
-        if rng.once_in(manner.stall_one_in) {
+        if rng.once_in(profile.stall_one_in) {
             self.full_until_us += rng.below(STALL_US_MAX);
         }
-        let due_us = self.full_until_us + manner.latency_us + rng.magnitude(manner.jitter_bits);
+        let due_us = self.full_until_us + profile.latency_us + rng.magnitude(profile.jitter_bits);
         self.last_due_us = self.last_due_us.max(due_us);
-        self.under_way.push_back((self.last_due_us, arrival));
+        self.in_flight.push_back((self.last_due_us, arrival));
     }
 
     /// Takes the next fragment that has arrived.
     pub fn arrived(&mut self, now_us: u64) -> Option<Arrival> {
-        self.under_way.pop_front_if(|(due_us, _)| *due_us <= now_us).map(|(_, arrival)| arrival)
+        self.in_flight.pop_front_if(|(due_us, _)| *due_us <= now_us).map(|(_, arrival)| arrival)
     }
 
     /// When the next piece arrives.
     pub fn next_due_us(&self) -> Option<u64> {
-        self.under_way.front().map(|(due_us, _)| *due_us)
+        self.in_flight.front().map(|(due_us, _)| *due_us)
     }
 
     /// Drops the bytes in flight. The caller may still send `End`.
     pub fn lose(&mut self) {
-        self.under_way.clear();
+        self.in_flight.clear();
         self.full_until_us = 0;
     }
 
     /// Makes the pipe drop all current and future bytes.
     pub fn die(&mut self) {
-        self.under_way.clear();
+        self.in_flight.clear();
         self.dead = true;
     }
 }
@@ -108,15 +108,15 @@ impl Pipe {
 mod tests {
     use super::*;
 
-    const PROMPT: Manner =
-        Manner { latency_us: 0, jitter_bits: 0, piece_bytes_max: 100, bytes_per_ms: 0, stall_one_in: 0 };
+    const PROMPT: LinkProfile =
+        LinkProfile { latency_us: 0, jitter_bits: 0, piece_bytes_max: 100, bytes_per_ms: 0, stall_one_in: 0 };
 
     #[test]
-    fn on_a_slow_connection_what_was_sent_later_waits_for_what_was_sent_earlier() {
-        let manner = Manner { bytes_per_ms: 1, ..PROMPT };
+    fn a_slow_link_queues_later_bytes() {
+        let profile = LinkProfile { bytes_per_ms: 1, ..PROMPT };
         let (mut pipe, mut rng) = (Pipe::default(), Rng::new(1));
-        pipe.send(0, manner, &mut rng, Bytes::from(vec![7; 40]));
-        pipe.send(0, manner, &mut rng, Bytes::from_static(b"x"));
+        pipe.send(0, profile, &mut rng, Bytes::from(vec![7; 40]));
+        pipe.send(0, profile, &mut rng, Bytes::from_static(b"x"));
         let mut arrived = 0;
         while let Some(Arrival::Bytes(bytes)) = pipe.arrived(40_999) {
             arrived += bytes.len();
@@ -126,11 +126,11 @@ mod tests {
 
     #[test]
     fn bytes_arrive_in_order_in_pieces_and_late() {
-        let manner = Manner { latency_us: 10, jitter_bits: 6, piece_bytes_max: 3, ..PROMPT };
+        let profile = LinkProfile { latency_us: 10, jitter_bits: 6, piece_bytes_max: 3, ..PROMPT };
         let (mut pipe, mut rng) = (Pipe::default(), Rng::new(1));
-        pipe.send(0, manner, &mut rng, Bytes::from_static(b"hello, "));
-        pipe.send(0, manner, &mut rng, Bytes::from_static(b"world"));
-        pipe.end(0, manner, &mut rng);
+        pipe.send(0, profile, &mut rng, Bytes::from_static(b"hello, "));
+        pipe.send(0, profile, &mut rng, Bytes::from_static(b"world"));
+        pipe.end(0, profile, &mut rng);
         assert_eq!(pipe.arrived(9), None);
         let (mut text, mut pieces) = (Vec::new(), 0);
         while let Some(arrival) = pipe.arrived(1000) {
@@ -146,10 +146,10 @@ mod tests {
 
     #[test]
     fn a_dead_pipe_delivers_nothing() {
-        let (manner, mut pipe, mut rng) = (PROMPT, Pipe::default(), Rng::new(1));
-        pipe.send(0, manner, &mut rng, Bytes::from_static(b"a"));
+        let (profile, mut pipe, mut rng) = (PROMPT, Pipe::default(), Rng::new(1));
+        pipe.send(0, profile, &mut rng, Bytes::from_static(b"a"));
         pipe.die();
-        pipe.end(0, manner, &mut rng);
+        pipe.end(0, profile, &mut rng);
         assert_eq!(pipe.arrived(u64::MAX), None);
     }
 }

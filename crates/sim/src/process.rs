@@ -66,7 +66,7 @@ pub enum StartError {
     Open(OpenError),
 }
 
-struct Unit {
+struct DrivenShard {
     shard: Shard,
     wal: LocalWal<DiskHandle>,
     blobs: LocalBlobs<DiskHandle>,
@@ -82,7 +82,7 @@ struct Unit {
 
 /// The result of one shard's recovery.
 #[derive(Clone, Debug, Default)]
-pub struct Found {
+pub struct Recovery {
     pub copied_forward: u64,
     pub lent_slots: u64,
     pub torn: bool,
@@ -94,7 +94,7 @@ pub struct Found {
 
 /// A running broker process.
 pub struct Process {
-    units: Vec<Unit>,
+    units: Vec<DrivenShard>,
     work: Vec<(u64, usize, Work)>,
     messages: VecDeque<(u64, ShardId, ShardId, ShardMessage)>,
     catalog: Catalog,
@@ -118,7 +118,7 @@ impl Process {
         disk: &SimDisk,
         clock: &Clock,
         mut rng: Rng,
-    ) -> Result<(Process, Vec<Found>), StartError> {
+    ) -> Result<(Process, Vec<Recovery>), StartError> {
         if !disk.take_lock() && !planted(Bug::LockLeftOut) {
             return Err(StartError::Held);
         }
@@ -158,8 +158,8 @@ impl Process {
             let shard = Shard::open(config, loaded, opened, coordinators, clock.now()).map_err(StartError::Open)?;
             let recovered = Lsn(next.0 - 1);
             let lent_slots = shard.figures().lent_slots;
-            found.push(Found { copied_forward, lent_slots, torn, recovered, state_hash: shard.state_hash(), from });
-            units.push(Unit {
+            found.push(Recovery { copied_forward, lent_slots, torn, recovered, state_hash: shard.state_hash(), from });
+            units.push(DrivenShard {
                 shard,
                 wal,
                 blobs,
@@ -208,7 +208,7 @@ impl Process {
     /// Without `hashes`, also skips the internal invariants.
     pub fn pump(&mut self, disk: &SimDisk, mut hashes: Option<&mut Vec<HashAt>>) {
         for turn in 0.. {
-            assert!(turn < TURNS_MAX, "a shard asks to be called again at once, without end");
+            assert!(turn < TURNS_MAX, "livelock: a shard keeps requesting an immediate timeout");
             let mut busy = false;
             for index in 0..self.units.len() {
                 busy |= self.pump_unit(index);
@@ -311,7 +311,10 @@ impl Process {
         unit.shard.finish(now);
         if let Some(hashes) = hashes {
             let figures = unit.shard.figures();
-            assert!(figures.durable <= unit.durable, "shard {index} believes in frames that the log has not reported");
+            assert!(
+                figures.durable <= unit.durable,
+                "shard {index} treats frames as durable before the WAL reports them"
+            );
             if let Err(why) = kernel::invariants::shard(&unit.shard) {
                 panic!("shard {index}: {why}");
             }

@@ -4,7 +4,7 @@
 //! Owns: the connections, and the effect of a crash on them. Every login succeeds.
 //! Must not know: any protocol. Heads are driven through the `contract` traits, as in the node.
 
-use crate::network::{Arrival, Manner, Pipe};
+use crate::network::{Arrival, LinkProfile, Pipe};
 use crate::process::Output;
 use crate::rng::Rng;
 use crate::world::{Death, World};
@@ -15,7 +15,7 @@ use model::{HolderId, ShardId, Ticket};
 use std::collections::BTreeMap;
 
 struct Link<S> {
-    manner: Manner,
+    profile: LinkProfile,
     up: Pipe,
     down: Pipe,
     server: Option<Server<S>>,
@@ -50,7 +50,7 @@ pub struct Service<H: Head> {
     next_link: u64,
     net: Rng,
     head: H,
-    manners: Vec<Manner>,
+    profiles: Vec<LinkProfile>,
     /// Whether bytes in flight may still arrive after a cut.
     late: bool,
     shard_count: u32,
@@ -87,9 +87,9 @@ pub fn event(output: Output) -> (HolderId, Event) {
 }
 
 impl<H: Head> Service<H> {
-    /// Starts without connections. Each new connection picks one of `manners`.
-    pub fn new(seed: u64, head: H, manners: Vec<Manner>, late: bool, shard_count: u32) -> Service<H> {
-        Service { links: BTreeMap::new(), next_link: 1, net: Rng::of(seed, 102), head, manners, late, shard_count }
+    /// Starts without connections. Each new connection picks one of `profiles`.
+    pub fn new(seed: u64, head: H, profiles: Vec<LinkProfile>, late: bool, shard_count: u32) -> Service<H> {
+        Service { links: BTreeMap::new(), next_link: 1, net: Rng::of(seed, 102), head, profiles, late, shard_count }
     }
 
     // The client side.
@@ -98,10 +98,10 @@ impl<H: Head> Service<H> {
     pub fn open(&mut self, world: &World, client: usize) -> u64 {
         let id = self.next_link;
         self.next_link += 1;
-        let manner = self.net.pick(&self.manners);
+        let profile = self.net.pick(&self.profiles);
         let session = self.head.open(&Peer::local(HolderId(id), self.net.bits(), world.clock.now()));
         let server = Some(Server { session, input: BytesMut::new(), input_bytes_max: 0, fresh: true, blocked: false });
-        let link = Link { manner, up: Pipe::default(), down: Pipe::default(), server, half_open: false };
+        let link = Link { profile, up: Pipe::default(), down: Pipe::default(), server, half_open: false };
         world.clock.note(44, [id, client as u64, 0], format_args!("client {client} opens connection {id}"));
         self.links.insert(id, link);
         id
@@ -111,7 +111,7 @@ impl<H: Head> Service<H> {
     pub fn send(&mut self, world: &World, id: u64, bytes: Bytes) {
         world.clock.note(43, [id, bytes.len() as u64, 0], format_args!("connection {id} -> {} bytes", bytes.len()));
         if let Some(link) = self.links.get_mut(&id) {
-            link.up.send(world.clock.us(), link.manner, &mut self.net, bytes);
+            link.up.send(world.clock.us(), link.profile, &mut self.net, bytes);
         }
     }
 
@@ -134,7 +134,7 @@ impl<H: Head> Service<H> {
             } else {
                 link.up.lose();
             }
-            link.up.end(world.clock.us(), link.manner, &mut self.net);
+            link.up.end(world.clock.us(), link.profile, &mut self.net);
         }
     }
 
@@ -149,8 +149,8 @@ impl<H: Head> Service<H> {
 
     /// Ends all network stalls.
     pub fn heal(&mut self) {
-        self.manners.iter_mut().for_each(|manner| manner.stall_one_in = 0);
-        self.links.values_mut().for_each(|link| link.manner.stall_one_in = 0);
+        self.profiles.iter_mut().for_each(|profile| profile.stall_one_in = 0);
+        self.links.values_mut().for_each(|link| link.profile.stall_one_in = 0);
     }
 
     /// Releases the client's end of a connection.
@@ -187,7 +187,7 @@ impl<H: Head> Service<H> {
             // After a kill, the operating system closes the sockets. After a power loss, clients may hear nothing.
             if death == Death::Kill || self.net.percent(50) {
                 link.down.lose();
-                link.down.end(now_us, link.manner, &mut self.net);
+                link.down.end(now_us, link.profile, &mut self.net);
             } else {
                 link.down.die();
             }
@@ -252,7 +252,7 @@ impl<H: Head> Service<H> {
                     let (room, came) = (server.input.capacity(), server.input_bytes_max);
                     if !world.clients_alone && room > INPUT_ROOM_BYTES_MAX.max(4 * came) {
                         return Err(format!(
-                            "memory follows what is announced: {room} bytes are held for {came} that came"
+                            "an announced length was allocated: {room} bytes are held for {came} received"
                         ));
                     }
                 }
@@ -286,7 +286,7 @@ impl<H: Head> Service<H> {
             world.clock.note(40, [id, 0, 0], format_args!("connection {id} closed by the server: {reason:?}"));
             let Some(link) = self.links.get_mut(&id) else { return Ok(true) };
             if let Some(server) = link.server.take() {
-                link.down.end(now.mono_us, link.manner, &mut self.net);
+                link.down.end(now.mono_us, link.profile, &mut self.net);
                 for shard in 0..self.shard_count {
                     world.process().submit(ShardId(shard), server.session.ctx(), Ticket(0), Command::Gone);
                 }
@@ -315,7 +315,7 @@ impl<H: Head> Service<H> {
             while let Some(bytes) = server.session.poll_output(world.clock.now()) {
                 let length = bytes.len() as u64;
                 world.clock.note(41, [id, length, 0], format_args!("connection {id} <- {length} bytes"));
-                link.down.send(now_us, link.manner, &mut self.net, bytes);
+                link.down.send(now_us, link.profile, &mut self.net, bytes);
                 is_any = true;
             }
             if !is_any {

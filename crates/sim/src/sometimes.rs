@@ -23,7 +23,7 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("spill", EVERYWHERE),
     ("spill failed", EVERYWHERE),
     ("reserve used", KERNEL),
-    ("reserve used, and whole again", KERNEL),
+    ("reserve used and restored", KERNEL),
     ("batches left in a slot of the log", LENDING),
     ("start with lent slots", LENDING),
     ("lent slot given back", LENDING),
@@ -36,7 +36,7 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("publish parked", EVERYWHERE),
     ("publish refused: busy", COMMANDS),
     ("publish refused: no space", KERNEL),
-    ("no space, and space again", KERNEL),
+    ("recovery from a full disk", KERNEL),
     ("disk full", FAULTY_DISK),
     ("segment removed from a full disk", KERNEL),
     ("wall clock set ahead", EVERYWHERE),
@@ -51,14 +51,14 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("trim", COMMANDS),
     ("retention moved a start", COMMANDS),
     ("topic deleted", COMMANDS),
-    ("topic made again under its name", &["kernel", "groups"]),
+    ("topic recreated", &["kernel", "groups"]),
     ("watch fired", COMMANDS),
     ("two shards with records", KERNEL),
-    ("history in one order", &["kernel", "kafka"]),
+    ("history linearized", &["kernel", "kafka"]),
     ("connection cut", &["kafka", "groups", "amqp"]),
     ("connection half open", WIRED),
     ("bytes late after a cut", &["kafka", "groups", "amqp"]),
-    ("stranger shown out", KAFKA),
+    ("stranger disconnected", KAFKA),
     ("group stable", GROUPS),
     ("death during a rebalance", GROUPS),
     ("generation kept over a restart", GROUPS),
@@ -70,10 +70,10 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("static member replaced", GROUPS),
     ("static member fenced", GROUPS),
     ("static leader came back", GROUPS),
-    ("word of an older generation", GROUPS),
-    ("old word refused", GROUPS),
+    ("request from an older generation", GROUPS),
+    ("stale credentials refused", GROUPS),
     ("commit fenced", GROUPS),
-    ("commit by a client alone", GROUPS),
+    ("commit by a non-member", GROUPS),
     ("intruding commit refused", GROUPS),
     ("offset deleted", GROUPS),
     ("offset lapsed", GROUPS),
@@ -85,7 +85,7 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("superseded record removed", COMPACTION),
     ("tombstone removed", COMPACTION),
     ("record without a key removed", COMPACTION),
-    ("record gone for one that nobody knows of", COMPACTION),
+    ("record superseded by a send with unknown outcome", COMPACTION),
     ("record kept below a gap", COMPACTION),
     ("gap within a batch", COMPACTION),
     ("read from within a gap", COMPACTION),
@@ -94,7 +94,7 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("publish not confirmed", AMQP),
     ("message delivered again", AMQP),
     ("transaction committed", AMQP),
-    ("connection closed for want of resources", AMQP),
+    ("connection closed for lack of resources", AMQP),
     ("message sent", AMQP),
     ("record redelivered", QUEUES),
     ("record from a log in a queue", QUEUES),
@@ -103,13 +103,13 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("user left with records", QUEUES),
     ("queue with records over a restart", QUEUES),
     ("damage refused at the start", ROT),
-    ("damage answered to a reader", ROT),
+    ("damage reported to a reader", ROT),
     ("damage without effect", ROT),
     (BETTER_NEVER, &[]),
 ];
 
 /// A counter that should ideally stay at zero.
-pub const BETTER_NEVER: &str = "search for an order given up";
+pub const BETTER_NEVER: &str = "linearizability search abandoned";
 
 const EVERYWHERE: &[&str] = &["kernel", "compaction", "kafka", "groups", "queues", "amqp", "rot"];
 const FAULTY_DISK: &[&str] = &["kernel", "compaction", "kafka", "groups", "queues", "amqp"];
@@ -136,7 +136,7 @@ pub fn looked_for(scenario: &str, shards: u32) -> impl Iterator<Item = &'static 
 impl Sightings {
     /// Counts a hit.
     pub fn saw(&mut self, what: &'static str) {
-        debug_assert!(LOOKED_FOR.iter().any(|(other, _)| *other == what), "{what} is not looked for");
+        debug_assert!(LOOKED_FOR.iter().any(|(other, _)| *other == what), "{what} is not a tracked path");
         *self.counts.entry(what).or_default() += 1;
     }
 

@@ -27,7 +27,7 @@ pub enum Death {
 }
 
 /// Describes a violation. The first violation ends the run.
-pub type Wrong = String;
+pub type Violation = String;
 
 /// The disk, the clock and the current process.
 pub struct World {
@@ -57,7 +57,7 @@ pub struct World {
     pub damage_done: bool,
     /// Start a rival process during each crash. `rival` holds the result.
     pub rival_at_death: bool,
-    rival: Result<(), Wrong>,
+    rival: Result<(), Violation>,
     /// Skip the checks of internal state.
     pub clients_alone: bool,
 }
@@ -66,7 +66,7 @@ pub struct World {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
     Damage(Corrupt),
-    Wrong(Wrong),
+    Violation(Violation),
 }
 
 const STARTS_MAX: u32 = 60;
@@ -126,7 +126,7 @@ impl World {
     /// # Errors
     /// [`Refused`] if the process cannot start or recovers the wrong state.
     pub fn start(&mut self) -> Result<(), Refused> {
-        std::mem::replace(&mut self.rival, Ok(())).map_err(Refused::Wrong)?;
+        std::mem::replace(&mut self.rival, Ok(())).map_err(Refused::Violation)?;
         if std::mem::take(&mut self.failing_sync) {
             self.disk.set_knobs(self.knobs.clone());
         }
@@ -167,7 +167,7 @@ impl World {
                             continue;
                         }
                         if found.recovered < self.durable[shard] {
-                            return Err(Refused::Wrong(format!(
+                            return Err(Refused::Violation(format!(
                                 "shard {shard}: frames up to {} were reported durable, recovered are {}",
                                 self.durable[shard], found.recovered
                             )));
@@ -175,7 +175,7 @@ impl World {
                         if let Some(live) = self.hashes[shard].get(&found.recovered)
                             && *live != found.state_hash
                         {
-                            return Err(Refused::Wrong(format!(
+                            return Err(Refused::Violation(format!(
                                 "shard {shard}: the state replayed to frame {} is not the state that was live at it",
                                 found.recovered
                             )));
@@ -197,12 +197,12 @@ impl World {
                     self.disk.kill();
                     self.clock.advance_to(self.clock.us() + 100_000);
                     if attempt + 1 == STARTS_MAX {
-                        return Err(Refused::Wrong(format!("the start fails for ever: {error:?}")));
+                        return Err(Refused::Violation(format!("every start fails: {error:?}")));
                     }
                 }
             }
         }
-        Err(Refused::Wrong("the start fails for ever".into()))
+        Err(Refused::Violation("every start fails".into()))
     }
 
     /// Checks that a start read only the WAL, checkpoints and segment indexes. Startup time must not grow with the
@@ -224,9 +224,9 @@ impl World {
         let segments = now.segment_read_bytes - before.segment_read_bytes;
         let others = now.other_read_bytes - before.other_read_bytes;
         if segments > segments_max || others > others_max {
-            return Err(Refused::Wrong(format!(
-                "a start takes the longer the more is stored: it read {segments} bytes of segments and {others} others, \
-                 {segments_max} and {others_max} should do"
+            return Err(Refused::Violation(format!(
+                "startup reads grow with stored data: it read {segments} bytes of segments and {others} other bytes; \
+                 the limits are {segments_max} and {others_max}"
             )));
         }
         Ok(())
@@ -236,7 +236,7 @@ impl World {
     ///
     /// # Errors
     /// The second process started.
-    pub fn start_rival(&mut self) -> Result<(), Wrong> {
+    pub fn start_rival(&mut self) -> Result<(), Violation> {
         let rng = Rng::new(self.rng.bits());
         match Process::start(&self.settings, &self.disk, &self.clock, rng) {
             Err(StartError::Held) => {
@@ -246,7 +246,7 @@ impl World {
                 Ok(())
             }
             Ok(_) => Err("two processes serve one data directory".into()),
-            Err(error) => Err(format!("a second process got to the data of the first: {error:?}")),
+            Err(error) => Err(format!("a second process accessed the locked directory: {error:?}")),
         }
     }
 
@@ -254,7 +254,7 @@ impl World {
         if self.damage_done {
             Refused::Damage(corrupt)
         } else {
-            Refused::Wrong(format!("the start is refused though nothing was damaged: {corrupt}"))
+            Refused::Violation(format!("the start is refused though nothing was damaged: {corrupt}"))
         }
     }
 
@@ -316,8 +316,7 @@ impl World {
                 self.sightings.saw_if(figures.scratch_bytes > 0, "records of a volatile queue in a file");
                 self.sightings.saw_if(figures.spill_failures > 0, "spill failed");
                 self.sightings.saw_if(figures.reserve_uses > 0, "reserve used");
-                self.sightings
-                    .saw_if(figures.reserve_uses > 0 && !figures.reserve_in_use, "reserve used, and whole again");
+                self.sightings.saw_if(figures.reserve_uses > 0 && !figures.reserve_in_use, "reserve used and restored");
                 self.sightings.saw_if(figures.spilled_in_place_bytes > 0, "batches left in a slot of the log");
                 self.sightings.saw_if(figures.lent_slots_freed > 0, "lent slot given back");
                 self.sightings.saw_if(figures.parked_publishes > 0, "publish parked");

@@ -17,27 +17,27 @@ pub fn limit(settings: &Settings) -> Option<u64> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Of {
+enum LimitKey {
     Vhost(Arc<str>),
     User(Arc<str>),
 }
 
 /// The limit that rejected a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Full {
+pub enum LimitReached {
     Vhost { limit: u64 },
     User { limit: u64 },
 }
 
 /// Open connections by vhost and by user.
 #[derive(Debug, Default)]
-pub struct ConnectionLimits(Mutex<HashMap<Of, u64>>);
+pub struct ConnectionLimits(Mutex<HashMap<LimitKey, u64>>);
 
 /// Counts one connection against its vhost and its user until dropped.
 #[derive(Debug)]
-pub struct Place {
+pub struct ConnectionPermit {
     connection_limits: Arc<ConnectionLimits>,
-    of: [Of; 2],
+    of: [LimitKey; 2],
 }
 
 impl ConnectionLimits {
@@ -49,22 +49,22 @@ impl ConnectionLimits {
         self: &Arc<ConnectionLimits>,
         vhost: (&str, Option<u64>),
         user: (&str, Option<u64>),
-    ) -> Result<Place, Full> {
-        let of = [Of::Vhost(vhost.0.into()), Of::User(user.0.into())];
+    ) -> Result<ConnectionPermit, LimitReached> {
+        let of = [LimitKey::Vhost(vhost.0.into()), LimitKey::User(user.0.into())];
         let mut counts = self.0.lock();
-        let is_full = |of: &Of, limit: u64| counts.get(of).copied().unwrap_or(0) >= limit;
+        let is_full = |of: &LimitKey, limit: u64| counts.get(of).copied().unwrap_or(0) >= limit;
         if let Some(limit) = vhost.1.filter(|limit| is_full(&of[0], *limit)) {
-            return Err(Full::Vhost { limit });
+            return Err(LimitReached::Vhost { limit });
         }
         if let Some(limit) = user.1.filter(|limit| is_full(&of[1], *limit)) {
-            return Err(Full::User { limit });
+            return Err(LimitReached::User { limit });
         }
         of.iter().for_each(|of| *counts.entry(of.clone()).or_default() += 1);
-        Ok(Place { connection_limits: self.clone(), of })
+        Ok(ConnectionPermit { connection_limits: self.clone(), of })
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut counts = self.connection_limits.0.lock();
         for of in &self.of {
@@ -83,14 +83,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_comes_beyond_a_limit_waits_for_somebody_to_leave() {
+    fn a_full_limit_refuses_connections_until_one_closes() {
         let connection_limits = Arc::new(ConnectionLimits::default());
         let enter = |vhost, user| connection_limits.enter(("/", vhost), ("ann", user));
         let first = enter(Some(2), Some(1)).unwrap();
-        assert_eq!(enter(Some(2), Some(1)).unwrap_err(), Full::User { limit: 1 });
+        assert_eq!(enter(Some(2), Some(1)).unwrap_err(), LimitReached::User { limit: 1 });
         let second = enter(Some(2), None).unwrap();
-        assert_eq!(enter(Some(2), None).unwrap_err(), Full::Vhost { limit: 2 });
-        assert_eq!(enter(Some(0), None).unwrap_err(), Full::Vhost { limit: 0 });
+        assert_eq!(enter(Some(2), None).unwrap_err(), LimitReached::Vhost { limit: 2 });
+        assert_eq!(enter(Some(0), None).unwrap_err(), LimitReached::Vhost { limit: 0 });
         drop(first);
         drop(enter(Some(2), None).unwrap());
         drop(second);

@@ -5,7 +5,7 @@
 //! Must not know: any wire format.
 //! Invariant: only a verified proof sets the user, and a connection's user never changes.
 
-use super::connection_limits::{self, Full, Place};
+use super::connection_limits::{self, ConnectionPermit, LimitReached};
 use super::logins::GUEST;
 use super::sasl::{self, ClientFirst, Scram, Verifier};
 use crate::node::Node;
@@ -50,7 +50,7 @@ struct Entered {
     ctx: Arc<Ctx>,
     /// The users and grants that the session last heard of.
     access: Arc<Access>,
-    _slot: Place,
+    _slot: ConnectionPermit,
 }
 
 impl Gate {
@@ -168,8 +168,8 @@ impl Gate {
         let user_limit = access.user(user).and_then(|account| connection_limits::limit(&account.settings));
         let slot = node.connection_limits.enter((namespace, namespace_limit), (user, user_limit));
         let slot = slot.map_err(|full| match full {
-            Full::Vhost { limit } => Refusal::NamespaceFull { limit },
-            Full::User { limit } => Refusal::UserFull { limit },
+            LimitReached::Vhost { limit } => Refusal::NamespaceFull { limit },
+            LimitReached::User { limit } => Refusal::UserFull { limit },
         })?;
         self.entered = Some(Entered { ctx: ctx.clone(), access: access.clone(), _slot: slot });
         Ok(ctx)

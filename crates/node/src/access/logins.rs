@@ -4,16 +4,16 @@
 //! Owns: the verification threads, the cache of successful logins, the upgrade of weak credentials.
 //! Must not know: credential formats (`passwords.rs`), permissions.
 //!
-//! Verification is slow by design, so it runs on blocking threads, `AT_ONCE_MAX` at a time. Further logins wait, within
-//! their protocol's timeout. A successful login is cached as a keyed hash of user, credentials and password; the key
-//! never leaves this process. Clients that reconnect therefore skip the slow hash. The cache holds `REMEMBERED_MAX`
-//! users and is cleared when full.
+//! Verification is slow by design, so it runs on blocking threads, `CONCURRENT_CHECKS_MAX` at a time. Further logins
+//! wait, within their protocol's timeout. A successful login is cached as a keyed hash of user, credentials and
+//! password; the key never leaves this process. Clients that reconnect therefore skip the slow hash. The cache holds
+//! `CACHED_USERS_MAX` users and is cleared when full.
 
 use crate::access::passwords;
 use crate::net::outbox::Delivery;
 use crate::node::Node;
 use crate::process::random;
-use crate::shards::asker::Asker;
+use crate::shards::asker::ShardClient;
 use hmac::{Hmac, KeyInit, Mac};
 use kernel::auth::access::ADMINISTRATOR;
 use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant, Namespace};
@@ -29,12 +29,12 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Concurrent password verifications. Each uses 19 MiB.
-const AT_ONCE_MAX: usize = 2;
-const REMEMBERED_MAX: usize = 10_000;
+const CONCURRENT_CHECKS_MAX: usize = 2;
+const CACHED_USERS_MAX: usize = 10_000;
 /// Name and password of the initial user.
 pub const GUEST: &str = "guest";
 /// Timeout for a change to users or permissions.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The cache of successful logins and the permits for slow verifications.
 pub struct Logins {
@@ -45,7 +45,7 @@ pub struct Logins {
 
 impl Default for Logins {
     fn default() -> Logins {
-        Logins { key: random::bytes(), right: Mutex::default(), turns: Arc::new(Semaphore::new(AT_ONCE_MAX)) }
+        Logins { key: random::bytes(), right: Mutex::default(), turns: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)) }
     }
 }
 
@@ -73,7 +73,7 @@ impl Logins {
 
     fn remember(&self, name: &str, seal: [u8; 32]) {
         let mut right = self.right.lock();
-        if right.len() >= REMEMBERED_MAX {
+        if right.len() >= CACHED_USERS_MAX {
             right.clear();
         }
         right.insert(Arc::from(name), seal);
@@ -126,7 +126,7 @@ fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
         if let Err(why) = outcome
             && for_task.catalog.load().access.user(&name).is_some_and(is_old)
         {
-            tracing::warn!(user = %name, %why, "cannot keep a password in a better form");
+            tracing::warn!(user = %name, %why, "cannot upgrade a password hash");
         }
     });
 }
@@ -161,7 +161,7 @@ pub async fn set_up(node: &Arc<Node>) {
     if let Err(why) = change_access(node, &nothing, &changes).await
         && node.catalog.load().access.is_empty()
     {
-        tracing::warn!(%why, "cannot make the first user: nobody can log in until the next start");
+        tracing::warn!(%why, "cannot create the initial user; logins will fail until the next start");
     }
 }
 
@@ -171,7 +171,7 @@ pub async fn set_up(node: &Arc<Node>) {
 /// # Errors
 /// The registry or the log rejected the changes, or no reply came in time.
 pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, AdminError> {
-    let mut asker = Asker::join_as_system(node, PATIENCE);
+    let mut asker = ShardClient::join_as_system(node, TIMEOUT);
     let ask = Command::Coordinator { which: ACCESS, input: registry::ask(seen, changes) };
     let Reply::Coordinated(answer) = asker.ask(ShardId::META, ask).await? else {
         return Err(AdminError::wrong_reply());

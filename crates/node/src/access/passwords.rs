@@ -123,17 +123,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_password_is_kept_in_three_forms_and_known_again() {
+    fn a_new_password_gets_three_credentials_and_verifies() {
         let credentials = credentials(b"s\xff cret");
         let forms: Vec<&str> = credentials.iter().map(|credential| &credential[..13]).collect();
         assert_eq!(forms, ["$argon2id$v=1", "SCRAM-SHA-256", "SCRAM-SHA-512"]);
         assert!(check(&credentials, b"s\xff cret") && !check(&credentials, b"s\xff crett") && !is_old(&credentials));
-        assert!(!check(&credentials[1..], b"s\xff cret"), "a verifier is no password");
+        assert!(!check(&credentials[1..], b"s\xff cret"), "a SCRAM verifier must not verify a plain password");
         assert!(!check(&[], b""));
     }
 
     #[test]
-    fn hashes_of_rabbitmq_are_taken_in() {
+    fn rabbitmq_hashes_are_imported() {
         // The example from RabbitMQ's documentation: "test12" with salt 908d c60a.
         let documented = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR";
         let credential = from_rabbitmq("rabbit_password_hashing_sha256", documented).unwrap();

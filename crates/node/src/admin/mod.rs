@@ -13,7 +13,7 @@ use crate::access::{logins, passwords};
 use crate::net::views;
 use crate::node::Node;
 use crate::process::random;
-use crate::shards::asker::{Asker, Unanswered};
+use crate::shards::asker::{NoReply, ShardClient};
 use contract::view::ConnectionView;
 use head_amqp::stored_policies::PolicyCache;
 use kernel::auth::facts::Namespace;
@@ -28,7 +28,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Shards and connections have this long to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node has exactly one host, because the host holds the locks.
 pub struct NodeHost {
@@ -65,7 +65,7 @@ impl Host for NodeHost {
     }
 
     fn connect(&self, ctx: &Ctx) -> Box<dyn Link> {
-        Box::new(Asker::join_in(&self.node, ctx.principal.clone(), ctx.namespace, PATIENCE))
+        Box::new(ShardClient::join_in(&self.node, ctx.principal.clone(), ctx.namespace, TIMEOUT))
     }
 
     fn lock(&self, lock: Lock) -> Pending<'_, Box<dyn Send + '_>> {
@@ -82,11 +82,11 @@ impl Host for NodeHost {
 
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>> {
         let hashing = self.node.runtime.spawn_blocking(move || passwords::credentials(password.as_bytes()));
-        Box::pin(async { hashing.await.map_err(|_| Unanswered::Stopping.into()) })
+        Box::pin(async { hashing.await.map_err(|_| NoReply::Stopping.into()) })
     }
 
     fn connections(&self) -> Pending<'_, Vec<ConnectionView>> {
-        Box::pin(views::collect(&self.node, PATIENCE))
+        Box::pin(views::collect(&self.node, TIMEOUT))
     }
 
     fn close_connection(&self, holder: HolderId, reason: &str) {
@@ -103,7 +103,7 @@ impl Host for NodeHost {
     }
 }
 
-impl Link for Asker {
+impl Link for ShardClient {
     fn ask<'a>(&'a mut self, commands: &'a [(ShardId, Command)]) -> Pending<'a, Result<Vec<Reply>>> {
         Box::pin(async move {
             let mut replies = vec![None; commands.len()];
@@ -113,15 +113,15 @@ impl Link for Asker {
     }
 
     fn tell(&self, shard: ShardId, command: Command) {
-        Asker::tell(self, shard, command);
+        ShardClient::tell(self, shard, command);
     }
 }
 
-impl From<Unanswered> for AdminError {
-    fn from(cause: Unanswered) -> AdminError {
+impl From<NoReply> for AdminError {
+    fn from(cause: NoReply) -> AdminError {
         AdminError::unavailable(match cause {
-            Unanswered::TooLate => "the shards did not answer in time",
-            Unanswered::Stopping => "the node is stopping",
+            NoReply::TooLate => "the shards did not answer in time",
+            NoReply::Stopping => "the node is stopping",
         })
     }
 }

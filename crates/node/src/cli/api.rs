@@ -95,7 +95,7 @@ impl Api {
         let body = body.as_ref().map(String::as_bytes);
         let answer = http::ask(&address, &self.login, self.timeout, (method, &format!("/v1/{path}")), body);
         let answer = answer.map_err(|error| {
-            let text = format!("no answer from http://{address}: {error}. Set the address with --api or POLYLOG_API");
+            let text = format!("no response from http://{address}: {error}. Set the address with --api or POLYLOG_API");
             CommandError::new(UNREACHABLE, text)
         })?;
         let (exit, hint, problem) = match (answer.status, serde_json::from_slice::<Value>(&answer.body)) {

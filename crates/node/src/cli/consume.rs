@@ -13,11 +13,11 @@ use super::output::{Output, Progress};
 use super::record_text::{Format, JsonRecord, PLACEHOLDERS, unescape};
 use crate::client::Client;
 use crate::client::fetcher::{Fetcher, Visit};
-use crate::client::member::{Member, Standing};
+use crate::client::member::{Member, Membership};
 use crate::client::refusal::ClientError;
 use crate::client::topics::Topic;
 use crate::process::interrupt;
-use crate::text::moment::{PLACES, Place, read_place};
+use crate::text::moment::{POSITION_FORMS, PositionArg, read_position};
 use clap::Args;
 use model::batch::Record;
 use std::collections::BTreeMap;
@@ -32,7 +32,8 @@ const COMMIT_MS: u64 = 5_000;
 #[derive(Args, Debug)]
 pub struct Consume {
     topic: String,
-    #[arg(long, short = 'o', value_name = "PLACE", allow_hyphen_values = true, help = format!("Where to begin: {PLACES} [default: earliest]"))]
+    #[arg(long, short = 'o', value_name = "PLACE", allow_hyphen_values = true, help = format!("Start position: \
+        {POSITION_FORMS} [default: earliest]"))]
     from: Option<String>,
     /// Stop before this position (same forms as --from), or at the current end of the topic if that comes first
     #[arg(long, short = 'u', value_name = "PLACE", allow_hyphen_values = true, conflicts_with = "follow")]
@@ -49,7 +50,8 @@ pub struct Consume {
     /// Join this consumer group, resume from its offsets (or --from if it has none), and commit printed records
     #[arg(long, short, value_name = "NAME", conflicts_with = "partition")]
     group: Option<String>,
-    #[arg(long, short, value_name = "FORMAT", conflicts_with = "json", help = format!("How a record is shown: {PLACEHOLDERS} [default: %v\\n]"))]
+    #[arg(long, short, value_name = "FORMAT", conflicts_with = "json", help = format!("Output format: {PLACEHOLDERS} \
+        [default: %v\\n]"))]
     format: Option<String>,
     /// Print the key and this separator before each value
     #[arg(long, short = 'K', value_name = "TEXT", conflicts_with_all = ["format", "json"])]
@@ -62,7 +64,7 @@ pub struct Consume {
 }
 
 /// Formats, prints and counts records.
-struct Shown<'a> {
+struct Printer<'a> {
     topic: &'a str,
     format: Option<Format>,
     output: Output,
@@ -71,7 +73,7 @@ struct Shown<'a> {
     written: u64,
 }
 
-impl Shown<'_> {
+impl Printer<'_> {
     fn write(&mut self, partition: i32, offset: i64, record: &Record<'_>) -> Result<(), CommandError> {
         self.left -= 1;
         self.written += 1;
@@ -91,10 +93,10 @@ impl Consume {
         let now_ms = now_ms();
         let place = |text: &Option<String>, otherwise| match text {
             None => Ok(otherwise),
-            Some(text) => read_place(text, now_ms).map_err(CommandError::usage),
+            Some(text) => read_position(text, now_ms).map_err(CommandError::usage),
         };
-        let (from, until) = (place(&self.from, Place::Earliest)?, place(&self.until, Place::Latest)?);
-        let mut shown = Shown {
+        let (from, until) = (place(&self.from, PositionArg::Earliest)?, place(&self.until, PositionArg::Latest)?);
+        let mut printer = Printer {
             topic: &self.topic,
             format: self.format()?,
             output: Output::new(self.broker.json),
@@ -115,9 +117,10 @@ impl Consume {
             *end = (*end).min(bounds.get(partition).map_or(0, |bounds| bounds.1));
         }
         if let Some(group) = &self.group {
-            let reader = InGroup { group, topic: &topic, from, bounds: &bounds, ends: &ends, follow: self.follow };
-            let outcome = reader.run(&mut client, &mut shown);
-            let flushed = shown.output.flush();
+            let reader =
+                GroupConsumer { group, topic: &topic, from, bounds: &bounds, ends: &ends, follow: self.follow };
+            let outcome = reader.run(&mut client, &mut printer);
+            let flushed = printer.output.flush();
             return outcome.and(flushed);
         }
         let mut positions = resolve(&mut client, &topic, &chosen, from, &bounds)?;
@@ -125,16 +128,19 @@ impl Consume {
         clamp(&mut positions, &bounds);
         for partition in positions.keys().filter(|partition| positions.get(*partition) != asked.get(*partition)) {
             let (first, end) = bounds.get(partition).copied().unwrap_or_default();
-            eprintln!("polylog: {}-{partition} has offsets {first} to {end} (not included)", topic.name);
+            eprintln!(
+                "polylog: start position out of range: {}-{partition} has offsets {first} to {end} (exclusive)",
+                topic.name
+            );
         }
         let mut fetcher = Fetcher::new(topic, positions);
-        let outcome = read_on(&mut client, &mut fetcher, &ends, self.follow, &mut shown);
-        let is_cut_short = !self.follow && shown.left > 0 && drop_ended(&mut fetcher, &ends, false);
+        let outcome = read_on(&mut client, &mut fetcher, &ends, self.follow, &mut printer);
+        let is_cut_short = !self.follow && printer.left > 0 && drop_ended(&mut fetcher, &ends, false);
         let outcome = match outcome {
-            Ok(()) if is_cut_short => Err(CommandError::failed("interrupted: there is more")),
+            Ok(()) if is_cut_short => Err(CommandError::failed("interrupted before the end of the topic")),
             outcome => outcome,
         };
-        let flushed = shown.output.flush();
+        let flushed = printer.output.flush();
         outcome.and(flushed)
     }
 
@@ -160,15 +166,15 @@ fn read_on(
     fetcher: &mut Fetcher,
     ends: &BTreeMap<i32, i64>,
     follow: bool,
-    shown: &mut Shown<'_>,
+    printer: &mut Printer<'_>,
 ) -> Result<(), CommandError> {
     let mut progress = Progress::new(!std::io::stdout().is_terminal());
-    while shown.left > 0 && !interrupt::happened() {
+    while printer.left > 0 && !interrupt::happened() {
         if !drop_ended(fetcher, ends, follow) {
             break;
         }
-        read_once(client, fetcher, ends, shown)?;
-        let written = shown.written;
+        read_once(client, fetcher, ends, printer)?;
+        let written = printer.written;
         progress.show(|| format!("{written} records"));
     }
     progress.end();
@@ -190,46 +196,51 @@ fn read_once(
     client: &mut Client,
     fetcher: &mut Fetcher,
     ends: &BTreeMap<i32, i64>,
-    shown: &mut Shown<'_>,
+    printer: &mut Printer<'_>,
 ) -> Result<(), CommandError> {
     let pieces = fetcher.poll(client, Duration::from_millis(WAIT_MS), &mut |jump| eprintln!("polylog: {jump}"))?;
     for piece in &pieces {
         let end = ends.get(&piece.partition).copied().unwrap_or(i64::MAX);
         fetcher.walk::<CommandError>(piece, |offset, record| {
-            if offset >= end || shown.left == 0 || interrupt::happened() {
+            if offset >= end || printer.left == 0 || interrupt::happened() {
                 return Ok(Visit::NotTaken);
             }
-            shown.write(piece.partition, offset, record)?;
-            Ok(if shown.left == 0 { Visit::TakenLast } else { Visit::Taken })
+            printer.write(piece.partition, offset, record)?;
+            Ok(if printer.left == 0 { Visit::TakenLast } else { Visit::Taken })
         })?;
     }
     if !pieces.is_empty() {
-        shown.output.flush()?;
+        printer.output.flush()?;
     }
     Ok(())
 }
 
 /// Consumes as a group member, starting at the committed offsets.
-struct InGroup<'a> {
+struct GroupConsumer<'a> {
     group: &'a str,
     topic: &'a Topic,
     /// Start position for partitions without a committed offset.
-    from: Place,
+    from: PositionArg,
     bounds: &'a BTreeMap<i32, (i64, i64)>,
     ends: &'a BTreeMap<i32, i64>,
     follow: bool,
 }
 
-impl InGroup<'_> {
-    fn run(&self, client: &mut Client, shown: &mut Shown<'_>) -> Result<(), CommandError> {
+impl GroupConsumer<'_> {
+    fn run(&self, client: &mut Client, printer: &mut Printer<'_>) -> Result<(), CommandError> {
         let mut member = Member::new(self.group, &self.topic.name);
-        let outcome = self.take_part(client, &mut member, shown);
+        let outcome = self.take_part(client, &mut member, printer);
         let left = member.leave(client).map_err(CommandError::from);
         outcome.and(left)
     }
 
     /// Joins and consumes, once per group generation.
-    fn take_part(&self, client: &mut Client, member: &mut Member, shown: &mut Shown<'_>) -> Result<(), CommandError> {
+    fn take_part(
+        &self,
+        client: &mut Client,
+        member: &mut Member,
+        printer: &mut Printer<'_>,
+    ) -> Result<(), CommandError> {
         loop {
             let partitions = match member.join(client) {
                 Ok(partitions) => partitions,
@@ -237,15 +248,15 @@ impl InGroup<'_> {
                 Err(error) => return Err(error.into()),
             };
             if partitions.is_empty() && !self.follow {
-                eprintln!("polylog: the other members of group {:?} have all partitions", self.group);
+                eprintln!("polylog: all partitions are assigned to other members of group {:?}", self.group);
             }
             let committed = self.committed(client, &partitions)?;
             let mut read = resolve(client, self.topic, &partitions, self.from, self.bounds)?;
             clamp(&mut read, self.bounds);
             read.extend(&committed);
             let mut fetcher = Fetcher::new(self.topic.clone(), read.clone());
-            let mut reading = Reading { committed, read };
-            if self.read_generation(client, member, &mut fetcher, &mut reading, shown)? {
+            let mut reading = GroupOffsets { committed, read };
+            if self.read_generation(client, member, &mut fetcher, &mut reading, printer)? {
                 return Ok(());
             }
         }
@@ -257,53 +268,53 @@ impl InGroup<'_> {
         client: &mut Client,
         member: &mut Member,
         fetcher: &mut Fetcher,
-        reading: &mut Reading,
-        shown: &mut Shown<'_>,
+        reading: &mut GroupOffsets,
+        printer: &mut Printer<'_>,
     ) -> Result<bool, CommandError> {
         let mut next_commit = Instant::now() + Duration::from_millis(COMMIT_MS);
         loop {
             let any = drop_ended(fetcher, self.ends, self.follow);
-            if interrupt::happened() || shown.left == 0 || (!any && !self.follow) {
+            if interrupt::happened() || printer.left == 0 || (!any && !self.follow) {
                 return match self.commit(client, member, reading)? {
-                    Standing::Member => Ok(true),
-                    Standing::Rebalancing | Standing::Lost => Err(CommandError::failed(format!(
-                        "group {:?} has moved on: what was read since the last commit will be read again",
+                    Membership::Member => Ok(true),
+                    Membership::Rebalancing | Membership::Lost => Err(CommandError::failed(format!(
+                        "cannot commit because group {:?} rebalanced; records since the last commit will be read again",
                         self.group
                     ))),
                 };
             }
             let mut standing = self.beat(client, member)?;
-            if standing == Standing::Rebalancing {
+            if standing == Membership::Rebalancing {
                 self.commit(client, member, reading)?;
                 return Ok(false);
             }
             if any {
-                read_once(client, fetcher, self.ends, shown)?;
+                read_once(client, fetcher, self.ends, printer)?;
                 reading.read.extend(fetcher.positions());
             } else {
                 std::thread::sleep(Duration::from_millis(WAIT_MS));
             }
-            if standing == Standing::Member && Instant::now() >= next_commit {
+            if standing == Membership::Member && Instant::now() >= next_commit {
                 next_commit = Instant::now() + Duration::from_millis(COMMIT_MS);
                 standing = self.commit(client, member, reading)?;
             }
             match standing {
-                Standing::Member => {}
-                Standing::Rebalancing => return Ok(false),
-                Standing::Lost => {
-                    eprintln!("polylog: group {:?} has gone on without this member; it joins again", self.group);
+                Membership::Member => {}
+                Membership::Rebalancing => return Ok(false),
+                Membership::Lost => {
+                    eprintln!("polylog: removed from group {:?}; rejoining", self.group);
                     return Ok(false);
                 }
             }
         }
     }
 
-    fn beat(&self, client: &mut Client, member: &mut Member) -> Result<Standing, CommandError> {
+    fn beat(&self, client: &mut Client, member: &mut Member) -> Result<Membership, CommandError> {
         match member.beat(client) {
             // The broker may be restarting, and group membership survives a restart.
             Err(error) if error.is_lost_connection() => {
                 client.reconnect()?;
-                Ok(Standing::Member)
+                Ok(Membership::Member)
             }
             standing => Ok(standing?),
         }
@@ -313,8 +324,8 @@ impl InGroup<'_> {
         &self,
         client: &mut Client,
         member: &mut Member,
-        reading: &mut Reading,
-    ) -> Result<Standing, CommandError> {
+        reading: &mut GroupOffsets,
+    ) -> Result<Membership, CommandError> {
         let moved = reading.moved();
         let standing = match member.commit(client, &moved) {
             Err(error) if error.is_lost_connection() => {
@@ -323,7 +334,7 @@ impl InGroup<'_> {
             }
             standing => standing,
         }?;
-        if standing == Standing::Member {
+        if standing == Membership::Member {
             reading.committed.extend(moved);
         }
         Ok(standing)
@@ -340,13 +351,13 @@ impl InGroup<'_> {
 }
 
 /// The next offset to read in each partition.
-struct Reading {
+struct GroupOffsets {
     /// Omits partitions without a committed offset, so their position gets committed even if it has not moved.
     committed: BTreeMap<i32, i64>,
     read: BTreeMap<i32, i64>,
 }
 
-impl Reading {
+impl GroupOffsets {
     fn moved(&self) -> BTreeMap<i32, i64> {
         let moved = |(partition, position): &(&i32, &i64)| self.committed.get(*partition) != Some(*position);
         self.read.iter().filter(moved).map(|(partition, position)| (*partition, *position)).collect()
@@ -366,7 +377,7 @@ fn resolve(
     client: &mut Client,
     topic: &Topic,
     chosen: &[i32],
-    place: Place,
+    place: PositionArg,
     bounds: &BTreeMap<i32, (i64, i64)>,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
     let each = |offset: &dyn Fn(i64, i64) -> i64| {
@@ -377,11 +388,11 @@ fn resolve(
         chosen.iter().map(of).collect::<BTreeMap<i32, i64>>()
     };
     Ok(match place {
-        Place::Earliest => each(&|start, _| start),
-        Place::Latest => each(&|_, end| end),
-        Place::Offset(offset) => each(&|_, _| offset),
-        Place::BeforeEnd(count) => each(&|start, end| (end - count).max(start)),
-        Place::Time(time_ms) => {
+        PositionArg::Earliest => each(&|start, _| start),
+        PositionArg::Latest => each(&|_, end| end),
+        PositionArg::Offset(offset) => each(&|_, _| offset),
+        PositionArg::BeforeEnd(count) => each(&|start, end| (end - count).max(start)),
+        PositionArg::Time(time_ms) => {
             let asked: Vec<(i32, i64)> = chosen.iter().map(|index| (*index, time_ms.max(0))).collect();
             let found = client.offsets(topic, &asked)?;
             // A partition without such a recent record resolves to its end.

@@ -152,7 +152,7 @@ impl Reset {
         match api.find::<GroupAnswer>(&subject, &path(name))? {
             Some(_) => {}
             None if topics.is_empty() => return Err(api.missing("group", "group_id", name)),
-            None => eprintln!("polylog: there is no group {name:?} yet; --execute creates the group"),
+            None => eprintln!("polylog: group {name:?} does not exist; --execute creates it"),
         }
         let body = json!({ "to": to, "topics": topics, "dry_run": !self.execute });
         let Moves { moves } = parse(api.call(&subject, "POST", &(path(name) + "/reset"), Some(&body))?)?;
@@ -171,7 +171,7 @@ impl Reset {
         ];
         api.print(&json!({ "group": name, "executed": self.execute, "offsets": rows }), &rows, &columns)?;
         if !self.execute && !api.json {
-            eprintln!("polylog: nothing was changed: --execute does it");
+            eprintln!("polylog: this was a dry run; add --execute to apply it");
         }
         Ok(())
     }

@@ -44,7 +44,7 @@ fn pieces(mut input: Box<dyn Read + Send>, sender: &SyncSender<Piece>) {
             Ok(0) => Ok(buffer.split().freeze()),
             Ok(_) => match buffer[start..].iter().rposition(|byte| *byte == b'\n') {
                 Some(end) => Ok(buffer.split_to(start + end + 1).freeze()),
-                None if buffer.len() > LINE_BYTES_MAX => Err(format!("it is longer than {LINE_BYTES_MAX} bytes")),
+                None if buffer.len() > LINE_BYTES_MAX => Err(format!("the line is longer than {LINE_BYTES_MAX} bytes")),
                 None => continue,
             },
         };
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_too_long_is_said_so() {
+    fn an_oversized_line_is_reported() {
         let pieces = read(Box::new(std::io::repeat(b'x'))).unwrap();
         assert!(pieces.recv().unwrap().unwrap_err().contains("longer than"));
         assert!(pieces.recv().is_err());

@@ -107,72 +107,74 @@ fn command() -> Command {
     let place = |id: &'static str, shown: &'static str| {
         Arg::new(id).value_name(shown).value_parser(value_parser!(PathBuf)).required(true)
     };
-    let json = || Arg::new("json").long("json").action(ArgAction::SetTrue).help("Prints JSON instead of text");
+    let json = || Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON");
     with_settings(Command::new("polylog"))
         .version(crate::VERSION)
-        .about("A durable log that Kafka and AMQP clients connect to. Without a command it serves.")
+        .about("A durable message broker for Kafka and AMQP clients. Without a command, it runs `serve`.")
         .args_conflicts_with_subcommands(true)
         // The last of a repeated flag wins, so users can override a wrapper script's flags.
         .args_override_self(true)
         .disable_help_subcommand(true)
-        .subcommand(with_settings(Command::new("serve")).about("Serves clients until it is stopped (the default)"))
+        .subcommand(with_settings(Command::new("serve")).about("Run the broker (the default)"))
         .subcommand(
             with_settings(Command::new("settings"))
                 .arg(json())
-                .about("Lists all settings: value, default, range, meaning"),
+                .about("List all settings with their values, defaults and ranges"),
         )
         .subcommand(
             with_settings(Command::new("ready"))
-                .about("Asks the node of this machine (at http.bind) whether it serves: 0 if it does, 1 if not"),
+                .about("Exit with 0 if the local broker (at http.bind) is ready, otherwise with 1"),
         )
         .subcommand(
             Command::new("fsck")
                 .arg(place("dir", "DIR"))
                 .arg(json())
-                .about("Checks a data directory that no node has open: every file, every checksum. Changes nothing"),
+                .about("Verify every file and checksum of a stopped broker's data directory; read-only"),
         )
         .subcommand(
             Command::new("inspect")
                 .arg(place("file", "FILE"))
                 .arg(json())
-                .about("Shows what is in one file of a data directory"),
+                .about("Show the contents of one file from a data directory"),
         )
         .subcommand(
-            Command::new("salvage").arg(place("dir", "DIR")).arg(place("out", "NEW").long("out")).arg(json()).about(
-                "Copies what is good of a damaged data directory into a new one and prints exactly what is lost",
-            ),
+            Command::new("salvage")
+                .arg(place("dir", "DIR"))
+                .arg(place("out", "NEW").long("out"))
+                .arg(json())
+                .about("Copy the intact data of a damaged directory to a new directory and list the losses"),
         )
-        .subcommand(family::<topic::TopicCommand>("topic", "Makes, lists, describes, changes and deletes topics"))
-        .subcommand(family::<group::GroupCommand>("group", "Lists, describes, resets and deletes consumer groups"))
-        .subcommand(family::<user::UserCommand>("user", "Makes, lists, changes and deletes users"))
-        .subcommand(family::<permission::PermissionCommand>("permission", "Says what users may do in vhosts"))
-        .subcommand(family::<vhost::VhostCommand>("vhost", "Makes, lists and deletes vhosts"))
+        .subcommand(family::<topic::TopicCommand>("topic", "Create, list, describe, alter and delete topics"))
+        .subcommand(family::<group::GroupCommand>("group", "List, describe, reset and delete consumer groups"))
+        .subcommand(family::<user::UserCommand>("user", "Manage users"))
+        .subcommand(family::<permission::PermissionCommand>("permission", "Manage user permissions in vhosts"))
+        .subcommand(family::<vhost::VhostCommand>("vhost", "Create, list and delete vhosts"))
         .subcommand(family::<policy::PolicyCommand>(
             "policy",
-            "Says what counts for queues and exchanges by their names",
+            "Manage policies, which configure queues and exchanges by name pattern",
         ))
         .subcommand(family::<definitions::DefinitionsCommand>(
             "definitions",
-            "Prints what is set up for AMQP clients as one document, or takes one in",
+            "Export or import definitions in RabbitMQ's format",
         ))
         .subcommands(
             ["queue", "exchange", "binding"]
-                .map(|name| family::<vhost::ListCommand>(name, &format!("Lists the {name}s of AMQP clients"))),
+                .map(|name| family::<vhost::ListCommand>(name, &format!("List AMQP {name}s"))),
         )
         .subcommand(
             produce::Produce::augment_args(Command::new("produce"))
-                .about("Writes records, a line each")
+                .about("Write records to a topic, one per line")
                 .after_help(outcome::HELP),
         )
         .subcommand(
-            consume::Consume::augment_args(Command::new("consume")).about("Prints records").after_help(outcome::HELP),
+            consume::Consume::augment_args(Command::new("consume")).about("Print records").after_help(outcome::HELP),
         )
         .subcommand(
             Command::new("completions")
                 .arg(Arg::new("shell").value_name("SHELL").value_parser(value_parser!(Shell)).required(true))
-                .about("Prints what makes a shell complete these commands: bash, zsh, fish, elvish, powershell"),
+                .about("Print a completion script for bash, zsh, fish, elvish or powershell"),
         )
-        .subcommand(Command::new("version").about("Prints the version"))
+        .subcommand(Command::new("version").about("Print the version"))
 }
 
 /// Groups client subcommands under one name.
@@ -185,18 +187,21 @@ fn family<C: Subcommand>(name: &'static str, about: &str) -> Command {
 
 /// Adds `--config`, `--ready-json` and the flags of the settings.
 fn with_settings(mut command: Command) -> Command {
-    command =
-        command
-            .arg(
-                Arg::new("config")
-                    .long("config")
-                    .value_name("FILE")
-                    .value_parser(value_parser!(PathBuf))
-                    .help("Settings file (TOML); also POLYLOG_CONFIG"),
-            )
-            .arg(Arg::new("ready-json").long("ready-json").value_name("FD").value_parser(value_parser!(u32)).help(
-                "Writes one line of JSON to this file descriptor once the node serves: addresses, pid, cluster id",
-            ));
+    command = command
+        .arg(
+            Arg::new("config")
+                .long("config")
+                .value_name("FILE")
+                .value_parser(value_parser!(PathBuf))
+                .help("Settings file in TOML [env: POLYLOG_CONFIG]"),
+        )
+        .arg(
+            Arg::new("ready-json")
+                .long("ready-json")
+                .value_name("FD")
+                .value_parser(value_parser!(u32))
+                .help("When ready, write one JSON line with addresses, pid and cluster id to this file descriptor"),
+        );
     for setting in list::all() {
         let Some((flag, value_name)) = setting.flag else { continue };
         let default =
@@ -209,7 +214,7 @@ fn with_settings(mut command: Command) -> Command {
     }
     command
         .args_override_self(true)
-        .after_help("Every setting can also stand in the file or in the environment: see `polylog settings`.")
+        .after_help("Settings can also come from a file or the environment; see `polylog settings`.")
 }
 
 /// Loads settings from the file, the environment and the flags.

@@ -17,8 +17,8 @@ pub const UNREACHABLE: u8 = 4;
 
 /// Footer for the help of every client command.
 pub const HELP: &str = "\
-Data goes to standard output, talk to standard error.
-Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 not found, 4 no broker reached.";
+Data goes to standard output and diagnostics to standard error.
+Exit codes: 0 success, 1 refused or failed, 2 usage error, 3 not found, 4 broker unreachable.";
 
 /// The exit code and message of a failed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl From<ClientError> for CommandError {
             ClientError::Unreachable { .. } | ClientError::Silent { .. } => UNREACHABLE,
             ClientError::NotFound { .. } => NOT_FOUND,
             ClientError::Refused { error_code, .. } => exit_of(*error_code),
-            ClientError::Unspoken { .. }
+            ClientError::Unsupported { .. }
             | ClientError::Malformed { .. }
             | ClientError::NoLeader { .. }
             | ClientError::Damaged { .. }
@@ -91,13 +91,13 @@ impl From<ProduceError> for CommandError {
             ProduceError::NoPartition { line, partition, count } => CommandError::new(
                 NOT_FOUND,
                 format!(
-                    "line {line}: there is no partition {partition}; the topic has 0 to {}",
+                    "line {line}: there is no partition {partition}; the topic has partitions 0 to {}",
                     count.saturating_sub(1)
                 ),
             ),
             ProduceError::Unfit { line, why } => CommandError::failed(format!("line {line}: {why}")),
             ProduceError::Late { first_line, why } => CommandError::failed(format!(
-                "line {first_line} was not acknowledged in time, it may or may not be written; last answer: {why}"
+                "line {first_line} timed out and may or may not have been written; last error: {why}"
             )),
         }
     }

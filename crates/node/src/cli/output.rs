@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_is_not_told_what_to_do_by_a_name() {
+    fn control_characters_in_names_are_escaped() {
         let mut table = Table::new(&[Column::Text("GROUP"), Column::Text("STATE")]);
         table.row(["a\x1b[2Jb\nc\u{9b}ä".into(), "Empty".into()]);
         assert_eq!(table.to_text(), "GROUP                  STATE\na\\u{1b}[2Jb\\nc\\u{9b}ä  Empty\n");

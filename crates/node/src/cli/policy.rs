@@ -89,7 +89,7 @@ pub struct Clear {
 
 /// Parses `NAME=VALUE`. A value that is not valid JSON becomes a string.
 fn read_setting(text: &str) -> Result<(String, Value), String> {
-    let (name, value) = text.split_once('=').ok_or("a setting is NAME=VALUE")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     let value = serde_json::from_str(value).unwrap_or_else(|_| value.into());
     Ok((name.to_owned(), value))
 }

@@ -16,7 +16,7 @@ use super::outcome::CommandError;
 use super::output::{Output, Progress, counted};
 use super::record_text::{read_json, unescape};
 use crate::client::Client;
-use crate::client::producer::{Producer, Wanted};
+use crate::client::producer::{Producer, ProducerOptions};
 use crate::process::interrupt;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
@@ -32,7 +32,7 @@ use std::time::Duration;
 /// Buffered records are sent after this long without input.
 const IDLE_MS: u64 = 20;
 /// Interval between Ctrl-C checks while nothing is buffered.
-const LOOK_MS: u64 = 200;
+const INTERRUPT_POLL_MS: u64 = 200;
 
 #[derive(Args, Debug)]
 pub struct Produce {
@@ -91,12 +91,12 @@ enum Acks {
 fn read_header(text: &str) -> Result<(Bytes, Bytes), String> {
     match text.split_once('=') {
         Some((name, value)) => Ok((Bytes::from(name.to_owned()), Bytes::from(value.to_owned()))),
-        None => Err("a header is written NAME=VALUE".to_owned()),
+        None => Err("expected NAME=VALUE".to_owned()),
     }
 }
 
 /// Converts input lines to records.
-struct Reading {
+struct LineParser {
     input: Input,
     key_separator: Option<Vec<u8>>,
     null: Option<Vec<u8>>,
@@ -104,7 +104,7 @@ struct Reading {
     partition: Option<i32>,
 }
 
-impl Reading {
+impl LineParser {
     fn record(&self, line: Bytes) -> Result<(NewRecord, Option<i32>), String> {
         let timestamp_ms = now_ms();
         if self.input == Input::Json {
@@ -116,7 +116,7 @@ impl Reading {
             None => (None, line),
             Some(separator) => match line.windows(separator.len()).position(|part| part == separator) {
                 Some(at) => (Some(line.slice(..at)), line.slice(at + separator.len()..)),
-                None => return Err("the key separator is not in it".to_owned()),
+                None => return Err("the key separator is missing".to_owned()),
             },
         };
         let unless_null = |bytes: Bytes| (self.null.as_deref() != Some(&bytes[..])).then_some(bytes);
@@ -142,7 +142,7 @@ struct SummaryPartition {
 
 impl Produce {
     pub fn run(&self) -> Result<(), CommandError> {
-        let reading = Reading {
+        let parser = LineParser {
             input: self.input,
             key_separator: self.key_separator()?,
             null: self.null.as_ref().map(|null| null.clone().into_bytes()),
@@ -159,7 +159,7 @@ impl Produce {
         };
         let mut client = self.broker.connect()?;
         let topic = client.topic(&self.topic)?;
-        let wanted = Wanted {
+        let wanted = ProducerOptions {
             acks: match self.acks {
                 Acks::All => -1,
                 Acks::Leader => 1,
@@ -175,7 +175,7 @@ impl Produce {
         };
         let mut producer = Producer::new(&mut client, topic, wanted)?;
         interrupt::listen().map_err(|why| CommandError::failed(format!("cannot listen for signals: {why}")))?;
-        let outcome = send_all(&mut client, &mut producer, &reading, input, typed);
+        let outcome = send_all(&mut client, &mut producer, &parser, input, typed);
         let said = self.summary(&producer);
         outcome.and(said)
     }
@@ -183,11 +183,11 @@ impl Produce {
     fn key_separator(&self) -> Result<Option<Vec<u8>>, CommandError> {
         let Some(text) = &self.key_separator else { return Ok(None) };
         if self.input == Input::Json {
-            return Err(CommandError::usage("--key-separator is for --input lines"));
+            return Err(CommandError::usage("--key-separator requires --input lines"));
         }
         let separator = unescape(text).map_err(CommandError::usage)?.into_bytes();
         if separator.is_empty() {
-            Err(CommandError::usage("a key separator has a letter at least"))
+            Err(CommandError::usage("--key-separator must not be empty"))
         } else {
             Ok(Some(separator))
         }
@@ -225,7 +225,7 @@ impl Produce {
 fn send_all(
     client: &mut Client,
     producer: &mut Producer,
-    reading: &Reading,
+    parser: &LineParser,
     input: Box<dyn Read + Send>,
     typed: bool,
 ) -> Result<(), CommandError> {
@@ -235,19 +235,19 @@ fn send_all(
     let mut bytes: u64 = 0;
     let mut progress = Progress::new(!typed);
     let mut outcome = Ok(());
-    let mut wait_ms = LOOK_MS;
-    'reading: while !interrupt::happened() {
+    let mut wait_ms = INTERRUPT_POLL_MS;
+    'parser: while !interrupt::happened() {
         match pieces.recv_timeout(Duration::from_millis(wait_ms)) {
             Ok(Ok(piece)) => {
                 wait_ms = IDLE_MS;
                 bytes += piece.len() as u64;
                 for text in lines::lines(&piece) {
                     line += 1;
-                    match reading.record(text) {
+                    match parser.record(text) {
                         Ok((record, partition)) => producer.add(client, line, partition, record)?,
                         Err(why) => {
                             outcome = Err(CommandError::failed(format!("line {line}: {why}")));
-                            break 'reading;
+                            break 'parser;
                         }
                     }
                 }
@@ -259,7 +259,7 @@ fn send_all(
             }
             Err(RecvTimeoutError::Timeout) => {
                 producer.finish(client)?;
-                wait_ms = LOOK_MS;
+                wait_ms = INTERRUPT_POLL_MS;
             }
             Err(RecvTimeoutError::Disconnected) => break,
         }
@@ -269,7 +269,7 @@ fn send_all(
     progress.end();
     // Ctrl-C is a normal way to stop typing. For a file or pipe, the exit code must show that input was left unread.
     if interrupt::happened() && !typed && outcome.is_ok() {
-        return Err(CommandError::failed(format!("interrupted: line {line} is the last that was read")));
+        return Err(CommandError::failed(format!("interrupted after line {line}")));
     }
     outcome
 }

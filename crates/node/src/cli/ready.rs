@@ -19,7 +19,7 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 /// The node is not ready or does not respond.
 pub fn ask(http: SocketAddr) -> Result<String, String> {
     let address = SocketAddr::new(here(http.ip().to_canonical()), http.port());
-    let wrong = |error: std::io::Error| format!("no answer from http://{address}/readyz: {error}");
+    let wrong = |error: std::io::Error| format!("no response from http://{address}/readyz: {error}");
     let mut stream = TcpStream::connect_timeout(&address, WAIT_MAX).map_err(wrong)?;
     stream.set_read_timeout(Some(WAIT_MAX)).map_err(wrong)?;
     stream.set_write_timeout(Some(WAIT_MAX)).map_err(wrong)?;
@@ -31,7 +31,7 @@ pub fn ask(http: SocketAddr) -> Result<String, String> {
     match answer.split(' ').nth(1) {
         Some("200") => Ok(phase.to_owned()),
         Some("503") => Err(format!("not ready: {phase}")),
-        _ => Err(format!("what answers at http://{address}/readyz is not Polylog")),
+        _ => Err(format!("the server at http://{address}/readyz is not Polylog")),
     }
 }
 

@@ -77,13 +77,13 @@ fn in_json(bytes: Option<&[u8]>) -> (Option<&str>, Option<String>) {
 /// An input record. The fields `topic`, `offset` and `timestamp` are accepted and ignored.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct GivenRecord {
+struct InputRecord {
     key: Option<String>,
     key_base64: Option<String>,
     value: Option<String>,
     value_base64: Option<String>,
     #[serde(default)]
-    headers: Vec<GivenHeader>,
+    headers: Vec<InputHeader>,
     partition: Option<i32>,
     timestamp_ms: Option<i64>,
     #[serde(default, rename = "topic")]
@@ -96,7 +96,7 @@ struct GivenRecord {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct GivenHeader {
+struct InputHeader {
     name: String,
     value: Option<String>,
     value_base64: Option<String>,
@@ -107,7 +107,7 @@ struct GivenHeader {
 /// # Errors
 /// The line is not a valid record.
 pub fn read_json(line: &[u8], now_ms: i64) -> Result<(NewRecord, Option<i32>), String> {
-    let given: GivenRecord = serde_json::from_slice(line).map_err(|why| why.to_string())?;
+    let given: InputRecord = serde_json::from_slice(line).map_err(|why| why.to_string())?;
     let mut headers = Vec::with_capacity(given.headers.len());
     for header in given.headers {
         let value = from_json("value", header.value, header.value_base64)?;
@@ -124,11 +124,11 @@ pub fn read_json(line: &[u8], now_ms: i64) -> Result<(NewRecord, Option<i32>), S
 
 fn from_json(name: &str, text: Option<String>, encoded: Option<String>) -> Result<Option<Bytes>, String> {
     match (text, encoded) {
-        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 exclude each other")),
+        (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 cannot be used together")),
         (text, None) => Ok(text.map(Bytes::from)),
         (None, Some(encoded)) => match base64::read(&encoded) {
             Some(bytes) => Ok(Some(bytes.into())),
-            None => Err(format!("{name}_base64 is no base64")),
+            None => Err(format!("{name}_base64 is not valid base64")),
         },
     }
 }
@@ -180,7 +180,7 @@ impl Format {
                     }
                     other => {
                         let other = other.map(String::from).unwrap_or_default();
-                        return Err(format!("there is no placeholder %{other}: {PLACEHOLDERS}"));
+                        return Err(format!("unknown placeholder %{other}; supported: {PLACEHOLDERS}"));
                     }
                 },
                 letter => {
@@ -248,7 +248,7 @@ fn read_escape(letter: Option<char>) -> Result<char, String> {
         Some('0') => Ok('\0'),
         Some('\\') => Ok('\\'),
         other => Err(format!(
-            "\\{} stands for nothing: \\n \\t \\r \\0 \\\\ do",
+            "unknown escape \\{}; supported: \\n \\t \\r \\0 \\\\",
             other.map(String::from).unwrap_or_default()
         )),
     }
@@ -280,15 +280,17 @@ mod tests {
             let json = serde_json::to_string(&JsonRecord::new("t", 3, 7, record)).unwrap();
             assert_eq!(
                 json,
-                r#"{"topic":"t","partition":3,"offset":7,"timestamp":"2026-11-25T08:00:00.000Z","timestamp_ms":1795593600000,"#
-                    .to_owned()
-                    + r#""key":"k","value":null,"value_base64":"/wA=","headers":[{"name":"a","value":"1"},{"name":"b","value":null}]}"#
+                r#"{"topic":"t","partition":3,"offset":7,"timestamp":"2026-11-25T08:00:00.000Z","#.to_owned()
+                    + r#""timestamp_ms":1795593600000,"key":"k","value":null,"value_base64":"/wA=","#
+                    + r#""headers":[{"name":"a","value":"1"},{"name":"b","value":null}]}"#
             );
             assert_eq!(read_json(json.as_bytes(), 5), Ok((sample(), Some(3))));
         });
         assert_eq!(read_json(b"{\"value\":null}", 5).unwrap().0, NewRecord { timestamp_ms: 5, ..NewRecord::default() });
         assert!(read_json(b"{\"vlaue\":1}", 5).unwrap_err().contains("vlaue"));
-        assert!(read_json(b"{\"key\":\"a\",\"key_base64\":\"YQ==\"}", 5).unwrap_err().contains("exclude"));
+        assert!(
+            read_json(b"{\"key\":\"a\",\"key_base64\":\"YQ==\"}", 5).unwrap_err().contains("cannot be used together")
+        );
     }
 
     #[test]

@@ -10,7 +10,7 @@ use super::output::{Column, Output, Table, counted, plain};
 use super::prompt::confirm;
 use crate::http::query::encoded;
 use crate::offline::bytes;
-use crate::text::moment::{PLACES, Place, read_place};
+use crate::text::moment::{POSITION_FORMS, PositionArg, read_position};
 use clap::{Args, Subcommand};
 use ops::admin::dialect::SettingChanges;
 use ops::admin::offsets::{Anchor, Move, Moves, Position};
@@ -88,7 +88,7 @@ pub struct Alter {
 pub struct Trim {
     name: String,
     #[arg(long, value_name = "PLACE", allow_hyphen_values = true)]
-    #[arg(help = format!("The first record to keep: {PLACES}"))]
+    #[arg(help = format!("The first record to keep: {POSITION_FORMS}"))]
     before: String,
     /// Trim this partition; repeatable [default: all]
     #[arg(long, short, value_name = "NUMBER")]
@@ -114,7 +114,7 @@ pub struct Delete {
 fn read_setting(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
-        _ => Err("a setting is written NAME=VALUE".to_owned()),
+        _ => Err("expected NAME=VALUE".to_owned()),
     }
 }
 
@@ -139,7 +139,7 @@ impl Create {
             match self.create(&api, name) {
                 Ok((TopicAnswer { topic_id, partition_count: count, .. }, created)) => {
                     rows.push(json!({ "name": name, "id": topic_id, "partitions": count, "created": created }));
-                    let verb = if created { "made" } else { "exists" };
+                    let verb = if created { "created" } else { "exists" };
                     lines.push(format!("{verb}: {name} ({})", counted(count.into(), "partition")));
                 }
                 Err(error) => errors.push(error),
@@ -211,12 +211,12 @@ impl Alter {
 
 impl Trim {
     fn run(&self) -> Result<(), CommandError> {
-        let (anchor, value) = match read_place(&self.before, now_ms()).map_err(CommandError::usage)? {
-            Place::Earliest => (Anchor::Start, 0),
-            Place::Latest => (Anchor::End, 0),
-            Place::Offset(offset) => (Anchor::Offset, offset),
-            Place::BeforeEnd(count) => (Anchor::End, -count),
-            Place::Time(time_ms) => (Anchor::Time, time_ms),
+        let (anchor, value) = match read_position(&self.before, now_ms()).map_err(CommandError::usage)? {
+            PositionArg::Earliest => (Anchor::Start, 0),
+            PositionArg::Latest => (Anchor::End, 0),
+            PositionArg::Offset(offset) => (Anchor::Offset, offset),
+            PositionArg::BeforeEnd(count) => (Anchor::End, -count),
+            PositionArg::Time(time_ms) => (Anchor::Time, time_ms),
         };
         let ((api, _), name) = (self.node.connect()?, &self.name);
         fetch(&api, name)?;

@@ -82,7 +82,7 @@ impl UserCommand {
                 }
                 let body = json!({ "password": read_password(name)?, "tags": tag });
                 api.call(name, "PUT", &path(name), Some(&body))?;
-                api.say("made", std::slice::from_ref(name))?;
+                api.say("created", std::slice::from_ref(name))?;
                 if !api.json {
                     eprintln!("The user has no permission yet: polylog permission set {name}");
                 }

@@ -52,7 +52,7 @@ impl VhostCommand {
                 for name in names {
                     api.call(name, "PUT", &path(name), Some(&json!({})))?;
                 }
-                api.say("made", names)
+                api.say("created", names)
             }
             VhostCommand::List(All { api }) => {
                 let columns = [(Column::Text("NAME"), "name"), (Column::Text("DESCRIPTION"), "description")];

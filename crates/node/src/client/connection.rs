@@ -24,7 +24,7 @@ const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Upper bound on the connect timeout.
 const CONNECT_MS_MAX: u64 = 10_000;
 /// Interval between Ctrl-C checks during a wait.
-const LOOK_MS: u64 = 200;
+const INTERRUPT_POLL_MS: u64 = 200;
 const CLIENT_ID: &str = "polylog-cli";
 
 /// Number of connections opened so far.
@@ -45,7 +45,7 @@ pub struct Connection {
 /// A request in flight.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
-pub struct Sent {
+pub struct PendingRequest {
     /// The response can only arrive on this connection.
     connection: u64,
     key: ApiKey,
@@ -101,7 +101,7 @@ impl Connection {
             self.versions = answer.api_keys;
             return Ok(());
         }
-        Err(ClientError::Unspoken { server: self.server.clone(), what: ApiKey::ApiVersions })
+        Err(ClientError::Unsupported { server: self.server.clone(), what: ApiKey::ApiVersions })
     }
 
     /// The newest version that both sides support.
@@ -113,7 +113,7 @@ impl Connection {
             .map(|theirs| (theirs.min_version.max(*ours.start()), theirs.max_version.min(*ours.end())))
             .filter(|(lowest, highest)| lowest <= highest)
             .map(|(_, highest)| highest)
-            .ok_or_else(|| ClientError::Unspoken { server: self.server.clone(), what: key })
+            .ok_or_else(|| ClientError::Unsupported { server: self.server.clone(), what: key })
     }
 
     /// Sends a request and waits for its response.
@@ -123,14 +123,15 @@ impl Connection {
     }
 
     /// Sends a request. The caller must receive responses in request order.
-    pub fn send<R: Request>(&mut self, request: &R) -> Result<Sent, ClientError> {
+    pub fn send<R: Request>(&mut self, request: &R) -> Result<PendingRequest, ClientError> {
         let version = self.version::<R>()?;
         self.send_in(version, request)
     }
 
-    fn send_in<R: Request>(&mut self, version: i16, request: &R) -> Result<Sent, ClientError> {
+    fn send_in<R: Request>(&mut self, version: i16, request: &R) -> Result<PendingRequest, ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let sent = Sent { connection: self.number, key: R::KEY, version, correlation_id: self.correlation_id };
+        let sent =
+            PendingRequest { connection: self.number, key: R::KEY, version, correlation_id: self.correlation_id };
         let mut writer = Writer::request(R::KEY, version, sent.correlation_id, CLIENT_ID);
         request.write(&mut writer, Format { version, flexible: R::KEY.is_flexible(version) });
         let pieces = writer.finish();
@@ -144,7 +145,7 @@ impl Connection {
         let mut left = &mut slices[..];
         while !left.is_empty() {
             match self.stream.write_vectored(left) {
-                Ok(0) => return Err("the connection ended".to_owned()),
+                Ok(0) => return Err("the connection was closed".to_owned()),
                 Ok(count) => IoSlice::advance_slices(&mut left, count),
                 Err(why) if why.kind() == ErrorKind::Interrupted => {}
                 Err(why) => return Err(why.to_string()),
@@ -154,7 +155,7 @@ impl Connection {
     }
 
     /// Receives the response to the oldest request in flight. `longer` extends the timeout for long polls.
-    pub fn receive<R: Request>(&mut self, sent: Sent, longer: Duration) -> Result<R::Response, ClientError> {
+    pub fn receive<R: Request>(&mut self, sent: PendingRequest, longer: Duration) -> Result<R::Response, ClientError> {
         let body = self.receive_frame(sent, self.timeout + longer, false)?;
         self.read::<R>(sent, body)
     }
@@ -162,78 +163,85 @@ impl Connection {
     /// Like `receive`, but Ctrl-C returns [`ClientError::Interrupted`] and breaks the connection.
     pub fn receive_unless_interrupted<R: Request>(
         &mut self,
-        sent: Sent,
+        sent: PendingRequest,
         longer: Duration,
     ) -> Result<R::Response, ClientError> {
         let body = self.receive_frame(sent, self.timeout + longer, true)?;
         self.read::<R>(sent, body)
     }
 
-    fn read<R: Request>(&mut self, sent: Sent, body: Bytes) -> Result<R::Response, ClientError> {
+    fn read<R: Request>(&mut self, sent: PendingRequest, body: Bytes) -> Result<R::Response, ClientError> {
         let malformed = |why| ClientError::malformed(&self.server, sent.key, why);
         let (correlation_id, mut reader) = frame::response(body, sent.key, sent.version).map_err(malformed)?;
         if correlation_id != sent.correlation_id {
             self.broken = true;
-            let why = "it is the answer to another request".to_owned();
+            let why = "the correlation id does not match".to_owned();
             return Err(ClientError::Malformed { server: self.server.clone(), what: sent.key, why });
         }
         let format = Format { version: sent.version, flexible: sent.key.is_flexible(sent.version) };
         R::Response::read(&mut reader, format).map_err(malformed)
     }
 
-    fn receive_frame(&mut self, sent: Sent, timeout: Duration, interruptible: bool) -> Result<Bytes, ClientError> {
+    fn receive_frame(
+        &mut self,
+        sent: PendingRequest,
+        timeout: Duration,
+        interruptible: bool,
+    ) -> Result<Bytes, ClientError> {
         if self.broken || sent.connection != self.number {
             // The response will never arrive here, and the next frame could belong to another request.
-            let why = "the connection was lost before it answered".to_owned();
+            let why = "the connection was lost before the response arrived".to_owned();
             return Err(ClientError::Unreachable { server: self.server.clone(), why });
         }
         let wait = Wait { deadline: Instant::now() + timeout, interruptible };
         let outcome = self.take(4, wait).and_then(|length| {
             let length = u32::from_be_bytes([length[0], length[1], length[2], length[3]]) as usize;
             if !(4..=RESPONSE_BYTES_MAX).contains(&length) {
-                return Err(Ended::Length(length));
+                return Err(ReceiveError::Length(length));
             }
             self.take(length, Wait { interruptible: false, ..wait })
         });
         outcome.map(Bytes::from).map_err(|ended| {
             self.broken = true;
             match ended {
-                Ended::Interrupted => ClientError::Interrupted,
-                Ended::Late => ClientError::Silent { server: self.server.clone(), what: sent.key, waited: timeout },
-                Ended::Lost(why) => ClientError::Unreachable { server: self.server.clone(), why },
-                Ended::Length(length) => ClientError::Malformed {
+                ReceiveError::Interrupted => ClientError::Interrupted,
+                ReceiveError::Late => {
+                    ClientError::Silent { server: self.server.clone(), what: sent.key, waited: timeout }
+                }
+                ReceiveError::Lost(why) => ClientError::Unreachable { server: self.server.clone(), why },
+                ReceiveError::Length(length) => ClientError::Malformed {
                     server: self.server.clone(),
                     what: sent.key,
-                    why: format!("it announces {length} bytes"),
+                    why: format!("invalid length {length}"),
                 },
             }
         })
     }
 
     /// Reads exactly `count` bytes. The buffer grows only as bytes arrive.
-    fn take(&mut self, count: usize, wait: Wait) -> Result<Vec<u8>, Ended> {
+    fn take(&mut self, count: usize, wait: Wait) -> Result<Vec<u8>, ReceiveError> {
         const STEP: usize = 256 * 1024;
         let mut out = Vec::new();
         while out.len() < count {
             let left = wait.deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(Ended::Late);
+                return Err(ReceiveError::Late);
             }
             if wait.interruptible && interrupt::happened() {
-                return Err(Ended::Interrupted);
+                return Err(ReceiveError::Interrupted);
             }
-            let look = left.min(Duration::from_millis(LOOK_MS));
-            self.stream.set_read_timeout(Some(look)).map_err(|why| Ended::Lost(why.to_string()))?;
+            let look = left.min(Duration::from_millis(INTERRUPT_POLL_MS));
+            self.stream.set_read_timeout(Some(look)).map_err(|why| ReceiveError::Lost(why.to_string()))?;
             let start = out.len();
             out.resize(count.min(start + STEP), 0);
             let read = self.stream.read(&mut out[start..]);
             out.truncate(start + *read.as_ref().unwrap_or(&0));
             match read {
-                Ok(0) => return Err(Ended::Lost("it closed the connection".to_owned())),
+                Ok(0) => return Err(ReceiveError::Lost("the broker closed the connection".to_owned())),
                 Ok(_) => {}
                 Err(why)
                     if matches!(why.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted) => {}
-                Err(why) => return Err(Ended::Lost(why.to_string())),
+                Err(why) => return Err(ReceiveError::Lost(why.to_string())),
             }
         }
         Ok(out)
@@ -251,7 +259,7 @@ struct Wait {
     interruptible: bool,
 }
 
-enum Ended {
+enum ReceiveError {
     Interrupted,
     Late,
     Lost(String),
@@ -261,7 +269,7 @@ enum Ended {
 /// Tries each resolved address in turn.
 fn connect(server: &str, timeout: Duration) -> Result<TcpStream, String> {
     let addresses = server.to_socket_addrs().map_err(|why| why.to_string())?;
-    let mut why = "the name has no address".to_owned();
+    let mut why = "the host name did not resolve".to_owned();
     for address in addresses {
         match TcpStream::connect_timeout(&address, timeout) {
             Ok(stream) => {

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_later_fields_are_passed_over() {
+    fn messages_round_trip_and_newer_fields_are_ignored() {
         let topics = vec!["a".to_owned(), "b".to_owned()];
         let mut bytes = write_subscription(&topics).to_vec();
         bytes.extend_from_slice(&[0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff]);

@@ -10,7 +10,7 @@
 
 use super::refusal::{ClientError, is_retriable};
 use super::topics::{EARLIEST, LATEST, Topic, millis};
-use super::{Client, Tries, is_ok};
+use super::{Client, Retries, is_ok};
 use bytes::Bytes;
 use head_kafka::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use head_kafka::wire::{ErrorCode, Text};
@@ -66,7 +66,7 @@ impl Fetcher {
         wait: Duration,
         say: &mut dyn FnMut(String),
     ) -> Result<Vec<Fetched>, ClientError> {
-        let tries = Tries::within(client.timeout());
+        let tries = Retries::within(client.timeout());
         loop {
             let mut fetched = Vec::new();
             let mut refused: Option<(i32, i16)> = None;
@@ -108,7 +108,7 @@ impl Fetcher {
     fn look_again(&mut self, client: &mut Client) -> Result<(), ClientError> {
         let topic = client.topic(&self.topic.name)?;
         if topic.id != self.topic.id {
-            let what = format!("topic {:?} was deleted and made anew", topic.name);
+            let what = format!("topic {:?} was deleted and recreated", topic.name);
             return Err(ClientError::refused(what, ErrorCode::UnknownTopicId.number()));
         }
         self.topic = topic;
@@ -185,10 +185,12 @@ impl Fetcher {
             return Ok(true);
         };
         if *position < start {
-            say(format!("{name}-{partition}: records before offset {start} are gone; goes on there (from {position})"));
+            say(format!(
+                "{name}-{partition}: records before offset {start} are gone; skipping ahead from offset {position}"
+            ));
             *position = start;
         } else if *position > end {
-            say(format!("{name}-{partition}: ends at offset {end}; goes on there (from {position})"));
+            say(format!("{name}-{partition}: offset {position} is past the end; continuing at offset {end}"));
             *position = end;
         } else {
             return Ok(false);
@@ -234,14 +236,14 @@ impl Fetcher {
                     why: why.to_owned(),
                 };
                 if header.magic != 2 {
-                    return Err(damaged(&format!("it has the old format {}", header.magic)).into());
+                    return Err(damaged(&format!("unsupported message format {}", header.magic)).into());
                 }
                 if crc32c(&bytes[CRC_START..]) != header.crc {
-                    return Err(damaged("its checksum is wrong").into());
+                    return Err(damaged("checksum mismatch").into());
                 }
                 let next = header.next_offset().0 as i64;
                 if !header.control() && next > *position {
-                    let inflated = inflate(&bytes, &header).map_err(|_| damaged("its records cannot be inflated"))?;
+                    let inflated = inflate(&bytes, &header).map_err(|_| damaged("decompression failed"))?;
                     for record in batch::Records::of(&inflated, &header) {
                         let record = record.map_err(|why| damaged(&why.to_string()))?;
                         let offset = header.base_offset.0 as i64 + i64::from(record.offset_delta);

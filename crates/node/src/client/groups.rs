@@ -3,10 +3,10 @@
 //!
 //! Owns: the retries while a coordinator moves. Must not know: membership (`member.rs`).
 
-use super::connection::Sent;
+use super::connection::PendingRequest;
 use super::refusal::{ClientError, is_retriable};
 use super::request::Request;
-use super::{Client, Tries, is_ok};
+use super::{Client, Retries, is_ok};
 use head_kafka::wire::messages::find_coordinator::FindCoordinatorRequest;
 use head_kafka::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Topic and partition.
-pub type Place = (String, i32);
+pub type TopicPartition = (String, i32);
 
 /// The member and generation of a commit. The default is an administrator, who can only commit for an empty group.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ impl Default for Committer {
 impl Client {
     /// The broker that coordinates a group.
     pub fn coordinator(&mut self, group: &str) -> Result<i32, ClientError> {
-        let tries = Tries::within(self.timeout());
+        let tries = Retries::within(self.timeout());
         self.brokers_known()?;
         let request = FindCoordinatorRequest { key: group.into(), key_type: 0, coordinator_keys: vec![group.into()] };
         loop {
@@ -64,7 +64,7 @@ impl Client {
         request: &R,
         error_of: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, ClientError> {
-        let tries = Tries::within(self.timeout());
+        let tries = Retries::within(self.timeout());
         loop {
             let coordinator = self.coordinator(group)?;
             let answer = self.broker(coordinator)?.call(request)?;
@@ -83,12 +83,15 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         let coordinator = self.coordinator(group)?;
         let broker = self.broker(coordinator)?;
-        let sent: Sent = broker.send(request)?;
+        let sent: PendingRequest = broker.send(request)?;
         broker.receive_unless_interrupted::<R>(sent, longer)
     }
 
     /// Returns all committed offsets of a group.
-    pub fn committed(&mut self, group: &str) -> Result<BTreeMap<Place, OffsetFetchResponsePartition>, ClientError> {
+    pub fn committed(
+        &mut self,
+        group: &str,
+    ) -> Result<BTreeMap<TopicPartition, OffsetFetchResponsePartition>, ClientError> {
         let request = OffsetFetchRequest {
             group_id: group.into(),
             topics: None,
@@ -132,7 +135,7 @@ impl Client {
         &mut self,
         group: &str,
         committer: &Committer,
-        offsets: &BTreeMap<Place, i64>,
+        offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<i16, ClientError> {
         let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
         for ((topic, partition_index), committed_offset) in offsets {

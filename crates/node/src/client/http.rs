@@ -26,14 +26,14 @@ pub struct Answer {
 pub fn ask(
     server: &str,
     login: &str,
-    patience: Duration,
+    time_limit: Duration,
     (method, path): (&str, &str),
     body: Option<&[u8]>,
 ) -> io::Result<Answer> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve");
     for address in server.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, patience) {
-            Ok(stream) => return talk(stream, (server, login, patience), (method, path), body),
+        match TcpStream::connect_timeout(&address, time_limit) {
+            Ok(stream) => return talk(stream, (server, login, time_limit), (method, path), body),
             Err(error) => last = error,
         }
     }
@@ -42,12 +42,12 @@ pub fn ask(
 
 fn talk(
     mut stream: TcpStream,
-    (server, login, patience): (&str, &str, Duration),
+    (server, login, time_limit): (&str, &str, Duration),
     (method, path): (&str, &str),
     body: Option<&[u8]>,
 ) -> io::Result<Answer> {
-    stream.set_read_timeout(Some(patience))?;
-    stream.set_write_timeout(Some(patience))?;
+    stream.set_read_timeout(Some(time_limit))?;
+    stream.set_write_timeout(Some(time_limit))?;
     let body = body.unwrap_or_default();
     let (credentials, length) = (base64::write(login.as_bytes()), body.len());
     write!(
@@ -58,7 +58,7 @@ fn talk(
     stream.write_all(body)?;
     let mut answer = Vec::new();
     stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
-    read(&answer).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "what answers there is no HTTP server"))
+    read(&answer).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the response is not valid HTTP"))
 }
 
 fn read(answer: &[u8]) -> Option<Answer> {
@@ -91,11 +91,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_read_whole_or_in_pieces() {
+    fn plain_and_chunked_responses_are_parsed() {
         let answer = |status, body: &[u8]| Some(Answer { status, body: body.to_vec() });
         assert_eq!(read(b"HTTP/1.1 204 No Content\r\n\r\n"), answer(204, b""));
         assert_eq!(read(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]"), answer(200, b"[]"));
-        let pieces = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n[1,\r\nA;x=y\r\n2222222222\r\n1\r\n]\r\n0\r\n\r\n";
+        let pieces = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: \
+            chunked\r\n\r\n3\r\n[1,\r\nA;x=y\r\n2222222222\r\n1\r\n]\r\n0\r\n\r\n";
         assert_eq!(read(pieces), answer(200, b"[1,2222222222]"));
         for wrong in [&b""[..], b"SSH-2.0\r\n\r\n", b"HTTP/1.1\r\n\r\n", &pieces[..60]] {
             assert_eq!(read(wrong), None);

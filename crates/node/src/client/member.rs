@@ -14,7 +14,7 @@
 use super::consumer_protocol::{
     Subscriber, assign_ranges, read_assignment, read_subscription, write_assignment, write_subscription,
 };
-use super::groups::{Committer, Place};
+use super::groups::{Committer, TopicPartition};
 use super::refusal::{ClientError, is_retriable};
 use super::{Client, PAUSE_MS, is_ok};
 use head_kafka::wire::messages::heartbeat::HeartbeatRequest;
@@ -35,7 +35,7 @@ const JOINS_MAX: u32 = 20;
 
 /// A member's status according to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum Membership {
     Member,
     /// The member must commit and rejoin.
     Rebalancing,
@@ -150,9 +150,9 @@ impl Member {
     }
 
     /// Sends a heartbeat if one is due.
-    pub fn beat(&mut self, client: &mut Client) -> Result<Standing, ClientError> {
+    pub fn beat(&mut self, client: &mut Client) -> Result<Membership, ClientError> {
         if Instant::now() < self.next_beat {
-            return Ok(Standing::Member);
+            return Ok(Membership::Member);
         }
         self.next_beat = Instant::now() + Duration::from_millis(BEAT_MS);
         let request = HeartbeatRequest {
@@ -166,24 +166,24 @@ impl Member {
     }
 
     /// Commits the next offset to read for each partition.
-    pub fn commit(&mut self, client: &mut Client, offsets: &BTreeMap<i32, i64>) -> Result<Standing, ClientError> {
+    pub fn commit(&mut self, client: &mut Client, offsets: &BTreeMap<i32, i64>) -> Result<Membership, ClientError> {
         if offsets.is_empty() {
-            return Ok(Standing::Member);
+            return Ok(Membership::Member);
         }
-        let offsets: BTreeMap<Place, i64> =
+        let offsets: BTreeMap<TopicPartition, i64> =
             offsets.iter().map(|(partition, offset)| ((self.topic.clone(), *partition), *offset)).collect();
         let error_code = client.commit(&self.group, &self.committer, &offsets)?;
         self.standing(error_code, "a commit")
     }
 
-    fn standing(&mut self, error_code: i16, what: &str) -> Result<Standing, ClientError> {
+    fn standing(&mut self, error_code: i16, what: &str) -> Result<Membership, ClientError> {
         match ErrorCode::from_number(error_code) {
-            Some(ErrorCode::None) => Ok(Standing::Member),
-            Some(ErrorCode::RebalanceInProgress) => Ok(Standing::Rebalancing),
-            Some(ErrorCode::IllegalGeneration) => Ok(Standing::Lost),
+            Some(ErrorCode::None) => Ok(Membership::Member),
+            Some(ErrorCode::RebalanceInProgress) => Ok(Membership::Rebalancing),
+            Some(ErrorCode::IllegalGeneration) => Ok(Membership::Lost),
             Some(ErrorCode::UnknownMemberId) => {
                 self.committer = Committer::default();
-                Ok(Standing::Lost)
+                Ok(Membership::Lost)
             }
             _ => Err(ClientError::refused(format!("{what} of group {:?}", self.group), error_code)),
         }

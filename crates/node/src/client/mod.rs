@@ -85,7 +85,7 @@ impl Client {
     /// tries the other brokers.
     pub fn reconnect(&mut self) -> Result<(), ClientError> {
         self.others.retain(|_, connection| !connection.is_broken());
-        let tries = Tries::within(self.timeout);
+        let tries = Retries::within(self.timeout);
         let mut servers = vec![self.named.server().to_owned()];
         if self.brokers.len() > 1 {
             servers.extend(self.brokers.values().cloned());
@@ -138,13 +138,13 @@ fn address_of(broker: &head_kafka::wire::messages::metadata::MetadataBroker) -> 
 }
 
 /// A retry deadline.
-pub struct Tries {
+pub struct Retries {
     deadline: Instant,
 }
 
-impl Tries {
-    pub fn within(timeout: Duration) -> Tries {
-        Tries { deadline: Instant::now() + timeout }
+impl Retries {
+    pub fn within(timeout: Duration) -> Retries {
+        Retries { deadline: Instant::now() + timeout }
     }
 
     /// Backs off and returns `true` if the error is retriable and time remains.

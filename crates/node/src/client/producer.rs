@@ -13,10 +13,10 @@
 //! An oversized batch is halved, down to a single record. The first permanent error stops the producer and names the
 //! line. Earlier records of that partition, and accepted records of other partitions, are still written.
 
-use super::connection::Sent;
+use super::connection::PendingRequest;
 use super::refusal::{self, ClientError};
 use super::topics::{Topic, millis};
-use super::{Client, PAUSE_MS, Tries, is_ok};
+use super::{Client, PAUSE_MS, Retries, is_ok};
 use bytes::Bytes;
 use head_kafka::wire::ErrorCode;
 use head_kafka::wire::messages::init_producer_id::InitProducerIdRequest;
@@ -43,7 +43,7 @@ const RECORD_BYTES: usize = 32;
 
 /// Producer options.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct ProducerOptions {
     /// -1, 0 or 1. Only -1 enables idempotence.
     pub acks: i16,
     pub compression: Compression,
@@ -94,7 +94,7 @@ impl From<ClientError> for ProduceError {
 }
 
 #[derive(Default)]
-struct Gathering {
+struct OpenBatch {
     records: Vec<NewRecord>,
     lines: Vec<u64>,
     bytes: usize,
@@ -110,24 +110,24 @@ struct Outgoing {
     since: Option<Instant>,
 }
 
-struct UnderWay {
+struct InFlight {
     broker: i32,
-    sent: Option<Sent>,
+    sent: Option<PendingRequest>,
     batches: Vec<Outgoing>,
 }
 
 /// Writes records to one topic.
 pub struct Producer {
     topic: Topic,
-    wanted: Wanted,
+    wanted: ProducerOptions,
     numbering: Option<(ProducerId, ProducerEpoch)>,
     next_sequence: BTreeMap<i32, i32>,
-    gathering: BTreeMap<i32, Gathering>,
+    gathering: BTreeMap<i32, OpenBatch>,
     gathered_bytes: usize,
     /// Index of the partition that receives keyless records until its batch closes.
     unkeyed: usize,
     ready: VecDeque<Outgoing>,
-    under_way: VecDeque<UnderWay>,
+    in_flight: VecDeque<InFlight>,
     /// Batches to resend. No new request goes out until all requests in flight have completed.
     again: Vec<Outgoing>,
     why_again: String,
@@ -139,7 +139,7 @@ pub struct Producer {
 
 impl Producer {
     /// Creates a producer. With `acks=all`, also obtains a producer id.
-    pub fn new(client: &mut Client, topic: Topic, wanted: Wanted) -> Result<Producer, ClientError> {
+    pub fn new(client: &mut Client, topic: Topic, wanted: ProducerOptions) -> Result<Producer, ClientError> {
         let numbering = if wanted.acks == -1 { Some(producer_id(client)?) } else { None };
         let unkeyed = crate::process::random::seed() as usize % topic.partitions.len().max(1);
         Ok(Producer {
@@ -151,7 +151,7 @@ impl Producer {
             gathered_bytes: 0,
             unkeyed,
             ready: VecDeque::new(),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             again: Vec::new(),
             why_again: String::new(),
             refused: None,
@@ -182,7 +182,7 @@ impl Producer {
         let payload = record.key.as_ref().map_or(0, Bytes::len) + record.value.as_ref().map_or(0, Bytes::len);
         let bytes = RECORD_BYTES + payload + headers;
         if bytes > i32::MAX as usize / 2 {
-            let why = "it is larger than any batch may be".to_owned();
+            let why = "the record exceeds the maximum batch size".to_owned();
             return self.end_with(client, ProduceError::Unfit { line, why });
         }
         let gathering = self.gathering.entry(partition).or_default();
@@ -222,7 +222,7 @@ impl Producer {
     /// A permanent rejection is returned only after all writable records are written.
     pub fn finish(&mut self, client: &mut Client) -> Result<(), ProduceError> {
         self.push(client)?;
-        while !self.under_way.is_empty() {
+        while !self.in_flight.is_empty() {
             self.settle_one(client)?;
             self.send_ready(client)?;
         }
@@ -287,7 +287,7 @@ impl Producer {
         if self.wanted.compression != Compression::None {
             let line = lines.first().copied().unwrap_or_default();
             batch = batch::compressed(&batch, self.wanted.compression)
-                .map_err(|why| ProduceError::Unfit { line, why: format!("it cannot be compressed: {why}") })?;
+                .map_err(|why| ProduceError::Unfit { line, why: format!("compression failed: {why}") })?;
         }
         Ok(Outgoing { partition, base_sequence, records, lines, bytes: batch.bytes().clone(), since: None })
     }
@@ -296,7 +296,7 @@ impl Producer {
     fn send_one(&mut self, client: &mut Client) -> Result<(), ProduceError> {
         // Without sequence numbers the broker cannot detect a gap, so pipelining could reorder records.
         let requests_max = if self.numbering.is_some() { REQUESTS_MAX } else { 1 };
-        while self.under_way.len() >= requests_max || !self.again.is_empty() {
+        while self.in_flight.len() >= requests_max || !self.again.is_empty() {
             self.settle_one(client)?;
         }
         self.drop_behind();
@@ -330,13 +330,13 @@ impl Producer {
                     self.written.entry(batch.partition).or_default().records += batch.records.len() as u64;
                 }
             }
-            Ok(sent) => self.under_way.push_back(UnderWay { broker: leader, sent: Some(sent), batches }),
+            Ok(sent) => self.in_flight.push_back(InFlight { broker: leader, sent: Some(sent), batches }),
             // Treat the failure as a lost response. The retry reports a broker that stays unreachable.
             Err(
                 error @ (ClientError::Unreachable { .. } | ClientError::Silent { .. } | ClientError::NoLeader { .. }),
             ) if acks != 0 => {
                 self.why_again = error.to_string();
-                self.under_way.push_back(UnderWay { broker: leader, sent: None, batches });
+                self.in_flight.push_back(InFlight { broker: leader, sent: None, batches });
             }
             Err(error) => return Err(error.into()),
         }
@@ -370,7 +370,7 @@ impl Producer {
 
     /// Waits for the oldest response. After the last response, moves failed batches to the front of the queue.
     fn settle_one(&mut self, client: &mut Client) -> Result<(), ProduceError> {
-        if let Some(UnderWay { broker, sent, batches }) = self.under_way.pop_front() {
+        if let Some(InFlight { broker, sent, batches }) = self.in_flight.pop_front() {
             let answer = match sent {
                 None => Err(None),
                 Some(sent) => client
@@ -400,7 +400,7 @@ impl Producer {
                 }
             }
         }
-        if self.under_way.is_empty() && !self.again.is_empty() {
+        if self.in_flight.is_empty() && !self.again.is_empty() {
             self.start_again(client)?;
         }
         Ok(())
@@ -408,7 +408,7 @@ impl Producer {
 
     fn settle_batch(&mut self, batch: Outgoing, result: Option<&PartitionProduceResponse>) -> Result<(), ProduceError> {
         let Some(result) = result else {
-            self.why_again = "the answer does not speak of it".to_owned();
+            self.why_again = "the response omits the partition".to_owned();
             self.again.push(batch);
             return Ok(());
         };
@@ -503,14 +503,14 @@ fn producer_id(client: &mut Client) -> Result<(ProducerId, ProducerEpoch), Clien
         producer_id: -1,
         producer_epoch: -1,
     };
-    let tries = Tries::within(client.timeout());
+    let tries = Retries::within(client.timeout());
     loop {
         let answer = client.call(&request)?;
         if is_ok(answer.error_code) {
             return Ok((ProducerId(answer.producer_id), ProducerEpoch(answer.producer_epoch)));
         }
         if !tries.again_after(answer.error_code) {
-            return Err(ClientError::refused("a number for this producer", answer.error_code));
+            return Err(ClientError::refused("requesting a producer id", answer.error_code));
         }
     }
 }

@@ -15,7 +15,7 @@ pub enum ClientError {
     /// The request timed out.
     Silent { server: String, what: ApiKey, waited: Duration },
     /// Broker and client have no common version of this API.
-    Unspoken { server: String, what: ApiKey },
+    Unsupported { server: String, what: ApiKey },
     /// The response is malformed or too large.
     Malformed { server: String, what: ApiKey, why: String },
     /// The partition has no leader at the moment.
@@ -49,20 +49,17 @@ impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ClientError::Unreachable { server, why } => {
-                write!(
-                    f,
-                    "cannot reach a broker at {server}: {why}. Is it running there? `polylog serve` starts one, "
-                )?;
-                f.write_str("--server or POLYLOG_SERVER names another")
+                write!(f, "cannot reach a broker at {server}: {why}. Start a broker with `polylog serve`, ")?;
+                f.write_str("or set the address with --server or POLYLOG_SERVER")
             }
             ClientError::Silent { server, what, waited } => {
                 write!(f, "the broker at {server} did not answer {what:?} within {} s", waited.as_secs_f64())
             }
-            ClientError::Unspoken { server, what } => {
-                write!(f, "the broker at {server} does not take the request {what:?}, which this needs")
+            ClientError::Unsupported { server, what } => {
+                write!(f, "the broker at {server} does not support {what:?}, which this command needs")
             }
             ClientError::Malformed { server, what, why } => {
-                write!(f, "what {server} answered to {what:?} cannot be read: {why}. Is that a Kafka listener?")
+                write!(f, "invalid {what:?} response from {server}: {why}. Is that a Kafka listener?")
             }
             ClientError::NoLeader { what } => write!(f, "{what} has no leader now; try again later"),
             ClientError::Refused { what, error_code, message } => {
@@ -76,7 +73,7 @@ impl fmt::Display for ClientError {
                 write!(f, "there is no {what} {name:?}")?;
                 match nearest {
                     Some(nearest) => write!(f, "; did you mean {nearest:?}?"),
-                    None => write!(f, "; `polylog {what} list` shows those there are"),
+                    None => write!(f, "; see `polylog {what} list`"),
                 }
             }
             ClientError::Damaged { topic, partition, offset, why } => {
@@ -193,9 +190,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_names_what_is() {
+    fn a_not_found_error_suggests_an_alternative() {
         let error = |nearest| ClientError::NotFound { what: "topic", name: "ordrs".into(), nearest }.to_string();
         assert_eq!(error(Some("orders".into())), "there is no topic \"ordrs\"; did you mean \"orders\"?");
-        assert_eq!(error(None), "there is no topic \"ordrs\"; `polylog topic list` shows those there are");
+        assert_eq!(error(None), "there is no topic \"ordrs\"; see `polylog topic list`");
     }
 }

@@ -2,7 +2,7 @@
 //! Looks up topics, their partition leaders, and offsets by time.
 
 use super::refusal::ClientError;
-use super::{Client, Tries, is_ok};
+use super::{Client, Retries, is_ok};
 use crate::text::nearest::nearest;
 use head_kafka::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, ListOffsetsTopicResponse,
@@ -70,7 +70,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::NotFound`], with the most similar name.
     pub fn topic(&mut self, name: &str) -> Result<Topic, ClientError> {
-        let tries = Tries::within(self.timeout());
+        let tries = Retries::within(self.timeout());
         loop {
             let answer = self.metadata(Some(&[name]))?;
             let Some(found) = answer.topics.first() else {
@@ -101,7 +101,7 @@ impl Client {
     /// Finds each partition's first offset at or after a time (milliseconds, [`EARLIEST`] or [`LATEST`]). -1 means no
     /// such record.
     pub fn offsets(&mut self, topic: &Topic, at: &[(i32, i64)]) -> Result<BTreeMap<i32, i64>, ClientError> {
-        let tries = Tries::within(self.timeout());
+        let tries = Retries::within(self.timeout());
         let mut topic = topic.clone();
         let mut found = BTreeMap::new();
         loop {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The lag of consumer groups on `/metrics`.
 //!
-//! Counting asks the coordinator about every group, so one scrape at a time counts, at most once in `KEPT_MAX`. Other
-//! scrapes get the previous figures with their age.
+//! Counting asks the coordinator about every group, so one scrape at a time counts, at most once in `CACHE_AGE_MAX`.
+//! Other scrapes get the previous figures with their age.
 //!
 //! Owns: this cache and the bound on series. Must not know: how lag is counted or printed.
 
@@ -13,8 +13,8 @@ use ops::metrics::{GroupLag, GroupLevels};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-const KEPT_MAX: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_secs(2);
+const CACHE_AGE_MAX: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// A group with a longer id gets no series, because a scraper stores every label.
 const LABEL_BYTES_MAX: usize = 255;
 
@@ -34,10 +34,10 @@ impl Lag {
     /// Returns recent figures, or `None` until a count has succeeded.
     pub async fn look(&self, admin: &Admin) -> Option<GroupLevels> {
         if let Ok(mut tried) = self.tried.try_lock()
-            && tried.is_none_or(|at| at.elapsed() >= KEPT_MAX)
+            && tried.is_none_or(|at| at.elapsed() >= CACHE_AGE_MAX)
         {
             *tried = Some(Instant::now());
-            if let Ok(Ok(lags)) = tokio::time::timeout(PATIENCE, admin.lags(DEFAULT_NAMESPACE)).await {
+            if let Ok(Ok(lags)) = tokio::time::timeout(TIMEOUT, admin.lags(DEFAULT_NAMESPACE)).await {
                 *self.last.lock().await = Some((Instant::now(), self.levels(lags)));
             }
         }

@@ -59,7 +59,7 @@ use tokio::time::Sleep;
 const CONNECTIONS_MAX: usize = 256;
 /// A connection ends after this time, so peers that send half a request cannot hold their places.
 const LIFE_MAX: Duration = Duration::from_secs(30);
-const REST_AFTER_ERROR: Duration = Duration::from_millis(20);
+const ERROR_BACKOFF: Duration = Duration::from_millis(20);
 /// A larger body is refused. Definitions are the largest bodies.
 const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// This many administrative operations run at once. A further request waits up to `TURN_WAIT_MAX` and then gets 503.
@@ -155,7 +155,7 @@ pub fn start(address: SocketAddr, pages: Arc<Pages>) -> Result<SocketAddr, Strin
     let listener = BoundedListener { listener, permits, metrics };
     tokio::spawn(async move {
         if let Err(error) = axum::serve(listener, router).await {
-            tracing::error!(%error, "HTTP has ended");
+            tracing::error!(%error, "the HTTP server stopped");
         }
     });
     Ok(bound)
@@ -266,7 +266,7 @@ impl Listener for BoundedListener {
                     let metrics = self.metrics.protocol("http");
                     return (BoundedStream { stream, life, metrics, _permit: permit }, peer);
                 }
-                Err(_) => tokio::time::sleep(REST_AFTER_ERROR).await,
+                Err(_) => tokio::time::sleep(ERROR_BACKOFF).await,
             }
         }
     }

@@ -16,7 +16,7 @@ pub fn read(query: &str, names: &[&'static str]) -> Result<Vec<(&'static str, St
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let known = names.iter().find(|known| **known == name);
         let Some(known) = known else {
-            return Err(format!("unknown parameter {name:?}; known here: {}", names.join(", ")));
+            return Err(format!("unknown parameter {name:?}; supported: {}", names.join(", ")));
         };
         if found.iter().any(|(name, _)| name == known) {
             return Err(format!("{known} is given twice"));

@@ -28,7 +28,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 /// Backoff after `accept` fails for lack of file descriptors or memory.
-const REST_AFTER_ERROR: Duration = Duration::from_millis(20);
+const ERROR_BACKOFF: Duration = Duration::from_millis(20);
 /// Length of the listen queue.
 const BACKLOG: i32 = 1024;
 
@@ -49,7 +49,7 @@ pub struct Shared {
 pub struct Accepted<S: Session> {
     pub stream: TcpStream,
     pub driver: Driver<S>,
-    pub counted: Counted,
+    pub counted: AdmissionGuard,
 }
 
 /// Serves the stream layer of a head on each listener.
@@ -90,7 +90,7 @@ pub async fn run<H: Head, S: Session>(
                 if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) {
                     tracing::debug!(%error, "cannot accept a connection");
                     shared.admission.make_room();
-                    tokio::time::sleep(REST_AFTER_ERROR).await;
+                    tokio::time::sleep(ERROR_BACKOFF).await;
                 }
             }
         }
@@ -136,7 +136,7 @@ fn admit<S: Session>(
     let (holder, outbox) = node.holders.join();
     match shared.admission.enter(peer.ip(), &outbox) {
         Verdict::Admitted => {}
-        Verdict::AdmittedInstead => node.metrics.connections_evicted.add(1),
+        Verdict::AdmittedByEviction => node.metrics.connections_evicted.add(1),
         Verdict::Refused => {
             node.holders.leave(holder);
             node.metrics.connections_refused.add(1);
@@ -144,7 +144,7 @@ fn admit<S: Session>(
         }
     }
     node.metrics.connections_accepted.add(1);
-    let counted = Counted { shared: shared.clone(), peer: peer.ip(), outbox: outbox.clone() };
+    let counted = AdmissionGuard { shared: shared.clone(), peer: peer.ip(), outbox: outbox.clone() };
     // Nagle's algorithm would delay small answers.
     let _ = stream.set_nodelay(true);
     let now = node.clock.now();
@@ -177,11 +177,11 @@ fn start<S: Stream>(
 }
 
 /// Runs a connection and follows its migrations between event loops.
-fn carry_on<S: Stream>(counted: Counted, connection: Connection<S>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+fn carry_on<S: Stream>(counted: AdmissionGuard, connection: Connection<S>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
         match connection.run().await {
             Outcome::Ended(end) => counted.ended(end),
-            Outcome::Leaves(mut connection) => {
+            Outcome::Migrates(mut connection) => {
                 let node = counted.shared.node.clone();
                 node.loops.carry(async move {
                     match connection.arrive() {
@@ -195,13 +195,13 @@ fn carry_on<S: Stream>(counted: Counted, connection: Connection<S>) -> Pin<Box<d
 }
 
 /// Removes the connection from the counts on drop, even after a panic.
-pub struct Counted {
+pub struct AdmissionGuard {
     shared: Arc<Shared>,
     peer: IpAddr,
     outbox: Arc<crate::net::outbox::Outbox>,
 }
 
-impl Counted {
+impl AdmissionGuard {
     pub fn ended(self, end: End) {
         let (metrics, peer) = (&self.shared.node.metrics, self.peer);
         match end {
@@ -219,7 +219,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for AdmissionGuard {
     fn drop(&mut self) {
         self.shared.admission.leave(self.peer, &self.outbox);
     }

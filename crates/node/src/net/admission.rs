@@ -18,7 +18,7 @@ use std::sync::Arc;
 pub enum Verdict {
     Admitted,
     /// Admitted by evicting a silent connection.
-    AdmittedInstead,
+    AdmittedByEviction,
     Refused,
 }
 
@@ -33,25 +33,25 @@ pub struct Admission {
 #[derive(Debug, Default)]
 struct Inner {
     count: usize,
-    silent: Silent,
-    by_address: HashMap<IpAddr, OfAddress>,
+    silent: SilentConnections,
+    by_address: HashMap<IpAddr, AddressState>,
 }
 
 #[derive(Debug, Default)]
-struct OfAddress {
+struct AddressState {
     count: usize,
-    silent: Silent,
+    silent: SilentConnections,
 }
 
 /// Connections that had sent no request at the last sweep, oldest first.
 #[derive(Debug, Default)]
-struct Silent {
+struct SilentConnections {
     queue: VecDeque<(IpAddr, Arc<Outbox>)>,
     /// Queue length that triggers the next sweep. Doubling keeps the amortized cost per connection constant.
     look_at: usize,
 }
 
-impl Silent {
+impl SilentConnections {
     fn push(&mut self, address: IpAddr, outbox: &Arc<Outbox>) {
         self.queue.push_back((address, outbox.clone()));
         if self.queue.len() > self.look_at {
@@ -116,7 +116,7 @@ impl Admission {
                 let of_address = inner.by_address.entry(address).or_default();
                 of_address.count += 1;
                 of_address.silent.push(address, outbox);
-                if evicted.is_empty() { Verdict::Admitted } else { Verdict::AdmittedInstead }
+                if evicted.is_empty() { Verdict::Admitted } else { Verdict::AdmittedByEviction }
             }
         };
         evicted.iter().for_each(|(_, outbox)| outbox.ask_close());
@@ -168,13 +168,16 @@ mod tests {
         let (_, third) = enter(&admission, 2);
         first.set_established();
         let (verdict, fourth) = enter(&admission, 3);
-        assert_eq!(verdict, Verdict::AdmittedInstead);
-        assert!(second.is_released() && !first.is_released() && !third.is_released(), "the oldest silent one went");
+        assert_eq!(verdict, Verdict::AdmittedByEviction);
+        assert!(
+            second.is_released() && !first.is_released() && !third.is_released(),
+            "the oldest silent connection is evicted"
+        );
         third.set_established();
         fourth.set_established();
         assert_eq!(enter(&admission, 4).0, Verdict::Refused);
         admission.leave(address(1), &second);
-        assert_eq!(enter(&admission, 4).0, Verdict::Refused, "the evicted one was counted out already");
+        assert_eq!(enter(&admission, 4).0, Verdict::Refused, "an evicted connection is not subtracted twice");
         admission.leave(address(1), &first);
         assert_eq!(enter(&admission, 4).0, Verdict::Admitted);
     }
@@ -193,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_stays_bounded() {
+    fn admission_state_stays_bounded() {
         let admission = Admission::new(10, 10);
         for _ in 0..10_000 {
             let (verdict, outbox) = enter(&admission, 1);

@@ -47,7 +47,7 @@ const PIECES_MAX: usize = 64;
 /// millisecond. At 256 KiB, the extra client wakeups make a replay cost 20% more CPU.
 const WRITE_BYTES_MAX: usize = 1024 * 1024;
 /// Time that a closing connection has to flush its last responses.
-const LAST_WORDS_US: u64 = 2_000_000;
+const CLOSE_FLUSH_US: u64 = 2_000_000;
 /// Poll interval while a shard's mailbox is full.
 const MAILBOX_WAIT: Duration = Duration::from_millis(1);
 
@@ -86,7 +86,7 @@ pub enum End {
 pub enum Outcome<S: Stream> {
     Ended(End),
     /// The connection migrates to another event loop.
-    Leaves(Box<Connection<S>>),
+    Migrates(Box<Connection<S>>),
 }
 
 /// One connection, from accept to close.
@@ -101,7 +101,7 @@ pub struct Connection<S: Stream> {
     look: usize,
     bounds: Bounds,
     share: Share,
-    fetch: Fetching,
+    fetch: FetchUsage,
     input: BytesMut,
     /// Buffer size for the next read.
     read_bytes: usize,
@@ -135,14 +135,14 @@ pub struct Connection<S: Stream> {
 }
 
 /// This connection's use of the budget in `fetch_memory.rs`.
-struct Fetching {
+struct FetchUsage {
     share: FetchShare,
     /// One wave of reads that waits for memory.
     waiting: Vec<Submission>,
     waiting_bytes: usize,
     /// Reads in flight. The next two fields hold their reserved bytes and start time.
-    under_way: usize,
-    under_way_bytes: usize,
+    in_flight: usize,
+    in_flight_bytes: usize,
     since_us: u64,
     /// Records arrived since output was last collected.
     came: bool,
@@ -154,14 +154,14 @@ struct Fetching {
     leaving_us: u64,
 }
 
-impl Fetching {
-    fn new(share: FetchShare) -> Fetching {
-        Fetching {
+impl FetchUsage {
+    fn new(share: FetchShare) -> FetchUsage {
+        FetchUsage {
             share,
             waiting: Vec::new(),
             waiting_bytes: 0,
-            under_way: 0,
-            under_way_bytes: 0,
+            in_flight: 0,
+            in_flight_bytes: 0,
             since_us: 0,
             came: false,
             held_bytes: 0,
@@ -200,7 +200,7 @@ impl<S: Stream> Connection<S> {
             look: 0,
             bounds,
             share,
-            fetch: Fetching::new(fetch_share),
+            fetch: FetchUsage::new(fetch_share),
             input: BytesMut::new(),
             read_bytes: READ_BYTES_MIN,
             input_fresh: false,
@@ -236,9 +236,9 @@ impl<S: Stream> Connection<S> {
         let mut sleep = pin!(tokio::time::sleep(FAR_AWAY));
         let mut armed_us = u64::MAX;
         loop {
-            self.node.loops.answer_calls();
-            if self.node.loops.is_to_leave(&mut self.look) {
-                return Outcome::Leaves(Box::new(self));
+            self.node.loops.run_remote_wakeups();
+            if self.node.loops.should_migrate(&mut self.look) {
+                return Outcome::Migrates(Box::new(self));
             }
             let now = self.node.clock.now();
             self.take_deliveries(now);
@@ -358,7 +358,7 @@ impl<S: Stream> Connection<S> {
 
     /// Completes a long poll with the records that it has, if other connections wait for memory.
     fn answer_early(&mut self, now: Now) {
-        let waits = self.fetch.under_way == 0 && self.fetch.waiting.is_empty();
+        let waits = self.fetch.in_flight == 0 && self.fetch.waiting.is_empty();
         if waits && self.fetch.share.is_wanted() && self.driver.session.held_bytes() > 0 {
             let catalog = self.node.catalog.load();
             self.driver.session.handle_event(now, &catalog, contract::Event::MemoryPressure);
@@ -377,11 +377,11 @@ impl<S: Stream> Connection<S> {
             }
         }
         if !self.fetch.waiting.is_empty() && self.fetch.share.may_read(self.fetch.waiting_bytes) {
-            if self.fetch.under_way == 0 {
+            if self.fetch.in_flight == 0 {
                 self.fetch.since_us = now.mono_us;
             }
-            self.fetch.under_way += self.fetch.waiting.len();
-            self.fetch.under_way_bytes += std::mem::take(&mut self.fetch.waiting_bytes);
+            self.fetch.in_flight += self.fetch.waiting.len();
+            self.fetch.in_flight_bytes += std::mem::take(&mut self.fetch.waiting_bytes);
             self.fetch.waiting.drain(..).for_each(|read| self.driver.submit(read));
         }
         self.driver.flush();
@@ -391,9 +391,9 @@ impl<S: Stream> Connection<S> {
     fn note_records(&mut self, now: Now, bytes: usize) {
         let fetch = &mut self.fetch;
         fetch.came |= bytes > 0;
-        fetch.under_way = fetch.under_way.saturating_sub(1);
-        if fetch.under_way == 0 {
-            fetch.under_way_bytes = 0;
+        fetch.in_flight = fetch.in_flight.saturating_sub(1);
+        if fetch.in_flight == 0 {
+            fetch.in_flight_bytes = 0;
             self.node.metrics.fetch_read.add_us(now.mono_us.saturating_sub(fetch.since_us));
         }
     }
@@ -458,7 +458,7 @@ impl<S: Stream> Connection<S> {
         if let Err(why) = opened
             && self.closing.is_none()
         {
-            self.closing = Some((End::Fault(format!("TLS: {why}")), now.mono_us + LAST_WORDS_US));
+            self.closing = Some((End::Fault(format!("TLS: {why}")), now.mono_us + CLOSE_FLUSH_US));
         }
     }
 
@@ -470,9 +470,9 @@ impl<S: Stream> Connection<S> {
                 Close::Done => End::Closed,
                 Close::Fault(reason) => End::Fault(reason),
             };
-            self.closing = Some((end, now.mono_us + LAST_WORDS_US));
+            self.closing = Some((end, now.mono_us + CLOSE_FLUSH_US));
             if let Some(tls) = &mut self.tls {
-                tls.say_goodbye();
+                tls.send_close_notify();
                 self.put_sealed(now);
             }
         }
@@ -503,7 +503,7 @@ impl<S: Stream> Connection<S> {
         }
         let fetch = &mut self.fetch;
         fetch.leaving_bytes = fetch.leaving_bytes.min(self.output_bytes);
-        fetch.share.set(fetch.under_way_bytes + fetch.held_bytes + fetch.leaving_bytes);
+        fetch.share.set(fetch.in_flight_bytes + fetch.held_bytes + fetch.leaving_bytes);
         // Records count only against fetch memory, so stalled consumers cannot block producers.
         self.share
             .set(self.input.len() + self.driver.session.arriving_bytes(), self.output_bytes - fetch.leaving_bytes);
@@ -583,7 +583,7 @@ impl<S: Stream> Connection<S> {
             // A client that waits for the broker is not stalling.
             let client_is_due = !self.output.is_empty() || (self.unanswered == 0 && !self.read_held);
             if client_is_due && self.moved_bytes < MOVED_BYTES_MIN && self.is_wanted() {
-                let reason = "holds memory that others wait for, and neither sends nor takes anything".to_owned();
+                let reason = "the client stalled while holding memory that other connections need".to_owned();
                 self.closing = Some((End::Fault(reason), now.mono_us));
                 return;
             }
@@ -591,14 +591,14 @@ impl<S: Stream> Connection<S> {
         }
         let stalled_us = now.mono_us.saturating_sub(self.output_moved_us);
         if !self.output.is_empty() && stalled_us >= self.bounds.write_stall_us {
-            let reason = format!("took nothing of its answers for {} ms", stalled_us / 1000);
+            let reason = format!("the client read no output for {} ms", stalled_us / 1000);
             self.closing = Some((End::Fault(reason), now.mono_us));
         } else if self.fetch.give_up_us().is_some_and(|at| at <= now.mono_us) {
             if !self.fetch.share.others_wait() {
                 self.fetch.leaving_us = now.mono_us;
                 return;
             }
-            let reason = "takes its records too slowly while others wait for memory".to_owned();
+            let reason = "the client reads records too slowly while other connections wait for memory".to_owned();
             self.closing = Some((End::Fault(reason), now.mono_us));
         } else if self.driver.session.poll_timeout().is_some_and(|at| at <= now.mono_us) {
             let catalog = self.node.catalog.load();
@@ -690,7 +690,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_go_takes_the_front_of_the_answers_and_a_mebibyte_at_most() {
+    fn a_write_offers_at_most_the_first_mebibyte() {
         let sizes =
             [vec![3 * WRITE_BYTES_MAX], vec![10; 100], vec![400_000; 7], vec![0, 5, 0, WRITE_BYTES_MAX, 1], vec![]];
         for sizes in sizes {

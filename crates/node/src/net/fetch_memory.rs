@@ -160,16 +160,16 @@ mod tests {
     const BYTES_MAX: usize = 1_000;
 
     #[test]
-    fn over_the_budget_one_goes_on_and_the_others_wait_until_it_is_done() {
+    fn only_one_connection_at_a_time_may_exceed_the_budget() {
         let memory = FetchMemory::new(BYTES_MAX as u64, Arc::default());
         let context = Context::from_waker(Waker::noop());
         let (mut a, mut b, mut c) = (memory.share(), memory.share(), memory.share());
         assert!(a.may_read(BYTES_MAX) && !a.is_wanted());
-        assert!(b.may_read(500), "the first to ask is privileged");
-        assert!(b.is_wanted() && !b.others_wait(), "it goes on in peace while it is alone");
+        assert!(b.may_read(500), "the first connection over the budget is privileged");
+        assert!(b.is_wanted() && !b.others_wait(), "no other connection waits yet");
         assert!(!c.may_read(1) && !c.wait(&context, 1));
-        assert!(a.is_wanted() && b.is_wanted() && b.others_wait(), "c waits for them");
-        assert!(b.may_read(700), "whatever the count says");
+        assert!(a.is_wanted() && b.is_wanted() && b.others_wait(), "c waits for a and b");
+        assert!(b.may_read(700), "a privileged connection ignores the budget");
         b.set(0);
         assert!(c.wait(&context, 1), "the privilege is free");
         assert!(c.may_read(1) && c.is_privileged());

@@ -65,7 +65,7 @@ impl Endpoint {
     pub fn advertised(&self) -> String {
         let port = self.advertised_port;
         match &self.advertised_host {
-            None => format!("the address that a client comes to, port {port}"),
+            None => format!("the address that the client connected to, port {port}"),
             Some(host) if host.contains(':') => format!("[{host}]:{port}"),
             Some(host) => format!("{host}:{port}"),
         }

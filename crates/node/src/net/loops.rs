@@ -26,7 +26,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::Notify;
 
 /// Interval between rebalancing rounds.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const REBALANCE_INTERVAL: Duration = Duration::from_millis(100);
 /// A loop sheds connections if its utilization exceeds this value and its mean time between parks exceeds
 /// `ROUND_US_MAX`.
 const BUSY_PERMILLE_MAX: u64 = 800;
@@ -36,19 +36,19 @@ const ROUND_US_MAX: u64 = 500;
 const CALM_PERMILLE_MAX: u64 = 400;
 
 thread_local! {
-    static HERE: Cell<Place> = const { Cell::new(Place::NONE) };
+    static HERE: Cell<LoopId> = const { Cell::new(LoopId::NONE) };
 }
 
 /// Identifies an event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place(usize);
+pub struct LoopId(usize);
 
-impl Place {
+impl LoopId {
     /// Marks a thread that runs no event loop.
-    pub const NONE: Place = Place(usize::MAX);
+    pub const NONE: LoopId = LoopId(usize::MAX);
 
     /// The calling thread's loop.
-    pub fn here() -> Place {
+    pub fn here() -> LoopId {
         HERE.get()
     }
 }
@@ -56,13 +56,13 @@ impl Place {
 /// A waiting task and its loop.
 #[derive(Debug)]
 pub struct Sleeper {
-    pub place: Place,
+    pub place: LoopId,
     pub waker: Waker,
 }
 
 /// Wakeups that other threads have queued for one loop.
 #[derive(Debug, Default)]
-struct Calls {
+struct RemoteWakeups {
     /// At most one entry per connection, because `outbox.rs` hands out each waker once.
     waiting: Mutex<VecDeque<Waker>>,
     /// The loop is parked or about to park; only then is a signal worth a system call. A running loop checks the queue
@@ -72,7 +72,7 @@ struct Calls {
     bell: Notify,
 }
 
-impl Calls {
+impl RemoteWakeups {
     fn call(&self, waker: Waker) {
         self.waiting.lock().push_back(waker);
         self.is_called.store(true, Ordering::Release);
@@ -114,7 +114,7 @@ impl Calls {
 #[derive(Debug)]
 struct Loop {
     handle: Handle,
-    calls: Arc<Calls>,
+    calls: Arc<RemoteWakeups>,
     /// Connections that ran since the last rebalancing round.
     active_count: AtomicUsize,
     /// Connections that still have to migrate.
@@ -189,7 +189,7 @@ impl Loops {
     pub fn start(count: usize) -> io::Result<Loops> {
         let mut loops = Loops::default();
         for number in 0..count {
-            let calls = Arc::new(Calls::default());
+            let calls = Arc::new(RemoteWakeups::default());
             let (before, after) = (calls.clone(), calls.clone());
             let mut builder = Builder::new_current_thread();
             builder.on_thread_park(move || before.fall_asleep()).on_thread_unpark(move || after.wake_up());
@@ -202,7 +202,7 @@ impl Loops {
             });
             loops.all.push(own.clone());
             std::thread::Builder::new().name("polylog-socket".to_owned()).spawn(move || {
-                HERE.set(Place(number));
+                HERE.set(LoopId(number));
                 runtime.block_on(own.calls.attend());
             })?;
         }
@@ -218,20 +218,20 @@ impl Loops {
 
     /// Runs the wakeups queued for this loop. Every running connection calls this method, because a busy loop never
     /// parks.
-    pub fn answer_calls(&self) {
-        if let Some(own) = self.all.get(Place::here().0) {
+    pub fn run_remote_wakeups(&self) {
+        if let Some(own) = self.all.get(LoopId::here().0) {
             own.calls.answer();
         }
     }
 
     /// Counts a running connection as active and returns whether it must migrate. `look` stores the connection's last
     /// round, initially 0.
-    pub fn is_to_leave(&self, look: &mut usize) -> bool {
+    pub fn should_migrate(&self, look: &mut usize) -> bool {
         let now = self.look.load(Ordering::Relaxed);
         if std::mem::replace(look, now) == now {
             return false;
         }
-        let Some(own) = self.all.get(Place::here().0) else { return false };
+        let Some(own) = self.all.get(LoopId::here().0) else { return false };
         own.active_count.fetch_add(1, Ordering::Relaxed);
         let less = |count: usize| count.checked_sub(1);
         own.leaving_count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
@@ -242,7 +242,7 @@ impl Loops {
         let mut before = vec![(Duration::ZERO, 0); self.all.len()];
         let mut since = Instant::now();
         loop {
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(REBALANCE_INTERVAL).await;
             let passed_us = std::mem::replace(&mut since, Instant::now()).elapsed().as_micros().max(1) as u64;
             let loads: Vec<Load> =
                 self.all.iter().zip(&mut before).map(|(own, before)| own.load(before, passed_us)).collect();
@@ -264,7 +264,7 @@ impl Loops {
     pub fn wake(&self, sleepers: Vec<Sleeper>) {
         for Sleeper { place, waker } in sleepers {
             match self.all.get(place.0) {
-                Some(own) if place != Place::here() => own.calls.call(waker),
+                Some(own) if place != LoopId::here() => own.calls.call(waker),
                 _ => waker.wake(),
             }
         }
@@ -288,7 +288,7 @@ mod tests {
     use tokio::sync::watch;
 
     #[test]
-    fn a_connection_that_goes_to_another_loop_answers_on() {
+    fn a_migrated_connection_keeps_responding() {
         let Rig { runtime, node } = rig_with(Loops::start(2).unwrap());
         let _entered = runtime.enter();
         let bind = "127.0.0.1:0".parse().unwrap();
@@ -324,7 +324,7 @@ mod tests {
             ask(2);
             node.loops.ask(None);
             ask(3);
-            assert_eq!(active(to), before + 1, "it is there now");
+            assert_eq!(active(to), before + 1, "the connection has migrated");
         }
     }
 
@@ -333,25 +333,25 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_gives_connections_away_when_they_wait_for_it() {
+    fn an_overloaded_loop_sheds_connections() {
         let idle = Load::default();
-        assert_eq!(plan(&[load(950, 90, 8), idle]), None, "it is busy, and there at once");
-        assert_eq!(plan(&[load(950, 2_000, 1), idle]), None, "one cannot be parted");
-        assert_eq!(plan(&[load(500, 2_000, 100), idle]), None, "it rests");
+        assert_eq!(plan(&[load(950, 90, 8), idle]), None, "the loop is busy, but its rounds are short");
+        assert_eq!(plan(&[load(950, 2_000, 1), idle]), None, "a single connection cannot be split");
+        assert_eq!(plan(&[load(500, 2_000, 100), idle]), None, "the loop is cooling down");
         assert_eq!(plan(&[load(1_000, 2_000, 100), idle]), Some(Move { from: 0, to: 1, count: 50 }));
         assert_eq!(plan(&[load(600, 100, 9), load(1_000, 900, 100)]), Some(Move { from: 1, to: 0, count: 20 }));
-        assert_eq!(plan(&[load(1_000, 900, 50), load(1_000, 900, 50)]), None, "both have as much to do");
+        assert_eq!(plan(&[load(1_000, 900, 50), load(1_000, 900, 50)]), None, "the loads are equal");
     }
 
     #[test]
-    fn loops_with_little_to_do_become_one() {
+    fn lightly_loaded_loops_merge() {
         let all = usize::MAX;
         assert_eq!(plan(&[load(90, 10, 5), load(300, 10, 5)]), Some(Move { from: 0, to: 1, count: all }));
         assert_eq!(
             plan(&[load(90, 10, 5), Load::default(), load(70, 9, 1)]),
             Some(Move { from: 2, to: 0, count: all })
         );
-        assert_eq!(plan(&[load(200, 10, 5), load(250, 10, 5)]), None, "they are not that calm");
+        assert_eq!(plan(&[load(200, 10, 5), load(250, 10, 5)]), None, "the combined load is too high");
         assert_eq!(plan(&[load(90, 10, 5), Load::default()]), None);
         assert_eq!(plan(&[]), None);
     }

@@ -8,7 +8,7 @@
 //! `kafka.inflight_requests_max` requests in flight and one watch per fetched partition. Consumers receive no more than
 //! their credit.
 
-use crate::net::loops::{Place, Sleeper};
+use crate::net::loops::{LoopId, Sleeper};
 use contract::view::ConnectionView;
 use kernel::Reply;
 use kernel::queue::{self, Notice};
@@ -119,7 +119,7 @@ impl Outbox {
         }
         match &inner.waker {
             Some(sleeper) if sleeper.waker.will_wake(context.waker()) => {}
-            _ => inner.waker = Some(Sleeper { place: Place::here(), waker: context.waker().clone() }),
+            _ => inner.waker = Some(Sleeper { place: LoopId::here(), waker: context.waker().clone() }),
         }
         Poll::Pending
     }
@@ -153,16 +153,16 @@ mod tests {
     use std::task::Waker;
 
     #[test]
-    fn who_runs_is_not_woken_and_finds_what_came_before_it_waits() {
+    fn a_running_task_gets_deliveries_without_a_wakeup() {
         let outbox = Outbox::default();
         let context = Context::from_waker(Waker::noop());
         assert!(outbox.poll(&context, false).is_pending());
         let mut taken = Vec::new();
         outbox.take(&mut taken);
-        assert!(outbox.push(Delivery::Wake(1)).is_none(), "it runs");
-        assert!(outbox.poll(&context, false).is_ready(), "it looks before it waits");
+        assert!(outbox.push(Delivery::Wake(1)).is_none(), "the task is running");
+        assert!(outbox.poll(&context, false).is_ready(), "the task polls before waiting");
         outbox.take(&mut taken);
         assert!(outbox.poll(&context, false).is_pending());
-        assert!(outbox.push(Delivery::Wake(2)).is_some(), "it waits");
+        assert!(outbox.push(Delivery::Wake(2)).is_some(), "the task is waiting");
     }
 }

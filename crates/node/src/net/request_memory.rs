@@ -159,20 +159,20 @@ mod tests {
     use std::task::Waker;
 
     #[test]
-    fn over_the_budget_one_goes_on_and_the_others_wait_until_it_is_done() {
+    fn only_one_connection_at_a_time_may_exceed_the_budget() {
         let memory = RequestMemory::new(2 * STEP_BYTES as u64, Arc::default());
         let context = Context::from_waker(Waker::noop());
         let (mut a, mut b, mut c) = (memory.share(), memory.share(), memory.share());
         a.set(2 * STEP_BYTES, 0);
         assert_eq!(a.may_read(&context), usize::MAX);
         b.set(2 * STEP_BYTES, 0);
-        assert_eq!(b.may_read(&context), usize::MAX, "the first to ask is privileged");
+        assert_eq!(b.may_read(&context), usize::MAX, "the first connection over the budget is privileged");
         assert!(!b.is_wanted(), "nobody waits yet");
         assert_eq!(a.may_read(&context), 0);
         assert_eq!(c.may_read(&context), 0);
         assert!(a.is_wanted() && b.is_wanted() && !c.is_wanted());
         b.set(9 * STEP_BYTES, 0);
-        assert_eq!(b.may_read(&context), usize::MAX, "whatever the count says");
+        assert_eq!(b.may_read(&context), usize::MAX, "a privileged connection ignores the budget");
         b.set(0, 0);
         assert_eq!((a.may_read(&context), c.may_read(&context)), (usize::MAX, usize::MAX));
         drop(a);
@@ -202,11 +202,11 @@ mod tests {
         other.set(4 * STEP_BYTES, 0);
         assert_eq!((large.may_read(&context), other.may_read(&context)), (usize::MAX, 0));
         let little = small.may_read(&context);
-        assert!(little > 0 && little < STEP_BYTES, "it holds nothing, and cannot come to hold much by one read");
+        assert!(little > 0 && little < STEP_BYTES, "a connection without counted memory gets a small read");
         small.set(STEP_BYTES, 0);
-        assert_eq!(small.may_read(&context), 0, "it holds what counts now");
+        assert_eq!(small.may_read(&context), 0, "the connection now holds counted memory");
         small.set(0, 4 * STEP_BYTES);
         let mut smaller = memory.share();
-        assert_eq!(smaller.may_read(&context), 0, "half as much again as the bound is used");
+        assert_eq!(smaller.may_read(&context), 0, "usage exceeds 150% of the budget");
     }
 }

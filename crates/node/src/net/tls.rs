@@ -26,7 +26,7 @@ pub fn config(files: &TlsFiles) -> Result<Arc<ServerConfig>, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let chain = certificates(&files.certificate)?;
     let key = PrivateKeyDer::from_pem_file(&files.key)
-        .map_err(|error| format!("{}: no private key can be read: {error}", files.key.display()))?;
+        .map_err(|error| format!("{}: cannot read a private key: {error}", files.key.display()))?;
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
@@ -47,10 +47,10 @@ pub fn config(files: &TlsFiles) -> Result<Arc<ServerConfig>, String> {
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let wrong = |error: &dyn std::fmt::Display| format!("{}: no certificate can be read: {error}", file.display());
+    let wrong = |error: &dyn std::fmt::Display| format!("{}: cannot read a certificate: {error}", file.display());
     let certificates = CertificateDer::pem_file_iter(file).map_err(|error| wrong(&error))?;
     let certificates: Vec<_> = certificates.collect::<Result<_, _>>().map_err(|error| wrong(&error))?;
-    if certificates.is_empty() { Err(wrong(&"there is none in it")) } else { Ok(certificates) }
+    if certificates.is_empty() { Err(wrong(&"the file contains no PEM certificate")) } else { Ok(certificates) }
 }
 
 /// The TLS state of one connection.
@@ -108,7 +108,7 @@ impl Tls {
     }
 
     /// Queues `close_notify`.
-    pub fn say_goodbye(&mut self) {
+    pub fn send_close_notify(&mut self) {
         self.0.send_close_notify();
     }
 

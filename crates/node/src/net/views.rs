@@ -11,10 +11,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-/// Returns the established connections in no particular order, except those that stay silent for `patience`.
-pub async fn collect(node: &Node, patience: Duration) -> Vec<ConnectionView> {
+/// Returns the established connections in no particular order, except those that stay silent for `time_limit`.
+pub async fn collect(node: &Node, time_limit: Duration) -> Vec<ConnectionView> {
     let mut receiver = ask_all(node);
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + time_limit;
     let mut views = Vec::new();
     while let Ok(Some(view)) = timeout_at(deadline, receiver.recv()).await {
         views.push(view);
@@ -43,14 +43,14 @@ fn ask_all(node: &Node) -> mpsc::UnboundedReceiver<ConnectionView> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shards::asker::Asker;
+    use crate::shards::asker::ShardClient;
     use crate::shards::shard_cell::tests::{Rig, rig};
     use tokio::sync::mpsc::error::TryRecvError;
 
     #[test]
-    fn a_look_at_everybody_does_not_wait_for_the_page_that_asks() {
+    fn collecting_views_does_not_wait_for_the_requester() {
         let Rig { node, .. } = rig();
-        let _page = Asker::join_as_system(&node, Duration::from_secs(60));
+        let _page = ShardClient::join_as_system(&node, Duration::from_secs(60));
         assert!(matches!(ask_all(&node).try_recv(), Err(TryRecvError::Disconnected)));
     }
 }

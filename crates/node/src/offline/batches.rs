@@ -16,7 +16,7 @@ use model::{LeaderEpoch, Offset, crc};
 
 /// An intact batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct IntactBatch {
     /// Position in the block.
     pub pos: usize,
     /// The batch as stored, with the stored base offset.
@@ -30,7 +30,7 @@ pub struct Kept {
 /// The batches and faults of a block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Walk {
-    pub kept: Vec<Kept>,
+    pub kept: Vec<IntactBatch>,
     /// Position and description of each fault. Empty for an intact block.
     pub faults: Vec<(usize, String)>,
     /// The block was repaired without loss.
@@ -61,12 +61,12 @@ pub fn blocks<'a>(index: &'a SegmentIndex, run: &Run) -> impl Iterator<Item = (u
     })
 }
 
-impl Kept {
+impl IntactBatch {
     /// Translates a shared batch to one partition's offsets. Returns `None` if the partition does not include the
     /// batch.
-    pub fn seen(&self, shift: Option<Shift>) -> Option<Kept> {
+    pub fn seen(&self, shift: Option<Shift>) -> Option<IntactBatch> {
         let (base, end) = shift.map_or(Some((self.base, self.end)), |shift| shift.offsets(self.base, self.end))?;
-        Some(Kept { base, end, ..self.clone() })
+        Some(IntactBatch { base, end, ..self.clone() })
     }
 }
 
@@ -82,7 +82,7 @@ pub fn walk(bytes: &Bytes, expected: Expected) -> Walk {
             (
                 0,
                 format!(
-                    "checksum of the block's {} bytes is {found:#010x}, stated {:#010x}",
+                    "checksum mismatch in a block of {} bytes: computed {found:#010x}, expected {:#010x}",
                     bytes.len(),
                     expected.crc
                 ),
@@ -98,17 +98,16 @@ fn walk_good(bytes: &Bytes, expected: Expected) -> Walk {
     let (mut pos, mut next) = (0, expected.first);
     while pos < bytes.len() {
         let Some(header) = whole_batch(&bytes[pos..]) else {
-            walk.faults.push((pos, "no whole batch stands here".to_owned()));
+            walk.faults.push((pos, "incomplete batch".to_owned()));
             break;
         };
         let batch = bytes.slice(pos..pos + header.bytes);
         let end = header.next_offset();
         if header.base_offset < next || end > expected.end || (pos == 0 && header.base_offset != next) {
-            let why =
-                format!("batch of offsets {}..{end}, where {next}..{} is meant", header.base_offset, expected.end);
+            let why = format!("batch has offsets {}..{end}, expected {next}..{}", header.base_offset, expected.end);
             walk.faults.push((pos, why));
         } else if crc::crc32c(&batch[CRC_START..]) != header.crc {
-            walk.faults.push((pos, format!("checksum of the batch at offset {}", header.base_offset)));
+            walk.faults.push((pos, format!("checksum mismatch in the batch at offset {}", header.base_offset)));
             next = end;
         } else {
             walk.kept.push(kept(pos, batch, &header));
@@ -117,14 +116,14 @@ fn walk_good(bytes: &Bytes, expected: Expected) -> Walk {
         pos += header.bytes;
     }
     if walk.faults.is_empty() && expected.ends_there && next != expected.end {
-        walk.faults.push((pos, format!("the run ends at offset {next}, its index says {}", expected.end)));
+        walk.faults.push((pos, format!("the run ends at offset {next}, but the index says {}", expected.end)));
     }
     walk
 }
 
-fn kept(pos: usize, bytes: Bytes, header: &Header) -> Kept {
+fn kept(pos: usize, bytes: Bytes, header: &Header) -> IntactBatch {
     let (base, end) = (header.base_offset, header.next_offset());
-    Kept { pos, bytes, base, end, max_timestamp_ms: header.max_timestamp_ms }
+    IntactBatch { pos, bytes, base, end, max_timestamp_ms: header.max_timestamp_ms }
 }
 
 /// Returns the header if `bytes` holds a complete batch. Does not verify the checksum.

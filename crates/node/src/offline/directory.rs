@@ -40,7 +40,10 @@ impl Directory {
             return Err(CannotRun(format!("{} is not a directory", path.display())));
         }
         if !["identity", "wal", "seg", "ckpt"].iter().any(|name| path.join(name).exists()) {
-            return Err(CannotRun(format!("{} is not a data directory: nothing of one is in it", path.display())));
+            return Err(CannotRun(format!(
+                "{} is not a data directory: it has no identity, wal, seg or ckpt",
+                path.display()
+            )));
         }
         let lock = DirLock::take(path).map_err(|error| match error {
             DirLockError::Held { .. } => CannotRun(format!("{error}: stop the broker first")),
@@ -64,7 +67,7 @@ impl Directory {
             Err(IdentityError::Corrupt(corrupt)) => (Some(corrupt.at), corrupt.why),
             Err(error) => return Err(CannotRun(error.to_string())),
         };
-        let consequence = "a broker does not start; cluster id and shards are told from the other files";
+        let consequence = "the broker will not start; cluster id and shard count were inferred from the other files";
         directory.findings.push(Finding::damage(FileName::Identity, why.0, why.1, consequence));
         directory.guess(&mut disk)?;
         Ok(directory)
@@ -135,7 +138,7 @@ pub fn place_of(error: &OpenError) -> (Option<u64>, String) {
     match error {
         OpenError::Corrupt(corrupt) => (Some(corrupt.at), corrupt.why.clone()),
         OpenError::Newer { feature, .. } => {
-            (None, format!("written by a newer version: {feature} is not known to this one"))
+            (None, format!("written by a newer version: this version does not support {feature}"))
         }
         OpenError::Media(error) => (None, error.to_string()),
     }

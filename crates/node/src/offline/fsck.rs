@@ -45,12 +45,12 @@ pub struct FsckReport {
     pub findings: Vec<Finding>,
     /// Number of findings beyond `FINDINGS_MAX`.
     pub findings_left_out: u64,
-    pub looked_at: LookedAt,
+    pub looked_at: CheckedCounts,
 }
 
 /// Counts of checked objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LookedAt {
+pub struct CheckedCounts {
     pub shards: u64,
     pub slots: u64,
     pub frames: u64,
@@ -69,7 +69,7 @@ pub fn run(path: &Path) -> Result<FsckReport, CannotRun> {
     let mut report = FsckReport { directory: path.display().to_string(), ..FsckReport::default() };
     directory.findings.iter().for_each(|finding| report.add(finding.clone()));
     if directory.shard_count == 0 {
-        return Err(CannotRun(format!("{}: neither identity nor any shard's files are there", path.display())));
+        return Err(CannotRun(format!("{}: found no identity and no shard files", path.display())));
     }
     for shard in directory.shards() {
         report.looked_at.shards += 1;
@@ -92,7 +92,7 @@ fn check_shard(directory: &Directory, shard: ShardId, report: &mut FsckReport) -
                 OpenError::Media(_) => format!("ckpt/{:02}", shard.0),
             };
             if !bad_checkpoints.contains(&file) {
-                report.add(Finding::damage(file, at, why, "a broker does not start"));
+                report.add(Finding::damage(file, at, why, "the broker will not start"));
             }
             None
         }
@@ -122,7 +122,7 @@ fn check_shard(directory: &Directory, shard: ShardId, report: &mut FsckReport) -
     if let (Some(loaded), Some(_)) = (&loaded, &log)
         && let Some(passed) = &loaded.passed_over
     {
-        let consequence = "nothing is lost: the checkpoint before it and the log are whole, a start passes it over";
+        let consequence = "nothing is lost: recovery will use the previous checkpoint and the WAL, which are intact";
         report.add(Finding::note(&passed.corrupt.name, passed.corrupt.at, &passed.corrupt.why, consequence));
     }
     let Some(loaded) = loaded else {
@@ -147,7 +147,7 @@ fn check_checkpoints(
         let file = match read_all(disk, FileName::Blob(name), 0, length) {
             Ok(file) => file,
             Err(error) => {
-                report.add(Finding::damage(name, None, error.to_string(), "it cannot be read"));
+                report.add(Finding::damage(name, None, error.to_string(), "the checkpoint cannot be read"));
                 continue;
             }
         };
@@ -161,20 +161,15 @@ fn check_checkpoints(
             }
         });
         for what in wrong {
-            report.add(Finding::damage(name, None, what, "a broker that needs this checkpoint does not start"));
+            report.add(Finding::damage(name, None, what, "the broker will not start if it needs this checkpoint"));
             bad.insert(name.to_string());
         }
         match decoded {
             Ok(_) => {}
             Err(FormatError::Newer { feature }) => {
                 bad.insert(name.to_string());
-                let what = format!("written by a newer version: {feature} is not known to this one");
-                report.add(Finding::damage(
-                    name,
-                    None,
-                    what,
-                    "only that version or a later one can open the directory",
-                ));
+                let what = format!("written by a newer version: this version does not support {feature}");
+                report.add(Finding::damage(name, None, what, "upgrade Polylog to open this directory"));
             }
             // Recovery may be able to skip the newest checkpoint, so report it after checking the WAL.
             Err(FormatError::Damaged { .. }) if Some(name) == newest => {
@@ -182,7 +177,7 @@ fn check_checkpoints(
             }
             Err(FormatError::Damaged { at, why }) => {
                 bad.insert(name.to_string());
-                let consequence = "if a newer checkpoint builds on it a broker does not start";
+                let consequence = "the broker will not start if a newer checkpoint depends on this file";
                 report.add(Finding::damage(name, at, why, consequence));
             }
         }
@@ -197,21 +192,21 @@ fn log_finding(error: &WalOpenError, loaded: Option<&LoadedCheckpoints>, shard: 
             &passed.corrupt.name,
             passed.corrupt.at,
             &passed.corrupt.why,
-            format!("the log does not make up for it ({error}): a broker does not start"),
+            format!("the broker will not start, because the WAL cannot replace this checkpoint ({error})"),
         ),
         (WalOpenError::Corrupt(corrupt), None) => Finding::damage(
             &corrupt.name,
             corrupt.at,
             &corrupt.why,
-            "a broker does not start; salvage saves what is good",
+            "the broker will not start; `polylog salvage` can copy the intact data",
         ),
         (WalOpenError::Newer { name, feature }, None) => {
-            let what = format!("written by a newer version: {feature} is not known to this one");
-            Finding::damage(name, None, what, "only that version or a later one can open the directory")
+            let what = format!("written by a newer version: this version does not support {feature}");
+            Finding::damage(name, None, what, "upgrade Polylog to open this directory")
         }
-        (WalOpenError::Foreign { name, why }, None) => Finding::damage(name, None, why, "a broker does not start"),
+        (WalOpenError::Foreign { name, why }, None) => Finding::damage(name, None, why, "the broker will not start"),
         (WalOpenError::Media(error), None) => {
-            Finding::damage(format!("wal/{:02}", shard.0), None, error.to_string(), "the log cannot be read")
+            Finding::damage(format!("wal/{:02}", shard.0), None, error.to_string(), "the WAL cannot be read")
         }
     }
 }
@@ -221,12 +216,12 @@ fn note_log(log: &Survey, shard: ShardId, report: &mut FsckReport) {
     report.looked_at.frames += log.frames.len() as u64;
     report.looked_at.bytes += log.slots.iter().map(|slot| slot.bytes).sum::<u64>();
     if let Some((file, at)) = log.torn_at {
-        let consequence = "nobody was told that it was durable: the next start cuts it off";
-        report.add(Finding::note(file, at, "a half-written end", consequence));
+        let consequence = "this write was never acknowledged; the next start discards it";
+        report.add(Finding::note(file, at, "torn write at the end of the WAL", consequence));
     }
     if log.proven < log.end {
-        let what = format!("frames {} to {} are whole and were never proven durable", log.proven.0 + 1, log.end);
-        let consequence = "the next start makes them durable before it serves them";
+        let what = format!("frames {} to {} are intact but not proven durable", log.proven.0 + 1, log.end);
+        let consequence = "the next start syncs these frames before serving them";
         report.add(Finding::note(format!("wal/{:02}", shard.0), None, what, consequence));
     }
 }
@@ -244,7 +239,7 @@ fn fold(loaded: &LoadedCheckpoints, log: Option<&Survey>, shard: ShardId, report
             continue;
         }
         if let Err(error) = state.load(object) {
-            report.add(Finding::damage(&checkpoint, None, error.to_string(), "a broker does not start"));
+            report.add(Finding::damage(&checkpoint, None, error.to_string(), "the broker will not start"));
         }
     }
     for frame in log.map_or([].as_slice(), |log| &log.frames) {
@@ -257,7 +252,7 @@ fn fold(loaded: &LoadedCheckpoints, log: Option<&Survey>, shard: ShardId, report
                         file,
                         None,
                         format!("frame {}: {error}", frame.lsn),
-                        "a broker does not start",
+                        "the broker will not start",
                     ));
                     break;
                 }
@@ -275,7 +270,7 @@ fn fold(loaded: &LoadedCheckpoints, log: Option<&Survey>, shard: ShardId, report
                     file,
                     None,
                     format!("frame {}: {error}", frame.lsn),
-                    "a broker does not start",
+                    "the broker will not start",
                 ));
                 return state;
             }
@@ -299,8 +294,8 @@ fn check_segments(
     for number in listed.iter().filter(|number| !let_go.contains(number)) {
         let name = BlobName { shard, kind: BlobKind::Segment, number: *number };
         if !files.iter().any(|(file, _)| *file == name) {
-            let what = "the file is missing, the checkpoint names it";
-            report.add(Finding::damage(name, None, what, "a broker does not start; its records are lost"));
+            let what = "the file is missing, but the checkpoint lists it";
+            report.add(Finding::damage(name, None, what, "the broker will not start; the segment's records are lost"));
         }
     }
     let compacted = known.map(|(loaded, _)| compacted_of(&loaded.objects)).unwrap_or_default();
@@ -311,17 +306,19 @@ fn check_segments(
         report.looked_at.segments += 1;
         report.looked_at.bytes += length;
         if !is_live {
-            let what = "no checkpoint names it";
-            let consequence =
-                "left over from a spill that did not finish, or about to be deleted; its records are elsewhere";
+            let what = "no checkpoint lists this segment";
+            let consequence = "harmless: the file is from an unfinished spill or awaits deletion";
             report.add(Finding::note(name, None, what, consequence));
         }
         let index = match segment_index::load(&mut blobs, name, length) {
             Ok(index) => index,
             Err(error) => {
                 let (at, why) = place_of(&error);
-                let consequence =
-                    if is_live { "a broker does not start; its records are lost" } else { "none: it is left over" };
+                let consequence = if is_live {
+                    "the broker will not start; the segment's records are lost"
+                } else {
+                    "harmless: the file is unused"
+                };
                 report.add(Finding { is_damage: is_live, ..Finding::damage(name, at, why, consequence) });
                 continue;
             }
@@ -381,7 +378,7 @@ fn check_blocks(
                 if is_live {
                     format!("{partition} offsets {first}..{end} cannot be read; nothing else is affected")
                 } else {
-                    "none: the file is left over".to_owned()
+                    "harmless: the file is unused".to_owned()
                 }
             };
             for (pos, what) in damaged.get(&number).into_iter().flatten().filter(|_| run.partition != SHARED) {
@@ -409,26 +406,32 @@ fn check_runs(
         let mut before: Option<Offset> = None;
         for (run, file) in own {
             if let Some(before) = before.filter(|before| run.first_offset < *before) {
-                let what = format!("{name} offsets {}..{before} stand in another segment too", run.first_offset);
-                report.add(Finding::damage(file, None, what, "a broker does not start"));
+                let what = format!("{name} offsets {}..{before} also appear in another segment", run.first_offset);
+                report.add(Finding::damage(file, None, what, "the broker will not start"));
             }
             let end = run.last_offset.plus(1);
             if end > partition.tail_start() {
-                let what = format!("{name} goes up to offset {end}, where {} is next", partition.tail_start());
-                report.add(Finding::damage(file, None, what, "a broker does not start"));
+                let what =
+                    format!("{name} extends to offset {end}, beyond the expected end {}", partition.tail_start());
+                report.add(Finding::damage(file, None, what, "the broker will not start"));
             }
             let is_compacted = compacted.get(&id).is_some_and(|row| run.first_offset < row.replaced);
             if run.first_offset > covered && !is_compacted {
                 let what = format!("{name} offsets {covered}..{} are in no segment", run.first_offset);
-                report.add(Finding::note(file, None, what, "as after a salvage; readers go on behind them"));
+                report.add(Finding::note(file, None, what, "expected after a salvage; readers skip the gap"));
             }
             covered = covered.max(end);
             before = before.max(Some(end));
         }
         if covered < partition.tail_start() {
             let what =
-                format!("{name} offsets {covered}..{} are neither in a segment nor in the log", partition.tail_start());
-            report.add(Finding::damage(format!("seg/{:02}", partition_shard(runs)), None, what, "they are lost"));
+                format!("{name} offsets {covered}..{} are neither in a segment nor in the WAL", partition.tail_start());
+            report.add(Finding::damage(
+                format!("seg/{:02}", partition_shard(runs)),
+                None,
+                what,
+                "these records are lost",
+            ));
         }
     }
 }
@@ -442,7 +445,7 @@ pub fn partition_name(state: Option<&State>, id: PartitionId) -> String {
     match state.and_then(|state| state.partitions.get(id)) {
         Some(Partition { queue: Some(live), .. }) => format!("queue {}", live.queue.name),
         Some(partition) => format!("{}/{}", partition.hosted.name, partition.index),
-        None => format!("partition {id} (of a topic that is gone or not known)"),
+        None => format!("partition {id} (deleted or unknown topic)"),
     }
 }
 

@@ -51,7 +51,7 @@ pub fn run(path: &Path) -> Result<Inspected, CannotRun> {
     let mut file = File::open(path).map_err(cannot)?;
     let metadata = file.metadata().map_err(cannot)?;
     if !metadata.is_file() {
-        return Err(CannotRun(format!("{} is not a file (polylog fsck looks at a whole directory)", path.display())));
+        return Err(CannotRun(format!("{} is not a file; use `polylog fsck` to check a directory", path.display())));
     }
     let length = metadata.len();
     let mut source = Source { file: &mut file, length };
@@ -104,7 +104,8 @@ fn identity(start: &[u8]) -> Inspected {
     match identity::decode(start) {
         Ok(identity) => {
             let cluster_id = base64_url(&identity.cluster_id);
-            let state = if identity.made { "made" } else { "being made: the next start makes its logs" };
+            let state =
+                if identity.made { "made" } else { "initialization incomplete: the next start creates the WALs" };
             Inspected {
                 kind: "identity",
                 is_damaged: false,
@@ -122,12 +123,12 @@ fn damaged(kind: &'static str, error: String) -> Inspected {
 
 fn unknown(start: &[u8], length: u64) -> Inspected {
     let what = if length == 0 {
-        "it is empty".to_owned()
+        "the file is empty".to_owned()
     } else if start.iter().all(|byte| *byte == 0) {
-        "it begins with zeros, as a log slot that is being prepared does".to_owned()
+        "the file starts with zeros, like a WAL slot in preparation".to_owned()
     } else {
         let first: Vec<String> = start.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-        format!("it begins with {}", first.join(" "))
+        format!("the file starts with {}", first.join(" "))
     };
     Inspected {
         kind: "not a file of a data directory",
@@ -139,7 +140,7 @@ fn unknown(start: &[u8], length: u64) -> Inspected {
 
 fn head_lines(head: &FileHead) -> (String, Value) {
     let text = format!(
-        "says it is {}, format {}, written in epoch {}, features {:#x} (must be known) {:#x} (may be ignored)\n",
+        "header: {}, format {}, epoch {}, required features {:#x}, optional features {:#x}\n",
         head.name, head.version, head.epoch, head.incompatible, head.compatible
     );
     let json = json!({
@@ -170,7 +171,10 @@ fn segment(source: &mut Source<'_>, start: &[u8]) -> std::io::Result<Inspected> 
             ));
             let slots: Vec<String> = index.slots.iter().map(|lent| lent.slot.to_string()).collect();
             if !slots.is_empty() {
-                text.push_str(&format!("batches in log slots {} besides, which fsck looks at\n", slots.join(", ")));
+                text.push_str(&format!(
+                    "further batches are in WAL slots {}; `polylog fsck` checks those\n",
+                    slots.join(", ")
+                ));
             }
             let mut runs = Vec::new();
             let mut rotten = 0u64;
@@ -198,7 +202,7 @@ fn segment(source: &mut Source<'_>, start: &[u8]) -> std::io::Result<Inspected> 
                 rotten += rotten_in_run;
                 let at = run_blocks.first().map_or(0, |block| block.pos());
                 let whose = match run.partition {
-                    SHARED => "several partitions, records".to_owned(),
+                    SHARED => "shared records".to_owned(),
                     partition => format!("partition {partition} offsets"),
                 };
                 let line = format!(
@@ -259,7 +263,7 @@ fn segment_index(source: &mut Source<'_>, name: BlobName) -> std::io::Result<Res
 
 fn left_out(lines: usize) -> String {
     if lines > LINES_MAX {
-        format!("  ... and {} more (--json has all)\n", thousands((lines - LINES_MAX) as u64))
+        format!("  ... and {} more (use --json for the full list)\n", thousands((lines - LINES_MAX) as u64))
     } else {
         String::new()
     }
@@ -290,7 +294,7 @@ fn log_slot(source: &mut Source<'_>) -> std::io::Result<Inspected> {
                 text.push_str(&format!("frames up to {} are copies from older slots\n", header.copies_through));
             }
             if is_damaged {
-                text.push_str(&format!("the file is cut short: its header says {} bytes\n", header.slot_bytes));
+                text.push_str(&format!("the file is truncated: its header says {} bytes\n", header.slot_bytes));
             }
             json = json!({
                 "cluster_id": cluster_id,
@@ -304,15 +308,15 @@ fn log_slot(source: &mut Source<'_>) -> std::io::Result<Inspected> {
             });
         }
         SlotPage::Blank => text.push_str("no header was written yet\n"),
-        SlotPage::Bad(why) => text.push_str(&format!("{why}; without a header no frame can be told from chance\n")),
+        SlotPage::Bad(why) => text.push_str(&format!("{why}; frames cannot be verified without a header\n")),
         SlotPage::Newer(feature) => {
-            text.push_str(&format!("written by a newer version: {feature} is not known to this one\n"))
+            text.push_str(&format!("written by a newer version: this version does not support {feature}\n"))
         }
     }
     is_damaged |= slot.frames.iter().any(|frame| frame.state == FrameState::Rotten);
     let shown: Vec<&FrameReport> = slot.frames.iter().filter(|frame| frame.state != FrameState::Stale).collect();
     let stale = (slot.frames.len() - shown.len()) as u64;
-    text.push_str(&format!("{}, {} of earlier lives\n", count(shown.len() as u64, "frame"), thousands(stale)));
+    text.push_str(&format!("{}, {} stale\n", count(shown.len() as u64, "frame"), thousands(stale)));
     for frame in shown.iter().take(LINES_MAX) {
         text.push_str(&format!("  byte {}: {}\n", frame.at, frame_text(frame)));
     }
@@ -347,7 +351,7 @@ fn frame_text(frame: &FrameReport) -> String {
             )
         }
         Some(FrameKind::Proof) => format!("proof that frame {} is durable", frame.durable),
-        None => format!("frame {} is due here and is {}", frame.lsn, state_word(frame.state)),
+        None => format!("expected frame {}, which is {}", frame.lsn, state_word(frame.state)),
     }
 }
 

@@ -21,7 +21,7 @@
 //! frame 1. Its identity tells the next start to create the WALs. The identity is written last, so no broker opens an
 //! incomplete directory.
 
-use super::batches::{self, Kept};
+use super::batches::{self, IntactBatch};
 use super::directory::{Directory, blobs_of, lent_to, place_of, read_block};
 use super::fsck::partition_name;
 use super::{CannotRun, Finding, bytes, count, thousands};
@@ -67,14 +67,14 @@ pub struct SalvageReport {
     pub records: u64,
     pub bytes: u64,
     /// Lost offset ranges, by partition.
-    pub lost: Vec<Lost>,
+    pub lost: Vec<LostRange>,
     /// The damage found. Repaired damage appears as notes.
     pub findings: Vec<Finding>,
 }
 
 /// The lost offsets `from..to` of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lost {
+pub struct LostRange {
     pub shard: ShardId,
     pub partition: PartitionId,
     /// `topic/index`.
@@ -101,7 +101,7 @@ pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
     };
     let mut shards = Vec::new();
     for shard in directory.shards() {
-        shards.push(OneShard::read(&directory, shard, &mut report)?);
+        shards.push(ShardSalvage::read(&directory, shard, &mut report)?);
     }
     mend_catalog(&mut shards, &directory, &mut report)?;
 
@@ -122,7 +122,7 @@ pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
 }
 
 /// One shard's recovered state and record sources.
-struct OneShard {
+struct ShardSalvage {
     shard: ShardId,
     shard_count: u32,
     state: State,
@@ -139,14 +139,14 @@ struct OneShard {
     /// The compaction state of each partition.
     compacted: BTreeMap<PartitionId, Compacted>,
     /// Batches from the WAL, by partition and offset.
-    from_log: BTreeMap<(PartitionId, Offset), Kept>,
+    from_log: BTreeMap<(PartitionId, Offset), IntactBatch>,
 }
 
-impl OneShard {
+impl ShardSalvage {
     /// Loads the checkpoints and replays the WAL as far as possible.
-    fn read(directory: &Directory, shard: ShardId, report: &mut SalvageReport) -> Result<OneShard, CannotRun> {
+    fn read(directory: &Directory, shard: ShardId, report: &mut SalvageReport) -> Result<ShardSalvage, CannotRun> {
         let mut disk = directory.disk()?;
-        let mut one = OneShard {
+        let mut one = ShardSalvage {
             shard,
             shard_count: directory.shard_count,
             state: State::new(Catalog::of_cell(shard), Vec::new()),
@@ -190,7 +190,7 @@ impl OneShard {
                 && survey(disk, question).is_ok()
             {
                 certain.insert(passed.number);
-                let consequence = "nothing is lost: the checkpoint before it and the log are whole";
+                let consequence = "nothing is lost: the previous checkpoint and the WAL are intact";
                 report.findings.push(Finding::note(
                     &passed.corrupt.name,
                     passed.corrupt.at,
@@ -209,7 +209,12 @@ impl OneShard {
                 Ok(file) => file,
                 Err(error) => {
                     self.state_is_damaged = true;
-                    report.findings.push(Finding::damage(name, None, error.to_string(), "what it says is not known"));
+                    report.findings.push(Finding::damage(
+                        name,
+                        None,
+                        error.to_string(),
+                        "the checkpoint's contents are lost",
+                    ));
                     continue;
                 }
             };
@@ -218,12 +223,12 @@ impl OneShard {
                 match error {
                     FormatError::Newer { feature } => {
                         return Err(CannotRun(format!(
-                            "{name} was written by a newer version: {feature} is not known to this one"
+                            "{name} was written by a newer version: this version does not support {feature}"
                         )));
                     }
                     FormatError::Damaged { at, why } => {
                         let consequence =
-                            "topics, partitions or producers that stood only there are rebuilt as far as known";
+                            "topics, partitions and producers stored only here are rebuilt where possible";
                         report.findings.push(Finding::damage(name, *at, why, consequence));
                         self.state_is_damaged = true;
                     }
@@ -268,7 +273,7 @@ impl OneShard {
                 Ok(object) => self.state.load(object),
                 Err(FormatError::Newer { feature }) => {
                     return Err(CannotRun(format!(
-                        "a checkpoint of a newer version: {feature} is not known to this one"
+                        "a checkpoint was written by a newer version: this version does not support {feature}"
                     )));
                 }
                 Err(error) => Err(error),
@@ -281,7 +286,7 @@ impl OneShard {
                     name,
                     None,
                     what,
-                    "the object is left out, or rebuilt as far as known",
+                    "the object is rebuilt if possible, otherwise dropped",
                 ));
             }
         }
@@ -299,7 +304,7 @@ impl OneShard {
         };
         self.state_is_damaged = true;
         let what = format!("the name and the settings of topic {topic} are lost");
-        let consequence = format!("its partitions are saved as those of {}", hosted.name);
+        let consequence = format!("its partitions are saved under topic {}", hosted.name);
         report.findings.push(Finding::damage(format!("ckpt/{:02}", self.shard.0), None, what, consequence));
         self.state.load(Object::Hosted(hosted)).map_err(|error| CannotRun(error.to_string()))
     }
@@ -333,9 +338,11 @@ impl OneShard {
             let mut id = *b"salvaged\0\0\0\0\0\0\0\0";
             id[8..].copy_from_slice(&partition.0.to_be_bytes());
             let hosted = unnamed(TopicId(id), format!("salvaged-partition-{partition}"));
-            let what = format!("of partition {partition} only records are left");
-            let consequence =
-                format!("they are saved as topic {}; it may have been deleted before the damage", hosted.name);
+            let what = format!("partition {partition} has records but no metadata");
+            let consequence = format!(
+                "the records are saved as topic {}; their topic may have been deleted before the damage",
+                hosted.name
+            );
             report.findings.push(Finding::damage(format!("ckpt/{:02}", self.shard.0), None, what, consequence));
             let rows = vec![HostedRow { partition, index: 0, epoch_base: 0 }];
             self.state.apply(self.state.applied, &Record::PartitionPut { hosted: Arc::new(hosted), rows });
@@ -359,14 +366,15 @@ impl OneShard {
         let question = SurveyRequest { shard, cluster_id, from: Lsn(1), may_be_new: true, lent };
         let found = read_for_salvage(disk, question).map_err(|error| CannotRun(error.to_string()))?;
         for note in found.notes {
-            let consequence = "no frame that was durable is lost by it, except those named";
+            let consequence = "any durable frames lost here are listed separately";
             report.findings.push(Finding::note(note.name, note.at, note.why, consequence));
         }
         // Checkpointed frames may be gone. Any that remain can replace records that a segment has lost.
         let needed = self.lsn_reached.next();
         for lost in found.lost.iter().filter(|lost| lost.last >= needed) {
             let what = format!("frames {} to {} were durable and are lost", lost.first.max(needed), lost.last);
-            let consequence = "what they held is not known, except for records that later frames show to be missing";
+            let consequence =
+                "their contents are unknown; records are listed as lost only where later frames reveal a gap";
             report.findings.push(Finding::damage(&lost.place.name, lost.place.at, what, consequence));
         }
         for (frame, body) in &found.frames {
@@ -375,7 +383,7 @@ impl OneShard {
                     Ok(record) => record,
                     Err(FormatError::Newer { feature }) => {
                         return Err(CannotRun(format!(
-                            "{dir} was written by a newer version: {feature} is not known to this one"
+                            "{dir} was written by a newer version: this version does not support {feature}"
                         )));
                     }
                     Err(error) => {
@@ -403,7 +411,8 @@ impl OneShard {
                     let bytes = body.slice(pos..end);
                     let (base, end) = (append.header.base_offset, append.header.next_offset());
                     let max_timestamp_ms = append.header.max_timestamp_ms;
-                    self.from_log.insert((append.partition, base), Kept { pos: 0, bytes, base, end, max_timestamp_ms });
+                    self.from_log
+                        .insert((append.partition, base), IntactBatch { pos: 0, bytes, base, end, max_timestamp_ms });
                 }
                 if *frame > self.lsn {
                     self.apply(*frame, &record);
@@ -458,7 +467,7 @@ impl OneShard {
         report: &mut SalvageReport,
     ) -> Result<(), CannotRun> {
         let mut disk = directory.disk()?;
-        let mut covered = Covered::default();
+        let mut covered = OffsetCoverage::default();
         let mut segments = Vec::new();
         let mut files = blobs_of(&mut disk, self.shard, BlobKind::Segment)?;
         files.sort_by_key(|(name, _)| (!self.listed.contains(&name.number), name.number));
@@ -466,12 +475,12 @@ impl OneShard {
         for number in self.listed.iter().copied().filter(|number| !self.state.segments_gone.contains(number)) {
             let name = BlobName { shard: self.shard, kind: BlobKind::Segment, number };
             if !files.iter().any(|(file, _)| *file == name) {
-                let what = "the file is missing, a checkpoint names it";
+                let what = "the file is missing, but a checkpoint lists it";
                 report.findings.push(Finding::damage(
                     name,
                     None,
                     what,
-                    "its records are lost where nothing else has them",
+                    "the segment's records are lost unless another file has them",
                 ));
             }
         }
@@ -516,15 +525,15 @@ impl OneShard {
         disk: &mut dyn Disk,
         name: BlobName,
         length: u64,
-        covered: &mut Covered,
+        covered: &mut OffsetCoverage,
         report: &mut SalvageReport,
-    ) -> Result<Vec<(PartitionId, Kept)>, CannotRun> {
+    ) -> Result<Vec<(PartitionId, IntactBatch)>, CannotRun> {
         let is_listed = self.listed.contains(&name.number);
         let index = match segment_index::load(&mut LocalBlobs::new(directory.disk()?), name, length) {
             Ok(index) => index,
             Err(kernel::shard::OpenError::Newer { feature, .. }) => {
                 return Err(CannotRun(format!(
-                    "{name} was written by a newer version: {feature} is not known to this one"
+                    "{name} was written by a newer version: this version does not support {feature}"
                 )));
             }
             Err(error) => {
@@ -532,11 +541,11 @@ impl OneShard {
                 let mut read = |file, at, bytes| read_block(disk, file, at, bytes).ok();
                 let saved = salvage_index(name, length, &mut read);
                 if let Ok((index, false)) = saved {
-                    report.findings.push(Finding::note(name, at, why, "undone: nothing of it is lost"));
+                    report.findings.push(Finding::note(name, at, why, "repaired without loss"));
                     index
                 } else {
                     let consequence =
-                        "whose records it holds is not known, or not of all: they are lost where nothing else has them";
+                        "the index is incomplete; unindexed records are lost unless another file has them";
                     let finding = Finding::damage(name, at, why, consequence);
                     let matters = is_listed || self.state_is_damaged;
                     report.findings.push(Finding { is_damage: matters, ..finding });
@@ -557,7 +566,7 @@ impl OneShard {
                         name,
                         None,
                         what,
-                        "the topic is not known (any more): not saved",
+                        "not saved: the topic is deleted or unknown",
                     ));
                 }
                 continue;
@@ -593,9 +602,9 @@ impl OneShard {
                         format!("{what} ({} offsets {first}..{end})", partition_name(Some(&self.state), run.partition));
                     let at = block.pos() + *pos as u64;
                     report.findings.push(if walk.mended {
-                        Finding::note(file, at, what, "undone: nothing of it is lost")
+                        Finding::note(file, at, what, "repaired without loss")
                     } else {
-                        Finding::damage(file, at, what, "its good batches are saved")
+                        Finding::damage(file, at, what, "the block's intact batches are saved")
                     });
                 }
                 if walk.faults.is_empty() || walk.mended {
@@ -614,7 +623,7 @@ impl OneShard {
 
     /// Returns the WAL batches that the segments lack, plus an empty batch for each lost partition end. Finalizes
     /// `next`.
-    fn read_rest(&mut self, covered: &mut Covered) -> Vec<(PartitionId, Kept)> {
+    fn read_rest(&mut self, covered: &mut OffsetCoverage) -> Vec<(PartitionId, IntactBatch)> {
         let mut batches = Vec::new();
         for ((id, _), kept) in std::mem::take(&mut self.from_log) {
             let wanted = self.state.partitions.get(id).is_some_and(|partition| kept.end > partition.start);
@@ -636,7 +645,7 @@ impl OneShard {
                 let count = (partition.next.0 - from.0).min(i32::MAX as u64);
                 let end = from.plus(count);
                 let bytes = empty_batch(from, count, partition.epochs.last().map_or(0, |(epoch, _)| epoch.0));
-                batches.push((id, Kept { pos: 0, bytes, base: from, end, max_timestamp_ms: -1 }));
+                batches.push((id, IntactBatch { pos: 0, bytes, base: from, end, max_timestamp_ms: -1 }));
                 from = end;
             }
         }
@@ -648,8 +657,8 @@ impl OneShard {
         &self,
         target: &mut dyn Blobs,
         name: BlobName,
-        mut batches: Vec<(PartitionId, Kept)>,
-        covered: &Covered,
+        mut batches: Vec<(PartitionId, IntactBatch)>,
+        covered: &OffsetCoverage,
         report: &mut SalvageReport,
     ) -> Result<bool, CannotRun> {
         if batches.is_empty() {
@@ -677,7 +686,7 @@ impl OneShard {
                 // The segment builder copies these batches unchanged.
                 origin: Origin::VERBATIM,
             };
-            pieces.last_mut().expect("one was begun").batches.push(batch);
+            pieces.last_mut().expect("a piece was pushed above").batches.push(batch);
         }
         let (shard, number, lent) = (name.shard, name.number, BTreeMap::new());
         let (epoch, shared_bytes_min) = (self.epoch, SHARED_BYTES_MIN);
@@ -688,12 +697,12 @@ impl OneShard {
         Ok(true)
     }
 
-    fn list_lost(&self, covered: &Covered, report: &mut SalvageReport) {
+    fn list_lost(&self, covered: &OffsetCoverage, report: &mut SalvageReport) {
         for id in self.state.partitions.ids_from(PartitionId(0)) {
             let Some(partition) = self.state.partitions.get(id) else { continue };
             for (from, to) in covered.missing(id, partition.start, partition.next) {
                 let name = partition_name(Some(&self.state), id);
-                report.lost.push(Lost { shard: self.shard, partition: id, name, from, to });
+                report.lost.push(LostRange { shard: self.shard, partition: id, name, from, to });
             }
         }
     }
@@ -701,14 +710,14 @@ impl OneShard {
 
 /// Tracks saved offsets, and offsets known to have had no record.
 #[derive(Default)]
-struct Covered {
+struct OffsetCoverage {
     /// Disjoint ranges (from -> to) by partition.
     saved_ranges: BTreeMap<PartitionId, BTreeMap<Offset, Offset>>,
     known_ranges: BTreeMap<PartitionId, BTreeMap<Offset, Offset>>,
     saved: u64,
 }
 
-impl Covered {
+impl OffsetCoverage {
     /// Claims a range, unless it overlaps a saved range.
     fn take(&mut self, partition: PartitionId, from: Offset, to: Offset) -> bool {
         let ranges = self.saved_ranges.entry(partition).or_default();
@@ -774,7 +783,11 @@ fn add(ranges: &mut BTreeMap<Offset, Offset>, from: Offset, to: Offset) {
 }
 
 /// Repairs damaged state: recreates missing partitions and topics from each other, and prevents id reuse.
-fn mend_catalog(shards: &mut [OneShard], directory: &Directory, report: &mut SalvageReport) -> Result<(), CannotRun> {
+fn mend_catalog(
+    shards: &mut [ShardSalvage],
+    directory: &Directory,
+    report: &mut SalvageReport,
+) -> Result<(), CannotRun> {
     if !shards.iter().any(|one| one.state_is_damaged) {
         return Ok(());
     }
@@ -798,9 +811,8 @@ fn mend_catalog(shards: &mut [OneShard], directory: &Directory, report: &mut Sal
             if rows.is_empty() {
                 continue;
             }
-            let what =
-                format!("{} of {} were not in the state any more", count(rows.len() as u64, "partition"), topic.name);
-            let consequence = "made anew, with the records that were found; producers' windows are lost";
+            let what = format!("the metadata for {} of {} is lost", count(rows.len() as u64, "partition"), topic.name);
+            let consequence = "recreated with the surviving records; producer deduplication state is lost";
             report.findings.push(Finding::damage(format!("ckpt/{:02}", one.shard.0), None, what, consequence));
             let lsn = one.state.applied;
             one.state.apply(lsn, &Record::PartitionPut { hosted: hosted.clone(), rows });
@@ -850,7 +862,7 @@ fn unnamed(topic: TopicId, name: String) -> Hosted {
 
 /// Recreates topics that survive only through their partitions.
 fn mend_topics(
-    shards: &mut [OneShard],
+    shards: &mut [ShardSalvage],
     topics: &[Arc<Topic>],
     damaged: &BTreeSet<ShardId>,
     report: &mut SalvageReport,
@@ -874,11 +886,11 @@ fn mend_topics(
         let first = rows.values().next().filter(|_| hosted.namespace != NamespaceId::DEFAULT);
         let cell = first.map_or(ShardId::META, |first| first.partition.issuer());
         let place = format!("ckpt/{:02}", cell.0);
-        let what = format!("topic {} is known by its partitions only", hosted.name);
+        let what = format!("the catalog entry of topic {} is lost", hosted.name);
         if !rows.keys().copied().eq(0..rows.len() as u32) {
             let indexes: Vec<String> = rows.keys().map(u32::to_string).collect();
             let consequence = format!(
-                "not by all of them: those with numbers {} get the numbers from 0 to {}",
+                "partitions are missing, so partitions {} are renumbered 0 to {}",
                 indexes.join(", "),
                 rows.len() - 1
             );
@@ -896,7 +908,7 @@ fn mend_topics(
                 }
             }
         }
-        let consequence = "made again; settings that the kernel does not act upon are lost";
+        let consequence = "recreated from its partitions; only retention, compaction and batch size settings survive";
         report.findings.push(Finding::damage(place, None, what, consequence));
         let topic = Topic {
             id,
@@ -944,9 +956,9 @@ fn put(target: &mut dyn Blobs, name: BlobName, parts: Vec<Bytes>) -> Result<(), 
 }
 
 /// Verifies a new shard by opening it as recovery would.
-fn prove(blobs: &mut dyn Blobs, one: &OneShard) -> Result<(), CannotRun> {
+fn prove(blobs: &mut dyn Blobs, one: &ShardSalvage) -> Result<(), CannotRun> {
     let config = ShardConfig { shard: one.shard, shard_count: one.shard_count, ..ShardConfig::default() };
-    let refused = |error| CannotRun(format!("the new directory does not open, which is a bug of salvage: {error:?}"));
+    let refused = |error| CannotRun(format!("bug in salvage: the new directory does not open: {error:?}"));
     let loaded = Loaded::load(&config, blobs).map_err(refused)?;
     let opened = WalOpened {
         epoch: ShardEpoch(one.epoch.0.saturating_add(1)),

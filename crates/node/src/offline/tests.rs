@@ -493,7 +493,7 @@ fn a_salvaged_directory_goes_on_where_the_old_one_ended() {
 }
 
 #[test]
-fn what_groups_committed_is_shown_and_saved() {
+fn committed_offsets_are_inspected_and_salvaged() {
     let dir = filled(1);
     let mut broker = Broker::open(&dir.data(), 1).unwrap();
     broker.declare("brief", 1);
@@ -572,7 +572,7 @@ fn a_lost_or_unreadable_segment_costs_its_records() {
             _ => std::fs::write(file, b"").unwrap(),
         }
         assert_eq!(fsck::run(&dir.data()).unwrap().exit_code(), 1);
-        assert!(Broker::open(&dir.data(), 1).is_err(), "a broker refuses it");
+        assert!(Broker::open(&dir.data(), 1).is_err(), "the broker must refuse to start");
         let (report, lost) = salvaged(&dir);
         // The WAL may still supply records of the second segment.
         let most = 4 * if damage > 1 { SECOND - FIRST } else { FIRST };
@@ -589,7 +589,7 @@ fn a_flip_in_a_segment_outside_its_records_costs_nothing() {
         let dir = dir.copy();
         flip(&blob_files(&dir, BlobKind::Segment)[0], at, 5);
         assert_eq!(fsck::run(&dir.data()).unwrap().exit_code(), 1, "byte {at}");
-        assert!(Broker::open(&dir.data(), 1).is_err(), "a broker refuses it");
+        assert!(Broker::open(&dir.data(), 1).is_err(), "the broker must refuse to start");
         let (report, lost) = salvaged(&dir);
         assert_eq!((lost, report.exit_code()), (0, 0), "byte {at}: {}", report.to_text());
     }
@@ -626,7 +626,7 @@ fn a_rotten_log_costs_its_frame_and_nothing_else() {
     flip(&file, at as u64, 0);
     let report = fsck::run(&dir.data()).unwrap();
     assert!(report.to_text().contains("damage: wal/00/"), "{}", report.to_text());
-    assert!(Broker::open(&dir.data(), 1).is_err(), "a broker refuses it");
+    assert!(Broker::open(&dir.data(), 1).is_err(), "the broker must refuse to start");
     let (report, lost) = salvaged(&dir);
     assert_eq!(lost, PER_BATCH, "{}", report.to_text());
     assert!(report.to_text().contains("lost: orders/2 offsets 1270..1280"), "{}", report.to_text());
@@ -660,7 +660,7 @@ fn dir_of(file: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_lost_identity_is_told_from_the_other_files() {
+fn a_lost_identity_is_inferred_from_the_other_files() {
     let dir = filled(2);
     std::fs::remove_file(dir.data().join("identity")).unwrap();
     assert_eq!(fsck::run(&dir.data()).unwrap().exit_code(), 1);
@@ -776,7 +776,7 @@ fn a_directory_in_use_is_left_alone() {
 }
 
 #[test]
-fn every_file_is_told_by_its_first_bytes() {
+fn every_file_is_identified_by_its_magic_bytes() {
     let dir = filled(1);
     let mut kinds = Vec::new();
     for file in files_of(&dir.data()).into_iter().filter(|file| !file.ends_with("lock")) {
@@ -799,13 +799,13 @@ fn every_file_is_told_by_its_first_bytes() {
 }
 
 #[test]
-fn a_segment_says_which_of_its_batches_stand_in_the_log() {
+fn inspect_lists_the_lent_slots_of_a_segment() {
     let dir = filled(1);
     let file = dir.0.join("with_slots");
     std::fs::write(&file, include_bytes!("../../../kernel/src/format/v1/testdata/segment_slots.bin")).unwrap();
     let shown = inspect::run(&file).unwrap();
     assert_eq!((shown.kind, shown.exit_code()), ("segment", 0), "{}", shown.to_text());
-    assert!(shown.to_text().contains("batches in log slots 7, 40000 besides"), "{}", shown.to_text());
+    assert!(shown.to_text().contains("further batches are in WAL slots 7, 40000;"), "{}", shown.to_text());
     let mut rotten = std::fs::read(&file).unwrap();
     rotten[80] ^= 1;
     std::fs::write(&file, rotten).unwrap();
@@ -859,7 +859,10 @@ fn records_that_queues_share_are_checked_for_each_and_saved_for_each() {
 
     let saved = salvage::run(&dir.data(), &dir.out()).unwrap();
     assert_eq!((saved.lost.len(), saved.records), (0, 5 + 3 * 35), "{}", saved.to_text());
-    assert!(segment_bytes(&dir.out()) < 2 * segment_bytes(&dir.data()), "a saved segment has them once, too");
+    assert!(
+        segment_bytes(&dir.out()) < 2 * segment_bytes(&dir.data()),
+        "the salvaged segment also stores shared records once"
+    );
     let mut broker = Broker::open(&dir.out(), 1).unwrap();
     let values = |numbers: std::ops::Range<u64>| numbers.map(sent).collect::<Vec<_>>();
     assert_eq!(broker.drain("a"), values(5..40));

@@ -31,7 +31,7 @@ impl Failure {
             first
         });
         if first {
-            tracing::error!(%why, "the node cannot go on: failing what is in flight, then ending the process");
+            tracing::error!(%why, "fatal error; failing pending requests and exiting");
             self.health.failed(why);
         }
     }

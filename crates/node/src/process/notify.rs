@@ -31,7 +31,7 @@ impl Notify {
         match Notify::to(&name) {
             Ok(notify) => notify,
             Err(error) => {
-                tracing::warn!(%error, "cannot tell the service manager anything: {VARIABLE} is not usable");
+                tracing::warn!(%error, "cannot notify the service manager: {VARIABLE} is unusable");
                 Notify::default()
             }
         }
@@ -67,7 +67,7 @@ impl Notify {
         if let Some((socket, address)) = &self.manager
             && let Err(error) = socket.send_to_addr(lines.as_bytes(), address)
         {
-            tracing::debug!(%error, "the service manager was not told");
+            tracing::debug!(%error, "cannot notify the service manager");
         }
     }
 }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_listening_is_no_error() {
+    fn a_missing_service_manager_is_not_an_error() {
         Notify::to(OsStr::new("/nonexistent/notify")).unwrap().stopping("stopping");
         Notify::default().ready("serving");
     }

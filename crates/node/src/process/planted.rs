@@ -16,9 +16,9 @@ fn plant(name: &str) -> Result<(), String> {
     use model::planted::Bug;
     let Some(bug) = Bug::named(name) else {
         let names: Vec<String> = Bug::ALL.into_iter().map(Bug::name).collect();
-        return Err(format!("environment: POLYLOG_PLANTED: no bug is called {name:?}; there are {}", names.join(", ")));
+        return Err(format!("environment: POLYLOG_PLANTED: unknown bug {name:?}; available: {}", names.join(", ")));
     };
-    eprintln!("polylog: the bug {name} is planted: this node is meant to fail");
+    eprintln!("polylog: planted bug {name} is active; this node is expected to fail");
     model::planted::plant(Some(bug));
     Ok(())
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 const BUFFER_BYTES_KEPT: i32 = 4 * 1024 * 1024;
 
 /// Interval between checks.
-const LOOK_PAUSE: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Most traffic per interval that counts as quiet.
 const QUIET_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Least growth that justifies a trim.
@@ -48,29 +48,29 @@ pub fn set_bounds() {}
 pub fn start(node: &Arc<Node>) {
     let for_task = node.clone();
     node.runtime.spawn(async move {
-        let mut looks = Looks::default();
+        let mut trigger = TrimTrigger::default();
         loop {
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             let resident_bytes = machine::resident_bytes().unwrap_or(0);
-            if looks.is_due(for_task.metrics.moved_bytes(), resident_bytes) {
+            if trigger.is_due(for_task.metrics.moved_bytes(), resident_bytes) {
                 // Trim on a blocking thread, so other tasks keep running.
                 let _ = tokio::task::spawn_blocking(give_back).await;
-                looks.left_bytes = machine::resident_bytes().unwrap_or(0);
-                tracing::debug!(resident_bytes, left_bytes = looks.left_bytes, "gave spare memory back");
+                trigger.left_bytes = machine::resident_bytes().unwrap_or(0);
+                tracing::debug!(resident_bytes, left_bytes = trigger.left_bytes, "returned free memory to the system");
             }
         }
     });
 }
 
 #[derive(Default)]
-struct Looks {
+struct TrimTrigger {
     /// Total traffic at the last check.
     moved_bytes: u64,
     /// Lowest resident size since the last trim.
     left_bytes: u64,
 }
 
-impl Looks {
+impl TrimTrigger {
     fn is_due(&mut self, moved_bytes: u64, resident_bytes: u64) -> bool {
         let is_quiet = moved_bytes - self.moved_bytes <= QUIET_BYTES_MAX;
         self.moved_bytes = moved_bytes;
@@ -101,21 +101,21 @@ mod tests {
 
     #[test]
     fn memory_is_given_back_when_the_node_has_grown_and_is_quiet() {
-        let mut looks = Looks::default();
-        assert!(looks.is_due(0, 40 * MIB), "what the start has left over");
-        looks.left_bytes = 30 * MIB;
-        assert!(!looks.is_due(MIB, 50 * MIB), "it has hardly grown");
-        assert!(!looks.is_due(500 * MIB, 400 * MIB), "much comes and goes");
-        assert!(looks.is_due(510 * MIB, 400 * MIB));
-        looks.left_bytes = 200 * MIB;
-        assert!(!looks.is_due(511 * MIB, 200 * MIB), "all that can be had was had");
-        assert!(!looks.is_due(512 * MIB, 100 * MIB));
-        assert!(looks.is_due(513 * MIB, 140 * MIB), "counted from the least");
+        let mut trigger = TrimTrigger::default();
+        assert!(trigger.is_due(0, 40 * MIB), "startup leaves free memory behind");
+        trigger.left_bytes = 30 * MIB;
+        assert!(!trigger.is_due(MIB, 50 * MIB), "the growth is too small");
+        assert!(!trigger.is_due(500 * MIB, 400 * MIB), "traffic is high");
+        assert!(trigger.is_due(510 * MIB, 400 * MIB));
+        trigger.left_bytes = 200 * MIB;
+        assert!(!trigger.is_due(511 * MIB, 200 * MIB), "no growth since the last trim");
+        assert!(!trigger.is_due(512 * MIB, 100 * MIB));
+        assert!(trigger.is_due(513 * MIB, 140 * MIB), "growth counts from the lowest size");
     }
 
     #[test]
     #[cfg(target_env = "gnu")]
-    fn what_is_freed_goes_back_to_the_system() {
+    fn freed_memory_returns_to_the_system() {
         // Both cases share one test, because the resident size covers the whole process.
         set_bounds();
         drop(vec![1u8; 24 << 20]);

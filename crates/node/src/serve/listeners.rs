@@ -55,8 +55,8 @@ pub fn check_bind_rule(loaded: &Loaded) -> Result<(), String> {
     for (what, address) in named.chain([("HTTP".to_owned(), settings.http_bind)]).chain(management) {
         if !address.ip().to_canonical().is_loopback() {
             return Err(format!(
-                "{what} would listen on {address} for clients that nobody has to vouch for: bind to a loopback address, or give \
-                 --insecure-allow-anonymous if the network itself keeps strangers out"
+                "{what} would accept unauthenticated clients on {address}: bind to a loopback address, or pass \
+                 --insecure-allow-anonymous if the network is trusted"
             ));
         }
     }
@@ -73,11 +73,7 @@ pub fn share(
 ) -> Arc<Shared> {
     let connections_max = settings.connections_max.min(open_files_max.saturating_sub(OTHER_FILES).max(16));
     if connections_max < settings.connections_max {
-        tracing::warn!(
-            connections_max,
-            open_files_max,
-            "fewer connections than set: the limit on open files is too low"
-        );
+        tracing::warn!(connections_max, open_files_max, "lowered the connection limit to fit the open-file limit");
     }
     Arc::new(Shared {
         node: node.clone(),

@@ -177,7 +177,7 @@ fn start_http(settings: &Settings, parts: &Parts, about: About) -> Result<(Arc<P
     if let Some(address) = settings.amqp_management_bind
         && let Err(why) = http::start(address, pages.clone())
     {
-        tracing::warn!("{why}; RabbitMQ's tools find its management API at {http_address}");
+        tracing::warn!("{why}; the RabbitMQ management API is still available at {http_address}");
     }
     Ok((pages, http_address))
 }

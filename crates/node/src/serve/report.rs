@@ -39,9 +39,9 @@ impl Report {
     }
 
     pub fn print(&self, settings: &Settings) {
-        let mut text = format!("Polylog {} serves.\n\n", crate::VERSION);
+        let mut text = format!("Polylog {} is ready.\n\n", crate::VERSION);
         let kept = match self.storage.as_str() {
-            "memory" => "in memory only: all is lost at the end".to_owned(),
+            "memory" => "in memory only: all data is lost on exit".to_owned(),
             _ => format!("{} (synced before anything is acknowledged)", settings.data_dir.display()),
         };
         text.push_str(&format!("  data   {kept}\n"));

@@ -21,9 +21,9 @@ const STOP_MAX: Duration = Duration::from_millis(4_500);
 /// The part of `STOP_MAX` reserved for the final WAL sync.
 const LOG_STOP: Duration = Duration::from_millis(500);
 /// Time to flush responses after a fatal error.
-const LAST_ANSWERS: Duration = Duration::from_millis(500);
+const FAILURE_FLUSH: Duration = Duration::from_millis(500);
 /// Poll interval during shutdown.
-pub const STOP_LOOK: Duration = Duration::from_millis(5);
+pub const STOP_POLL: Duration = Duration::from_millis(5);
 
 /// Blocks until the node has stopped, and returns the exit code. Requests in flight get `drain` to finish.
 pub fn wait(mut signals: Signals, shared: &Shared, threads: Threads, notify: &Notify, drain: Duration) -> u8 {
@@ -41,7 +41,7 @@ pub fn wait(mut signals: Signals, shared: &Shared, threads: Threads, notify: &No
             if node.failure.happened() { failure::EXIT_CODE } else { 0 }
         }
         Ending::Failed => {
-            runtime.block_on(tokio::time::sleep(LAST_ANSWERS));
+            runtime.block_on(tokio::time::sleep(FAILURE_FLUSH));
             failure::EXIT_CODE
         }
     };
@@ -83,7 +83,7 @@ async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
     node.holders.each(|outbox| outbox.ask_finish());
     let drained = until(Instant::now() + drain, || node.holders.count() == 0).await;
     if !drained {
-        tracing::info!(connections = node.holders.count(), "closing connections that are not done");
+        tracing::info!(connections = node.holders.count(), "closing connections with unfinished requests");
         node.holders.each(|outbox| outbox.ask_close());
     }
     for cell in &node.shards {
@@ -91,7 +91,7 @@ async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
     }
     let idle = || node.failure.happened() || node.shards.iter().all(|cell| cell.with(node, Shard::idle));
     if !until(deadline, idle).await {
-        tracing::warn!("stopped before the checkpoint was written: the next start replays the log instead");
+        tracing::warn!("stopped before the checkpoint was written: the next start replays the WAL instead");
     }
 }
 
@@ -104,6 +104,6 @@ async fn until(deadline: Instant, mut done: impl FnMut() -> bool) -> bool {
         if Instant::now() >= deadline {
             return false;
         }
-        tokio::time::sleep(STOP_LOOK).await;
+        tokio::time::sleep(STOP_POLL).await;
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Starts and stops the blocking threads: log, spill, cold reads and batch inspection.
 
-use super::stop::STOP_LOOK;
+use super::stop::STOP_POLL;
 use crate::node::Node;
 use crate::shards::storage::{self, Storage};
 use crate::shards::{jobs, wal_thread};
@@ -69,7 +69,7 @@ impl Threads {
         node.looks.stop();
         let finished = |thread: &JoinHandle<()>| {
             while !thread.is_finished() && Instant::now() < deadline {
-                std::thread::sleep(STOP_LOOK);
+                std::thread::sleep(STOP_POLL);
             }
         };
         self.cold_reads.iter().chain([&self.background, &self.looks]).for_each(finished);

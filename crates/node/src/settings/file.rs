@@ -75,7 +75,7 @@ impl Reader<'_> {
                 DeValue::Table(inner) => {
                     let known = |setting: &str| setting.strip_prefix(&name).is_some_and(|rest| rest.starts_with('.'));
                     if !list::all().any(|setting| known(setting.name)) {
-                        return Err(self.unknown(line, "table of settings", &name, sections()));
+                        return Err(self.unknown(line, "section", &name, sections()));
                     }
                     self.table(&name, inner)?;
                 }

@@ -23,58 +23,77 @@ contract::declare_settings! {
     pub struct Settings;
 
     data_dir: PathBuf = "data_dir", Kind::Path, "./polylog-data", Some(("data-dir", "DIR")),
-        "Directory that holds everything kept.";
+        "Directory for all persistent data.";
     storage: String = "storage", Kind::Choice(&["local", "memory"]), "local", Some(("storage", "MODE")),
-        "Where bytes rest: local = files in data_dir, synced before anything is acknowledged; memory = nowhere, all is lost at the end.";
+        "Storage backend. local = files in data_dir, synced before each acknowledgement; memory = all data is lost on \
+         exit.";
     shards: Option<u64> = "shards", Kind::CountOrAuto { min: 1, max: 64 }, "auto", Some(("shards", "N")),
-        "Shards of the data, each with a log of its own; fixed when the directory is made. auto = 1. Topics that are spread over several are not bound to queues.";
-    insecure_allow_anonymous: bool = "insecure_allow_anonymous", Kind::Switch, "false", Some(("insecure-allow-anonymous", "")),
-        "Lets clients without credentials reach this node from other machines.";
+        "Number of shards, each with its own write-ahead log. Fixed when the data directory is created. auto = 1. \
+         Topics that span several shards cannot be bound to queues.";
+    insecure_allow_anonymous: bool = "insecure_allow_anonymous",
+        Kind::Switch, "false", Some(("insecure-allow-anonymous", "")),
+        "Allow unauthenticated clients from other machines.";
 
     connections_max: u64 = "connections.max", Kind::Count { min: 1, max: 10_000_000 }, "10000", None,
-        "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts the oldest connection without a request, or refuses the new one.";
-    connections_per_address_max: u64 = "connections.per_address_max", Kind::Count { min: 1, max: 10_000_000 }, "5000", None,
+        "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts the oldest \
+         connection without a request, or refuses the new one.";
+    connections_per_address_max: u64 = "connections.per_address_max",
+        Kind::Count { min: 1, max: 10_000_000 }, "5000", None,
         "Open connections from one address, enforced like connections.max.";
     connections_write_stall_ms: u64 = "connections.write_stall_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "1m", None,
         "The node disconnects a client that reads none of its pending output for this long.";
 
     http_bind: SocketAddr = "http.bind", Kind::Address, "127.0.0.1:7070", Some(("http", "ADDR")),
-        "Where HTTP is served: /v1/node, /v1/topics, /v1/groups, /metrics, /readyz, read-only and open to whoever reaches it; and RabbitMQ's management API, which asks for a user.";
+        "Address of the HTTP server. /v1/node, /v1/topics, /v1/groups, /metrics and /readyz are read-only and \
+         unauthenticated. The RabbitMQ management API requires a login.";
     amqp_management_bind: Option<SocketAddr> = "amqp.management_bind", Kind::AddressOrOff, "127.0.0.1:15672", None,
-        "Where RabbitMQ's tools look for its management API, which HTTP serves as well, below /api/. off = nowhere else; a taken port is left alone.";
+        "Additional address for the RabbitMQ management API, which the HTTP server also offers under /api/. Skipped \
+         if the port is in use. off = disabled.";
 
-    metrics_group_lag_series_max: u64 = "metrics.group_lag_series_max", Kind::Count { min: 0, max: 100_000 }, "1000", None,
-        "Pairs of group and topic whose lag is on /metrics; beyond, those later by name are left out and counted.";
+    metrics_group_lag_series_max: u64 = "metrics.group_lag_series_max",
+        Kind::Count { min: 0, max: 100_000 }, "1000", None,
+        "Maximum group-topic pairs whose lag appears in /metrics. Further pairs, in name order, are only counted.";
 
-    memory_tail_bytes_max: Option<u64> = "memory.tail_bytes_max", Kind::SizeOrAuto { min: 4 * MIB, max: TIB }, "auto", None,
-        "Memory for records not yet spilled to segments, over all shards; replay after a crash reads this much at most. auto = an eighth of the memory limit, at most 64MiB.";
-    memory_request_bytes_max: Option<u64> = "memory.request_bytes_max", Kind::SizeOrAuto { min: MIB, max: TIB }, "auto", None,
-        "Memory for requests arriving and answers leaving, over all connections; beyond, connections wait their turn. auto = an eighth of the memory limit.";
+    memory_tail_bytes_max: Option<u64> = "memory.tail_bytes_max",
+        Kind::SizeOrAuto { min: 4 * MIB, max: TIB }, "auto", None,
+        "Memory for records not yet spilled to segments, across all shards. Also limits the replay after a crash. \
+         auto = 1/8 of the memory limit, at most 64MiB.";
+    memory_request_bytes_max: Option<u64> = "memory.request_bytes_max",
+        Kind::SizeOrAuto { min: MIB, max: TIB }, "auto", None,
+        "Memory for requests and responses, across all connections. At the limit, connections wait. auto = 1/8 of the \
+         memory limit.";
 
-    memory_fetch_bytes_max: Option<u64> = "memory.fetch_bytes_max", Kind::SizeOrAuto { min: MIB, max: TIB }, "auto", None,
-        "Memory for records on their way to consumers, over all connections; beyond, fetches wait their turn. auto = an eighth of the memory limit.";
+    memory_fetch_bytes_max: Option<u64> = "memory.fetch_bytes_max",
+        Kind::SizeOrAuto { min: MIB, max: TIB }, "auto", None,
+        "Memory for records being sent to consumers, across all connections. At the limit, fetches wait. auto = 1/8 \
+         of the memory limit.";
 
-    memory_read_ahead_bytes_max: Option<u64> = "memory.read_ahead_bytes_max", Kind::SizeOrAuto { min: 0, max: TIB }, "auto", None,
-        "Memory for stored records read before their consumers ask for them, over all shards; beyond, they are read when asked for. auto = a thirty-second of the memory limit, at most 64MiB.";
+    memory_read_ahead_bytes_max: Option<u64> = "memory.read_ahead_bytes_max",
+        Kind::SizeOrAuto { min: 0, max: TIB }, "auto", None,
+        "Memory for read-ahead of stored records, across all shards. At the limit, records are read on demand. auto = \
+         1/32 of the memory limit, at most 64MiB.";
 
     wal_slot_bytes: Option<u64> = "wal.slot_bytes", Kind::SizeOrAuto { min: MIB, max: 4 * GIB }, "auto", None,
         "Size of one file of the write-ahead log. auto = a quarter of a shard's tail, at least 1MiB.";
     retention_check_ms: u64 = "retention.check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "5s", None,
-        "How often records past their topic's retention are looked for.";
+        "Interval between retention checks.";
     producer_expiry_ms: u64 = "producer.expiry_ms", Kind::Time { min_ms: SECOND, max_ms: 365 * DAY }, "1d", None,
-        "An idempotent producer that is silent for this long is forgotten.";
+        "The node forgets an idempotent producer that is idle for this long.";
     producers_max: Option<u64> = "producer.producers_max", Kind::CountOrAuto { min: 1, max: 2_000_000 }, "auto", None,
-        "Idempotent producers remembered, over all shards, counted per partition; the longest silent are forgotten first. auto = as many as an eighth of the memory limit holds, at most 1000000.";
+        "Maximum idempotent producers tracked across all shards, counted once per partition. The longest idle are \
+         evicted first. auto = as many as fit in 1/8 of the memory limit, at most 1000000.";
 
     threads_cold_read: u64 = "threads.cold_read", Kind::Count { min: 1, max: 256 }, "2", None,
         "Threads that read stored segments.";
     shutdown_drain_ms: u64 = "shutdown.drain_ms", Kind::Time { min_ms: 0, max_ms: 3 * SECOND }, "2s", None,
-        "How long a stopping node waits for requests that are under way. The whole stop, checkpoint included, takes 5s at most.";
+        "How long a stopping node waits for in-flight requests. The whole shutdown, including the checkpoint, takes \
+         at most 5s.";
 
     log_format: String = "log.format", Kind::Choice(&["text", "json"]), "text", Some(("log-format", "FORMAT")),
-        "How log lines on standard error look.";
-    log_level: String = "log.level", Kind::Choice(&["error", "warn", "info", "debug", "trace"]), "info", Some(("log-level", "LEVEL")),
-        "Least serious log line to be written.";
+        "Format of the log on standard error.";
+    log_level: String = "log.level",
+        Kind::Choice(&["error", "warn", "info", "debug", "trace"]), "info", Some(("log-level", "LEVEL")),
+        "Minimum severity to log.";
 }
 
 #[cfg(test)]

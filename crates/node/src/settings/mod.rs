@@ -129,10 +129,8 @@ pub fn load(sources: &Sources<'_>) -> Result<Loaded, SettingsError> {
             if let Some((section, key @ ("bind" | "advertise"))) = entry.name.split_once('.')
                 && file.listeners.iter().any(|table| table.protocol == section)
             {
-                let why = format!(
-                    "{} and [[{section}.listener]] exclude each other: write {key} in the first listener",
-                    entry.name
-                );
+                let why =
+                    format!("{} conflicts with [[{section}.listener]]: set {key} in the first listener", entry.name);
                 return Err(SettingsError { place: place(), why });
             }
         }
@@ -215,7 +213,7 @@ fn resolve(host_and_port: &str) -> Result<SocketAddr, String> {
 }
 
 fn declaration(name: &str) -> &'static Declaration {
-    list::all().find(|setting| setting.name == name).expect("only names out of the list get here")
+    list::all().find(|setting| setting.name == name).expect("the name comes from the settings list")
 }
 
 fn read(setting: &Declaration, text: &str, place: impl Fn() -> String) -> Result<Value, SettingsError> {
@@ -313,14 +311,16 @@ mod tests {
         for (text, message) in [
             (
                 "[kafka]\n\ndefualt_partitions = 3\n",
-                "polylog.toml:3: unknown setting \"kafka.defualt_partitions\"; did you mean \"kafka.default_partitions\"?",
+                "polylog.toml:3: unknown setting \"kafka.defualt_partitions\"; did you \
+                 mean \"kafka.default_partitions\"?",
             ),
             ("stroage = \"local\"\n", "polylog.toml:1: unknown setting \"stroage\"; did you mean \"storage\"?"),
-            ("[kafak]\nbind = \"x\"\n", "polylog.toml:1: unknown table of settings \"kafak\"; did you mean \"kafka\"?"),
-            ("[nonsense]\nbind = \"x\"\n", "polylog.toml:1: unknown table of settings \"nonsense\""),
+            ("[kafak]\nbind = \"x\"\n", "polylog.toml:1: unknown section \"kafak\"; did you mean \"kafka\"?"),
+            ("[nonsense]\nbind = \"x\"\n", "polylog.toml:1: unknown section \"nonsense\""),
             (
                 "[kafka]\nrequest_bytes_max = 64\n",
-                "polylog.toml:2: kafka.request_bytes_max needs a unit (B, KiB, MiB, GiB, TiB, kB, MB, GB), such as \"64MiB\"",
+                "polylog.toml:2: kafka.request_bytes_max needs a unit (B, KiB, MiB, GiB, TiB, kB, MB, GB), such \
+                 as \"64MiB\"",
             ),
             (
                 "[kafka]\nidle_ms_max = \"0\"\n",
@@ -347,7 +347,8 @@ mod tests {
         };
         assert_eq!(
             with_env("POLYLOG_KAFKA_DEFAULT_PARTITION", "3"),
-            "environment: unknown setting POLYLOG_KAFKA_DEFAULT_PARTITION; did you mean POLYLOG_KAFKA_DEFAULT_PARTITIONS?"
+            "environment: unknown setting POLYLOG_KAFKA_DEFAULT_PARTITION; did you mean \
+             POLYLOG_KAFKA_DEFAULT_PARTITIONS?"
         );
         assert_eq!(
             with_env("POLYLOG_SHARDS", "many"),
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_stand_in_the_file_and_flags_speak_of_the_first() {
+    fn flags_override_the_first_listener_of_the_file() {
         let text = "\
 [[kafka.listener]]
 name = \"inside\"
@@ -392,7 +393,7 @@ advertise = \"broker.example:19093\"
         let both = "[kafka]\nbind = \"127.0.0.1:1\"\n[[kafka.listener]]\nname = \"a\"\nbind = \"127.0.0.1:1\"\n";
         assert_eq!(
             wrong(both),
-            "polylog.toml:2: kafka.bind and [[kafka.listener]] exclude each other: write bind in the first listener"
+            "polylog.toml:2: kafka.bind conflicts with [[kafka.listener]]: set bind in the first listener"
         );
     }
 

@@ -39,10 +39,10 @@ pub fn table(loaded: &Loaded) -> String {
         line(row, setting.meaning);
     }
     text.push_str(
-        "\nA flag beats the environment, the environment beats the file (--config FILE.toml), the file beats the default.\n\
-         The variable of kafka.default_partitions is POLYLOG_KAFKA_DEFAULT_PARTITIONS. Further listeners stand in the file:\n\
-         [[PROTOCOL.listener]] with name, bind and, if the protocol has that setting, advertise.\n\
-         tls_certificate and tls_key (PEM files) turn on TLS. tls_client_ca requires client certificates.\n",
+        "\nPrecedence, highest first: flags, environment, file (--config FILE.toml), defaults.\nThe environment \
+         variable for kafka.default_partitions is POLYLOG_KAFKA_DEFAULT_PARTITIONS.\nDeclare further listeners in the \
+         file as [[PROTOCOL.listener]], with name, bind and, where supported, advertise.\ntls_certificate and tls_key \
+         (PEM files) turn on TLS. tls_client_ca requires client certificates.\n",
     );
     text
 }

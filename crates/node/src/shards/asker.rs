@@ -4,7 +4,7 @@
 //! Owns: a holder, the number of commands in flight, the deadline.
 //! Must not know: the meaning of the commands.
 //!
-//! At most `AT_ONCE_MAX` commands are in flight, and the task yields between waves. Client commands therefore
+//! At most `IN_FLIGHT_MAX` commands are in flight, and the task yields between waves. Client commands therefore
 //! interleave with a scan of thousands of partitions. These commands set no watches and create no session state, so
 //! dropping the client needs no cleanup at the shards.
 
@@ -20,11 +20,11 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// Most commands in flight. Each reply lets another command go out.
-const AT_ONCE_MAX: usize = 64;
+const IN_FLIGHT_MAX: usize = 64;
 
 /// The reason that a reply will never arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unanswered {
+pub enum NoReply {
     /// The deadline passed.
     TooLate,
     /// The node is shutting down.
@@ -32,7 +32,7 @@ pub enum Unanswered {
 }
 
 /// An in-process client of the shards.
-pub struct Asker {
+pub struct ShardClient {
     node: Arc<Node>,
     ctx: Arc<Ctx>,
     holder: HolderId,
@@ -41,22 +41,27 @@ pub struct Asker {
     deliveries: Vec<Delivery>,
 }
 
-impl Asker {
+impl ShardClient {
     /// Creates a client with system privileges.
-    pub fn join_as_system(node: &Arc<Node>, patience: Duration) -> Asker {
-        Asker::join_in(node, Principal::System, NamespaceId::DEFAULT, patience)
+    pub fn join_as_system(node: &Arc<Node>, time_limit: Duration) -> ShardClient {
+        ShardClient::join_in(node, Principal::System, NamespaceId::DEFAULT, time_limit)
     }
 
-    /// Acts as `principal` in `namespace`. Every answer must arrive within `patience` from now.
-    pub fn join_in(node: &Arc<Node>, principal: Principal, namespace: NamespaceId, patience: Duration) -> Asker {
+    /// Acts as `principal` in `namespace`. Every answer must arrive within `time_limit` from now.
+    pub fn join_in(
+        node: &Arc<Node>,
+        principal: Principal,
+        namespace: NamespaceId,
+        time_limit: Duration,
+    ) -> ShardClient {
         let (holder, outbox) = node.holders.join();
         let ctx = Ctx { principal, namespace, holder };
-        Asker {
+        ShardClient {
             node: node.clone(),
             ctx: Arc::new(ctx),
             holder,
             outbox,
-            deadline: Instant::now() + patience,
+            deadline: Instant::now() + time_limit,
             deliveries: Vec::new(),
         }
     }
@@ -70,12 +75,12 @@ impl Asker {
         count: usize,
         ask: impl Fn(usize) -> (ShardId, Command),
         mut take: impl FnMut(usize, Reply),
-    ) -> Result<(), Unanswered> {
+    ) -> Result<(), NoReply> {
         let mut numbers = 0..count;
-        let mut under_way = 0;
+        let mut in_flight = 0;
         let mut mailed: Vec<ShardId> = Vec::new();
         loop {
-            for number in numbers.by_ref().take(AT_ONCE_MAX - under_way) {
+            for number in numbers.by_ref().take(IN_FLIGHT_MAX - in_flight) {
                 let (shard, command) = ask(number);
                 let Some(cell) = self.node.shard(shard) else {
                     if let Some(reply) = Reply::not_owner(&command) {
@@ -84,7 +89,7 @@ impl Asker {
                     continue;
                 };
                 cell.put(Mail::Command { ctx: self.ctx.clone(), ticket: Ticket(number as u64), command });
-                under_way += 1;
+                in_flight += 1;
                 if !mailed.contains(&shard) {
                     mailed.push(shard);
                 }
@@ -94,7 +99,7 @@ impl Asker {
                     cell.drain(&self.node);
                 }
             }
-            match under_way {
+            match in_flight {
                 0 if numbers.is_empty() => return Ok(()),
                 0 => continue,
                 _ => {}
@@ -102,13 +107,13 @@ impl Asker {
             let outbox = &self.outbox;
             // `true` ignores the finish request, so these commands can complete during a graceful shutdown.
             let arrived = poll_fn(|context| outbox.poll(context, true));
-            timeout_at(self.deadline, arrived).await.map_err(|_| Unanswered::TooLate)?;
+            timeout_at(self.deadline, arrived).await.map_err(|_| NoReply::TooLate)?;
             if outbox.take(&mut self.deliveries).close_asked {
-                return Err(Unanswered::Stopping);
+                return Err(NoReply::Stopping);
             }
             for delivery in self.deliveries.drain(..) {
                 if let Delivery::Reply(ticket, reply) = delivery {
-                    under_way -= 1;
+                    in_flight -= 1;
                     take(ticket.0 as usize, reply);
                 }
             }
@@ -120,10 +125,10 @@ impl Asker {
     ///
     /// # Errors
     /// The deadline passed, or the node is stopping.
-    pub async fn ask(&mut self, shard: ShardId, command: Command) -> Result<Reply, Unanswered> {
+    pub async fn ask(&mut self, shard: ShardId, command: Command) -> Result<Reply, NoReply> {
         let mut answer = None;
         self.ask_each(1, |_| (shard, command.clone()), |_, reply| answer = Some(reply)).await?;
-        answer.ok_or(Unanswered::Stopping)
+        answer.ok_or(NoReply::Stopping)
     }
 
     /// Sends a command that has no reply.
@@ -135,7 +140,7 @@ impl Asker {
     }
 }
 
-impl Drop for Asker {
+impl Drop for ShardClient {
     fn drop(&mut self) {
         self.node.holders.leave(self.holder);
     }
@@ -157,10 +162,10 @@ mod tests {
     }
 
     #[test]
-    fn more_asks_than_go_out_at_once_are_all_answered_by_number() {
+    fn commands_beyond_the_window_all_get_their_replies() {
         let Rig { node, runtime } = rig();
-        let mut asker = Asker::join_as_system(&node, LONG);
-        let mut answered = vec![0; 10 * AT_ONCE_MAX + 7];
+        let mut asker = ShardClient::join_as_system(&node, LONG);
+        let mut answered = vec![0; 10 * IN_FLIGHT_MAX + 7];
         let count = answered.len();
         let take = |number: usize, reply| {
             assert_eq!(reply, Reply::Described(Err(DescribeError::NotFound)));
@@ -175,18 +180,18 @@ mod tests {
     #[test]
     fn every_ask_for_a_shard_that_is_not_here_is_answered_with_not_owner() {
         let Rig { node, runtime } = rig();
-        let mut asker = Asker::join_as_system(&node, LONG);
-        let (count, mut replies) = (AT_ONCE_MAX + 1, Vec::new());
+        let mut asker = ShardClient::join_as_system(&node, LONG);
+        let (count, mut replies) = (IN_FLIGHT_MAX + 1, Vec::new());
         let asks = asker.ask_each(count, |number| (ShardId(7), describe(number).1), |_, reply| replies.push(reply));
         assert_eq!(runtime.block_on(asks), Ok(()));
         assert_eq!(replies, vec![Reply::Described(Err(DescribeError::NotOwner)); count]);
     }
 
     #[test]
-    fn what_is_not_answered_in_time_is_given_up() {
+    fn a_command_without_a_reply_times_out() {
         let Rig { node, runtime } = rig();
         let _inside = runtime.enter();
-        let mut asker = Asker::join_as_system(&node, Duration::from_millis(1));
+        let mut asker = ShardClient::join_as_system(&node, Duration::from_millis(1));
         // No WAL thread runs, so this command never becomes durable.
         let declare = Command::DeclareTopic(DeclareTopic {
             topic: TopicId([7; 16]),
@@ -195,14 +200,14 @@ mod tests {
             settings: TopicSettings::default(),
             validate_only: false,
         });
-        assert_eq!(runtime.block_on(asker.ask(ShardId::META, declare)), Err(Unanswered::TooLate));
+        assert_eq!(runtime.block_on(asker.ask(ShardId::META, declare)), Err(NoReply::TooLate));
     }
 
     #[test]
-    fn a_node_that_closes_what_is_open_ends_the_asking() {
+    fn shutdown_cancels_pending_commands() {
         let Rig { node, runtime } = rig();
-        let mut asker = Asker::join_as_system(&node, LONG);
+        let mut asker = ShardClient::join_as_system(&node, LONG);
         asker.outbox.ask_close();
-        assert_eq!(runtime.block_on(asker.ask_each(1, describe, |_, _| {})), Err(Unanswered::Stopping));
+        assert_eq!(runtime.block_on(asker.ask_each(1, describe, |_, _| {})), Err(NoReply::Stopping));
     }
 }

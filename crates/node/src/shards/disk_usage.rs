@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Measures the size of the data directory and the free space of its file system.
 //!
-//! Owns: the directory walk and its cached result. One caller at a time refreshes the result after `KEPT_MAX`.
+//! Owns: the directory walk and its cached result. One caller at a time refreshes the result after `CACHE_AGE_MAX`.
 //! Must not know: file contents.
 
 use std::fs;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 /// Lifetime of a cached result.
-const KEPT_MAX: Duration = Duration::from_secs(10);
+const CACHE_AGE_MAX: Duration = Duration::from_secs(10);
 /// Directory levels below the data directory: kind, shard.
 const DEPTH_MAX: usize = 3;
 /// The unit of `st_blocks`, regardless of the file system's block size.
@@ -39,12 +39,12 @@ impl DiskUsage {
         DiskUsage { dir, last: Mutex::default() }
     }
 
-    /// Returns the usage, at most `KEPT_MAX` old. Returns `None` without a directory or if `statvfs` fails.
+    /// Returns the usage, at most `CACHE_AGE_MAX` old. Returns `None` without a directory or if `statvfs` fails.
     pub async fn look(&self) -> Option<Usage> {
         let dir = self.dir.clone()?;
         let mut last = self.last.lock().await;
         if let Some((at, usage)) = *last
-            && at.elapsed() < KEPT_MAX
+            && at.elapsed() < CACHE_AGE_MAX
         {
             return usage;
         }

@@ -90,7 +90,7 @@ impl Jobs {
     }
 }
 
-#[expect(clippy::large_enum_variant, reason = "it is taken apart where it is handed out")]
+#[expect(clippy::large_enum_variant, reason = "the caller unpacks the value immediately")]
 enum Next {
     Job(Job),
     Nothing,
@@ -106,7 +106,7 @@ struct Filling {
 }
 
 /// Backoff after a failed fill step.
-const REST_AFTER_ERROR: Duration = Duration::from_millis(500);
+const ERROR_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The loop of one worker thread. `disk` fills WAL slots and is `None` for other workers.
 pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Option<RealDisk>) {
@@ -154,15 +154,16 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
                 match &done {
                     BlobDone::Put(Err(error)) if !puts_fail => {
                         puts_fail = true;
-                        tracing::warn!(%shard, %error, "cannot write a segment or checkpoint; trying again until it works");
+                        tracing::warn!(%shard, %error, "cannot write a segment or checkpoint; retrying");
                     }
                     BlobDone::Reserved(Err(error)) if !reserve_fails => {
                         reserve_fails = true;
-                        tracing::warn!(%shard, %error, "cannot set room aside for a full disk; if there is none, publishes are refused until there is");
+                        tracing::warn!(%shard, %error, "cannot allocate the disk reserve; publishes are refused while \
+                            the disk is full");
                     }
                     BlobDone::Reserved(Ok(())) if is_reserve && reserve_fails => {
                         reserve_fails = false;
-                        tracing::info!(%shard, "room is set aside again");
+                        tracing::info!(%shard, "the disk reserve is allocated again");
                     }
                     BlobDone::Put(Ok(())) if puts_fail => {
                         puts_fail = false;
@@ -175,7 +176,7 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
             Next::Job(Job::Blocks { shard, tag, read }) => {
                 // Verify each piece while it is still in the CPU cache.
                 let checked = read.run(|op| {
-                    node.wal.go_first();
+                    node.wal.yield_to_flush();
                     let started = node.clock.mono_us();
                     blobs.submit(tag, op);
                     let (_, done) = blobs.wait_done();
@@ -208,9 +209,9 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
                         Some(Ok(false)) => filling.push_front(slot),
                         Some(Err(error)) => {
                             if slot.not_before.is_none() {
-                                tracing::warn!(shard = %slot.shard, %error, "cannot prepare a log slot; trying again until it works");
+                                tracing::warn!(shard = %slot.shard, %error, "cannot prepare a WAL slot; retrying");
                             }
-                            slot.not_before = Some(Instant::now() + REST_AFTER_ERROR);
+                            slot.not_before = Some(Instant::now() + ERROR_BACKOFF);
                             node.wal.preparation_fails(slot.shard, error);
                             filling.push_back(slot);
                         }

@@ -40,7 +40,7 @@ const DRAIN_US_MAX: u64 = 200;
 const MAIL_MAX: usize = 256;
 /// Creating, changing or removing this many partitions costs about one publish. A request for 100 topics of 100
 /// partitions thus splits into turns of about a millisecond.
-const PARTITIONS_A_MAIL: usize = 8;
+const PARTITIONS_PER_MAIL: usize = 8;
 /// Connections stop reading while one mailbox holds more batch bytes than this.
 pub const MAILBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -86,7 +86,7 @@ impl Mail {
             Mail::Message { message: ShardMessage::Unplace { partitions }, .. } => partitions.len(),
             _ => 0,
         };
-        1 + partitions / PARTITIONS_A_MAIL
+        1 + partitions / PARTITIONS_PER_MAIL
     }
 }
 
@@ -124,7 +124,7 @@ pub struct ShardCell {
 
 /// Wakeups deferred until the token is released.
 #[derive(Default)]
-struct After {
+struct DeferredWakeups {
     sleepers: Vec<Sleeper>,
     wal: bool,
     /// Other shards that received mail and need a drain.
@@ -189,7 +189,7 @@ impl ShardCell {
                 return;
             }
             let Some(shard) = self.token.try_lock() else { return };
-            let mut after = After::default();
+            let mut after = DeferredWakeups::default();
             let stopped = self.drain_held(node, shard, &mut after);
             self.finish_after(node, after);
             if stopped == Stopped::OverTime {
@@ -218,7 +218,7 @@ impl ShardCell {
         self.with(node, Shard::figures)
     }
 
-    fn drain_held(&self, node: &Arc<Node>, mut shard: MutexGuard<'_, Shard>, after: &mut After) -> Stopped {
+    fn drain_held(&self, node: &Arc<Node>, mut shard: MutexGuard<'_, Shard>, after: &mut DeferredWakeups) -> Stopped {
         let panic_is_fatal = PanicIsFatal { node, cell: self };
         let started = node.clock.mono_us();
         let mut now = node.clock.now();
@@ -261,7 +261,7 @@ impl ShardCell {
         stopped
     }
 
-    fn route(&self, node: &Arc<Node>, effect: Effect, after: &mut After) {
+    fn route(&self, node: &Arc<Node>, effect: Effect, after: &mut DeferredWakeups) {
         match effect {
             Effect::Reply { holder, ticket, reply } => {
                 if let Some(outbox) = node.holders.outbox(holder) {
@@ -302,11 +302,11 @@ impl ShardCell {
                     }
                 }
             }
-            Effect::Fatal(error) => node.failure.report(format!("the log of shard {} failed: {error}", self.id)),
+            Effect::Fatal(error) => node.failure.report(format!("the WAL of shard {} failed: {error}", self.id)),
         }
     }
 
-    fn finish_after(&self, node: &Arc<Node>, after: After) {
+    fn finish_after(&self, node: &Arc<Node>, after: DeferredWakeups) {
         if after.wal {
             node.wal.wake();
         }
@@ -487,9 +487,9 @@ pub mod tests {
             }
             turns
         };
-        assert_eq!(turns(of(1, 300)), [256, 44], "small mail as much as ever");
+        assert_eq!(turns(of(1, 300)), [256, 44], "small items fill a whole turn");
         assert_eq!(turns(of(100, 40)), [19, 19, 2]);
-        assert_eq!(turns(of(100_000, 2)), [1, 1], "the first whatever it weighs");
+        assert_eq!(turns(of(100_000, 2)), [1, 1], "a turn takes at least one item");
     }
 
     #[test]

@@ -152,7 +152,7 @@ impl Storage {
             && shards != identity.shard_count
         {
             return Err(format!(
-                "data directory {dir} was made with {} shard(s), which cannot be changed; {shards} was asked for",
+                "data directory {dir} was created with {} shard(s) and cannot be changed to {shards}",
                 identity.shard_count
             ));
         }
@@ -193,7 +193,7 @@ impl Storage {
     }
 
     fn recover_shard(&self, shard: ShardId, health: &Health, clock: Clock) -> Result<(Shard, AnyWal), String> {
-        let failed = |error: &dyn std::fmt::Display| format!("shard {shard} cannot be opened: {error}");
+        let failed = |error: &dyn std::fmt::Display| format!("cannot open shard {shard}: {error}");
         let config = ShardConfig {
             shard,
             shard_count: self.shard_count,
@@ -217,23 +217,25 @@ impl Storage {
         if let Medium::Local { disk, .. } = &self.medium {
             let removed = LocalBlobs::new(disk.another()).clean_tmp(shard).map_err(|error| failed(&error))?;
             if removed > 0 {
-                tracing::info!(%shard, removed, "removed files that were half written when the node last ended");
+                tracing::info!(%shard, removed, "removed incomplete files from the previous run");
             }
         }
         let loaded = Loaded::load(&config, &mut ReadPool::new(|| self.blobs_for_reading()))
-            .map_err(|error| failed(&Told(&error)))?;
+            .map_err(|error| failed(&OpenErrorText(&error)))?;
         let loaded_us = clock.mono_us();
         health.starting(format!("shard {shard}: reading its log"));
         let (wal, opened) = self.open_wal(shard, &loaded).map_err(|error| {
             let passed_over = loaded.passed_over();
             passed_over.map_or(error.clone(), |corrupt| {
                 format!(
-                    "{error}. The newest checkpoint is damaged ({corrupt}), and the one before it needs more of the log"
+                    "{error}. The newest checkpoint is damaged ({corrupt}), and the WAL does not reach back to the \
+                     previous checkpoint"
                 )
             })
         })?;
         if let Some((file, at)) = &opened.torn_at {
-            tracing::info!(%shard, file, at, "cut a half-written end of the log; nothing acknowledged stood there");
+            tracing::info!(%shard, file, at, "discarded a torn write at the end of the WAL; no acknowledged data \
+                was lost");
         }
         health.starting(format!("shard {shard}: replaying {} frames", opened.frames.len()));
         let read_us = clock.mono_us();
@@ -241,8 +243,8 @@ impl Storage {
             (opened.frames.len(), opened.frames.iter().map(|(_, body)| body.len()).sum::<usize>());
         let (objects, segments, runs) = (loaded.objects(), loaded.segments(), loaded.runs());
         let machines = heads::coordinators(&self.settings.values);
-        let opened_shard =
-            Shard::open(config, loaded, opened, machines, clock.now()).map_err(|error| failed(&Told(&error)))?;
+        let opened_shard = Shard::open(config, loaded, opened, machines, clock.now())
+            .map_err(|error| failed(&OpenErrorText(&error)))?;
         // These figures determine the startup time. docs/internals/recovery.md has the formula.
         tracing::info!(
             %shard,
@@ -262,7 +264,7 @@ impl Storage {
 
     fn open_wal(&self, shard: ShardId, loaded: &Loaded) -> Result<(AnyWal, WalOpened), String> {
         let (from, epoch_min) = (loaded.wal_from(), loaded.epoch());
-        let failed = |error: &dyn std::fmt::Display| format!("the log of shard {shard} cannot be opened: {error}");
+        let failed = |error: &dyn std::fmt::Display| format!("cannot open the WAL of shard {shard}: {error}");
         match &self.medium {
             Medium::Memory(media) => {
                 let (wal, opened) = MemoryWal::open(media, shard, from, epoch_min).map_err(|error| failed(&error))?;
@@ -320,16 +322,19 @@ impl Storage {
 }
 
 /// Formats an open error for the operator.
-struct Told<'a>(&'a OpenError);
+struct OpenErrorText<'a>(&'a OpenError);
 
-impl std::fmt::Display for Told<'_> {
+impl std::fmt::Display for OpenErrorText<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             OpenError::Corrupt(corrupt) => {
-                write!(f, "{corrupt}. `polylog fsck` tells all that is damaged, `polylog salvage` copies what is good")
+                write!(
+                    f,
+                    "{corrupt}. Run `polylog fsck` to list the damage, and `polylog salvage` to copy the intact data"
+                )
             }
             OpenError::Newer { name, feature } => {
-                write!(f, "{name} was written by a newer version: {feature} is not known to this one")
+                write!(f, "{name} was written by a newer version: this version does not support {feature}")
             }
             OpenError::Media(error) => error.fmt(f),
         }

@@ -69,7 +69,7 @@ impl WalQueue {
     }
 
     /// Waits briefly for the current flush. Otherwise a reader could saturate the disk and delay every producer.
-    pub fn go_first(&self) {
+    pub fn yield_to_flush(&self) {
         drop(self.flush.try_lock_for(READ_WAIT_MAX));
     }
 
@@ -221,10 +221,11 @@ impl Lane {
                     self.appended.clear();
                 }
                 WalDone::Room { is_there: false } => {
-                    tracing::warn!(shard = %self.shard, "no space for another slot of the log: publishes are refused until there is");
+                    tracing::warn!(shard = %self.shard, "no disk space for another WAL slot; publishes are refused \
+                        until space is freed");
                 }
                 WalDone::Room { is_there: true } => {
-                    tracing::info!(shard = %self.shard, "the log has room again");
+                    tracing::info!(shard = %self.shard, "the WAL has disk space again");
                 }
                 WalDone::Lent { .. } => {}
             }
@@ -254,6 +255,6 @@ mod tests {
     fn a_read_goes_on_though_a_flush_does_not_end() {
         let queue = WalQueue::default();
         let _flush = queue.flush.lock();
-        queue.go_first();
+        queue.yield_to_flush();
     }
 }

@@ -11,7 +11,7 @@ use contract::settings::{Kind, Value};
 
 /// A position in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum PositionArg {
     Earliest,
     Latest,
     /// An absolute offset.
@@ -23,8 +23,8 @@ pub enum Place {
 }
 
 /// The accepted forms of a position, for help and error texts.
-pub const PLACES: &str = "earliest, latest, an offset (-10: ten before the end), a time such as \
-                          2026-11-25T08:00:00Z, or how long ago such as 10m";
+pub const POSITION_FORMS: &str = "earliest, latest, an offset (-10 is ten before the end), a time such as \
+    2026-11-25T08:00:00Z, or an age such as 10m";
 
 const DAY_MS: i64 = 86_400_000;
 const FAR_MS: u64 = 100 * 366 * DAY_MS as u64;
@@ -33,19 +33,19 @@ const FAR_MS: u64 = 100 * 366 * DAY_MS as u64;
 ///
 /// # Errors
 /// The text is invalid. The message lists the accepted forms.
-pub fn read_place(text: &str, now_ms: i64) -> Result<Place, String> {
+pub fn read_position(text: &str, now_ms: i64) -> Result<PositionArg, String> {
     let text = text.trim();
     match text {
-        "earliest" | "beginning" | "start" => return Ok(Place::Earliest),
-        "latest" | "end" => return Ok(Place::Latest),
+        "earliest" | "beginning" | "start" => return Ok(PositionArg::Earliest),
+        "latest" | "end" => return Ok(PositionArg::Latest),
         _ => {}
     }
     if let Ok(number) = text.parse::<i64>() {
-        return Ok(if number < 0 { Place::BeforeEnd(-number) } else { Place::Offset(number) });
+        return Ok(if number < 0 { PositionArg::BeforeEnd(-number) } else { PositionArg::Offset(number) });
     }
     match read_time(text, now_ms) {
-        Ok(time) => Ok(Place::Time(time)),
-        Err(_) => Err(format!("{text:?} is no place in a log: write {PLACES}")),
+        Ok(time) => Ok(PositionArg::Time(time)),
+        Err(_) => Err(format!("invalid position {text:?}: expected {POSITION_FORMS}")),
     }
 }
 
@@ -62,7 +62,7 @@ pub fn read_time(text: &str, now_ms: i64) -> Result<i64, String> {
     if let Ok(back_ms) = read_duration_ms(ago) {
         return Ok(now_ms - back_ms);
     }
-    Err(format!("{text:?} is no time: write one such as 2026-11-25T08:00:00Z or how long ago such as 10m"))
+    Err(format!("invalid time {text:?}: expected a time such as 2026-11-25T08:00:00Z or an age such as 10m"))
 }
 
 /// Parses a duration with a unit: `500ms`, `10m`, `2h`, `7d`.
@@ -72,7 +72,7 @@ pub fn read_time(text: &str, now_ms: i64) -> Result<i64, String> {
 pub fn read_duration_ms(text: &str) -> Result<i64, String> {
     match (Kind::Time { min_ms: 0, max_ms: FAR_MS }).read(text) {
         Ok(Value::Number(ms)) => Ok(i64::try_from(ms).unwrap_or(i64::MAX)),
-        Ok(_) => Err(format!("{text:?} is no duration")),
+        Ok(_) => Err(format!("invalid duration {text:?}")),
         Err(why) => Err(format!("a duration {why}")),
     }
 }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_is_refused() {
+    fn invalid_times_are_rejected() {
         for text in [
             "",
             "yesterday",
@@ -219,15 +219,15 @@ mod tests {
     }
 
     #[test]
-    fn places_are_read() {
-        let read = |text| read_place(text, NOW_MS).unwrap();
-        assert_eq!(read("earliest"), Place::Earliest);
-        assert_eq!(read("latest"), Place::Latest);
-        assert_eq!(read("end"), Place::Latest);
-        assert_eq!(read("17"), Place::Offset(17));
-        assert_eq!(read("-3"), Place::BeforeEnd(3));
-        assert_eq!(read("1h"), Place::Time(NOW_MS - 3_600_000));
-        assert_eq!(read("2026-11-25T08:00:00Z"), Place::Time(NOW_MS));
-        assert!(read_place("first", NOW_MS).unwrap_err().contains("earliest, latest"));
+    fn positions_are_parsed() {
+        let read = |text| read_position(text, NOW_MS).unwrap();
+        assert_eq!(read("earliest"), PositionArg::Earliest);
+        assert_eq!(read("latest"), PositionArg::Latest);
+        assert_eq!(read("end"), PositionArg::Latest);
+        assert_eq!(read("17"), PositionArg::Offset(17));
+        assert_eq!(read("-3"), PositionArg::BeforeEnd(3));
+        assert_eq!(read("1h"), PositionArg::Time(NOW_MS - 3_600_000));
+        assert_eq!(read("2026-11-25T08:00:00Z"), PositionArg::Time(NOW_MS));
+        assert!(read_position("first", NOW_MS).unwrap_err().contains("earliest, latest"));
     }
 }

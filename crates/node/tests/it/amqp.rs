@@ -2,7 +2,7 @@
 //! AMQP against the real binary: confirmed messages survive, unacknowledged messages return, and stalled consumers harm
 //! nobody.
 
-use crate::amqp_client::{AmqpClient, Said};
+use crate::amqp_client::{AmqpClient, Received};
 use crate::management;
 use crate::process::{Node, TestDir, polylog};
 use head_amqp::wire::methods::{ChannelOpen, ConnectionCloseOk, QueueDeclare};
@@ -48,19 +48,19 @@ fn only_the_right_password_is_let_in_and_is_known_again_after_a_restart() {
     let mut node = Node::start(&dir.data());
     for (user, password) in [("guest", "wrong"), ("nobody", "guest"), ("", "")] {
         let (_, answer) = AmqpClient::log_in(node.amqp(), user, password);
-        let Said::Method(Method::ConnectionClose(close)) = answer else { panic!("{answer:?}") };
+        let Received::Method(Method::ConnectionClose(close)) = answer else { panic!("{answer:?}") };
         assert_eq!(close.reply_code, 403);
     }
     for _ in 0..2 {
         let (_, answer) = AmqpClient::log_in(node.amqp(), "guest", "guest");
-        assert!(matches!(answer, Said::Method(Method::ConnectionTune(_))), "{answer:?}");
+        assert!(matches!(answer, Received::Method(Method::ConnectionTune(_))), "{answer:?}");
         node.kill();
         node = Node::start(&dir.data());
     }
 }
 
 #[test]
-fn whoever_comes_first_finds_the_exchanges_that_every_vhost_has() {
+fn a_restricted_user_finds_the_predeclared_exchanges() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
     set_up(&node, &[ANN, r#"PUT permissions/%2F/ann {"configure":"^ann","write":".*","read":".*"}"#]);
@@ -70,7 +70,7 @@ fn whoever_comes_first_finds_the_exchanges_that_every_vhost_has() {
 }
 
 #[test]
-fn where_a_policy_leads_whoever_declares_need_not_be_allowed_to_write() {
+fn a_dead_letter_policy_needs_no_write_permission() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
     let hers = r#"PUT permissions/%2F/ann {"configure":"^ann","write":"^ann","read":"^ann"}"#;
@@ -104,7 +104,7 @@ fn a_consumer_that_does_not_listen_costs_little_and_delays_nobody() {
     // Messages beyond the stalled consumer's credit go to the other consumer.
     client.declare("last");
     for _ in 0..COUNT / 2 {
-        assert!(matches!(quick.hear(), Said::Content(Method::BasicDeliver(_), _)));
+        assert!(matches!(quick.hear(), Received::Content(Method::BasicDeliver(_), _)));
     }
     client.publish("last", b"still there");
     assert_eq!(client.get("last").unwrap().1, "still there");
@@ -113,7 +113,7 @@ fn a_consumer_that_does_not_listen_costs_little_and_delays_nobody() {
 }
 
 #[test]
-fn figures_have_the_names_that_dashboards_of_rabbitmq_ask_for() {
+fn metrics_use_the_names_of_rabbitmq_dashboards() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
     let mut client = AmqpClient::connect(node.amqp());
@@ -138,7 +138,7 @@ fn figures_have_the_names_that_dashboards_of_rabbitmq_ask_for() {
 }
 
 #[test]
-fn a_limit_on_connections_holds_for_who_comes_next() {
+fn a_connection_limit_applies_to_new_connections() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
     let limit =
@@ -156,20 +156,20 @@ fn a_limit_on_connections_holds_for_who_comes_next() {
 }
 
 #[test]
-fn a_node_that_stops_takes_its_leave() {
+fn shutdown_sends_connection_close() {
     let dir = TestDir::new();
     let mut node = Node::start(&dir.data());
     let mut client = AmqpClient::connect(node.amqp());
     let stopping = std::thread::spawn(move || node.terminate());
-    let Said::Method(Method::ConnectionClose(close)) = client.hear() else { panic!("no close") };
+    let Received::Method(Method::ConnectionClose(close)) = client.hear() else { panic!("no close") };
     assert_eq!(close.reply_code, 320);
     client.say(0, ConnectionCloseOk {});
-    assert_eq!(client.hear(), Said::Nothing);
+    assert_eq!(client.hear(), Received::Nothing);
     assert_eq!(stopping.join().unwrap(), 0);
 }
 
 #[test]
-fn where_another_broker_has_the_port_the_node_serves_without_it_unless_it_was_asked_for() {
+fn a_busy_amqp_port_is_fatal_only_if_configured() {
     // The port is in use either way: by this test or by another process.
     let _other = TcpListener::bind("127.0.0.1:5672");
     let dir = TestDir::new();

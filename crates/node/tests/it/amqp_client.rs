@@ -15,7 +15,7 @@ const CHANNEL: u16 = 1;
 
 /// An event from the broker.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Said {
+pub enum Received {
     Method(Method),
     /// A method with its message body.
     Content(Method, Bytes),
@@ -30,14 +30,14 @@ pub struct AmqpClient {
 
 impl AmqpClient {
     /// Sends the credentials and returns the reply: `connection.tune` or a close.
-    pub fn log_in(address: SocketAddr, user: &str, password: &str) -> (AmqpClient, Said) {
+    pub fn log_in(address: SocketAddr, user: &str, password: &str) -> (AmqpClient, Received) {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(LONG)).unwrap();
         stream.set_nodelay(true).unwrap();
         let mut client = AmqpClient { stream, input: BytesMut::new() };
         client.stream.write_all(&frame::PROTOCOL_HEADER).unwrap();
         let start = client.hear();
-        assert!(matches!(start, Said::Method(Method::ConnectionStart(_))), "{start:?}");
+        assert!(matches!(start, Received::Method(Method::ConnectionStart(_))), "{start:?}");
         let capabilities = TableWriter::new().field("authentication_failure_close", &Value::Bool(true)).table();
         let start_ok = ConnectionStartOk {
             client_properties: TableWriter::new().field("capabilities", &Value::Table(capabilities)).table(),
@@ -71,7 +71,7 @@ impl AmqpClient {
 
     fn open_vhost(address: SocketAddr, vhost: &str, user: &str, password: &str) -> (AmqpClient, Method) {
         let (mut client, tune) = AmqpClient::log_in(address, user, password);
-        let Said::Method(Method::ConnectionTune(tune)) = tune else { panic!("{tune:?}") };
+        let Received::Method(Method::ConnectionTune(tune)) = tune else { panic!("{tune:?}") };
         client.say(0, ConnectionTuneOk { channel_max: tune.channel_max, frame_max: tune.frame_max, heartbeat: 0 });
         let opened = client.ask(0, ConnectionOpen { virtual_host: vhost.into() });
         (client, opened)
@@ -86,7 +86,7 @@ impl AmqpClient {
     pub fn ask(&mut self, channel: u16, method: impl Into<Method>) -> Method {
         self.say(channel, method);
         match self.hear() {
-            Said::Method(method) => method,
+            Received::Method(method) => method,
             other => panic!("{other:?}"),
         }
     }
@@ -106,18 +106,18 @@ impl AmqpClient {
         }
     }
 
-    pub fn hear(&mut self) -> Said {
-        let Some(method) = self.hear_frame() else { return Said::Nothing };
+    pub fn hear(&mut self) -> Received {
+        let Some(method) = self.hear_frame() else { return Received::Nothing };
         let method = Method::read(method.payload).unwrap();
         if !method.has_content() {
-            return Said::Method(method);
+            return Received::Method(method);
         }
         let header = ContentHeader::read(self.hear_frame().unwrap().payload).unwrap();
         let mut body = BytesMut::new();
         while (body.len() as u64) < header.body_bytes {
             body.extend_from_slice(&self.hear_frame().unwrap().payload);
         }
-        Said::Content(method, body.freeze())
+        Received::Content(method, body.freeze())
     }
 
     /// Declares a durable queue and returns its message count.
@@ -148,7 +148,7 @@ impl AmqpClient {
     pub fn publish(&mut self, queue: &str, body: &[u8]) {
         self.send(queue, body);
         let answer = self.hear();
-        assert!(matches!(answer, Said::Method(Method::BasicAck(_))), "{answer:?}");
+        assert!(matches!(answer, Received::Method(Method::BasicAck(_))), "{answer:?}");
     }
 
     pub fn consume(&mut self, queue: &str, no_ack: bool) {
@@ -161,8 +161,8 @@ impl AmqpClient {
     pub fn get(&mut self, queue: &str) -> Option<(bool, Bytes)> {
         self.say(CHANNEL, BasicGet { queue: queue.into(), no_ack: false });
         match self.hear() {
-            Said::Content(Method::BasicGetOk(got), body) => Some((got.redelivered, body)),
-            Said::Method(Method::BasicGetEmpty(_)) => None,
+            Received::Content(Method::BasicGetOk(got), body) => Some((got.redelivered, body)),
+            Received::Method(Method::BasicGetEmpty(_)) => None,
             other => panic!("{other:?}"),
         }
     }

@@ -131,7 +131,7 @@ fn ten_thousand_half_open_connections_harm_nobody() {
 }
 
 #[test]
-fn at_the_bound_on_connections_those_that_said_nothing_make_room() {
+fn silent_connections_are_evicted_at_the_connection_limit() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_CONNECTIONS_MAX", "20")]);
     let mut talking = Client::connect(node.kafka);
@@ -175,7 +175,7 @@ fn a_client_that_does_not_take_its_answers_is_ended_and_memory_stays_bounded() {
 }
 
 #[test]
-fn consumers_that_take_nothing_hold_one_budget_and_keep_nobody_out() {
+fn stalled_consumers_stay_within_the_fetch_budget_and_block_nobody() {
     const PARTITIONS: i32 = 16;
     const DEAF: usize = 24;
     let dir = TestDir::new();
@@ -218,7 +218,7 @@ fn consumers_that_take_nothing_hold_one_budget_and_keep_nobody_out() {
 }
 
 #[test]
-fn fetches_that_wait_for_memory_past_their_time_do_not_ask_again_and_again() {
+fn expired_fetches_do_not_spin_while_waiting_for_memory() {
     const DEAF: usize = 8;
     let dir = TestDir::new();
     let settings = [

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Vhosts on different shards of the real binary.
 
-use crate::amqp_client::{AmqpClient, Said};
+use crate::amqp_client::{AmqpClient, Received};
 use crate::client::Client;
 use crate::management::{GUEST, ask};
 use crate::process::{Node, TestDir};
@@ -59,7 +59,7 @@ fn check(node: &Node) {
         let arguments = TableWriter::new().field("x-stream-offset", &Value::I64(0)).table();
         client.ask(1, BasicConsume { queue: "s".into(), arguments, ..BasicConsume::default() });
         let said = client.hear();
-        assert!(matches!(&said, Said::Content(_, heard) if *heard == body(vhost)), "{said:?}");
+        assert!(matches!(&said, Received::Content(_, heard) if *heard == body(vhost)), "{said:?}");
     }
     assert_eq!(must(node, "GET queues").as_array().unwrap().len(), 6);
     assert_eq!(queues_and_topics(node), [[1, 1]; 3]);

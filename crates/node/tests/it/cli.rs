@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Runs the client commands as a script would, and checks their output and exit codes.
 
-use crate::amqp_client::{AmqpClient, Said};
+use crate::amqp_client::{AmqpClient, Received};
 use crate::process::{LONG, Node, TestDir, polylog, serve};
 use head_amqp::wire::Method;
 use serde_json::{Value, json};
@@ -11,13 +11,13 @@ use std::time::Instant;
 
 /// A command's exit code and output.
 #[derive(Debug, PartialEq, Eq)]
-struct Done {
+struct CommandOutput {
     code: i32,
     out: String,
     err: String,
 }
 
-impl Done {
+impl CommandOutput {
     fn ok(self) -> String {
         assert_eq!(self.code, 0, "{}", self.err);
         self.out
@@ -53,11 +53,11 @@ impl Cli {
     }
 
     /// Splits `line` at whitespace and runs the command.
-    fn run(&self, line: &str) -> Done {
+    fn run(&self, line: &str) -> CommandOutput {
         self.run_with(line, "")
     }
 
-    fn run_with(&self, line: &str, input: &str) -> Done {
+    fn run_with(&self, line: &str, input: &str) -> CommandOutput {
         finish(self.command(line), input)
     }
 
@@ -68,7 +68,7 @@ impl Cli {
     }
 }
 
-fn finish(mut command: Command, input: &str) -> Done {
+fn finish(mut command: Command, input: &str) -> CommandOutput {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_owned();
@@ -76,7 +76,7 @@ fn finish(mut command: Command, input: &str) -> Done {
     let writer = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
     let output = child.wait_with_output().unwrap();
     let _ = writer.join().unwrap();
-    Done {
+    CommandOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8(output.stdout).unwrap(),
         err: String::from_utf8(output.stderr).unwrap(),
@@ -88,17 +88,17 @@ fn interrupt(child: &Child) {
 }
 
 #[test]
-fn users_are_made_let_in_where_they_may_be_and_sent_away() {
+fn users_are_created_authorized_and_disconnected() {
     let cli = Cli::new();
     let log_in = |user: &str, password: &str| match AmqpClient::log_in(cli.node.amqp(), user, password).1 {
-        Said::Method(Method::ConnectionTune(_)) => true,
-        Said::Method(Method::ConnectionClose(_)) => false,
+        Received::Method(Method::ConnectionTune(_)) => true,
+        Received::Method(Method::ConnectionClose(_)) => false,
         other => panic!("{other:?}"),
     };
     let made = cli.run_with("user create ann --tag monitoring", "first\n");
-    assert_eq!((made.code, made.err.lines().next()), (0, Some("made: ann")), "{}", made.err);
+    assert_eq!((made.code, made.err.lines().next()), (0, Some("created: ann")), "{}", made.err);
     assert_eq!(cli.run_with("user create ann", "other\n").code, 1);
-    assert_eq!(cli.run("user create bob").code, 2, "nobody said a password");
+    assert_eq!(cli.run("user create bob").code, 2, "no password was given");
     assert!(log_in("ann", "first") && !log_in("ann", "other"));
     cli.run_with("user password ann", "second\n").ok();
     cli.run("user tag ann management").ok();
@@ -130,11 +130,11 @@ fn users_are_made_let_in_where_they_may_be_and_sent_away() {
     cli.run("permission set ann").ok();
     let mut idle = AmqpClient::open(cli.node.amqp(), "ann", "second").0;
     cli.run("permission clear ann").ok();
-    let Said::Method(Method::ConnectionClose(close)) = idle.hear() else { panic!("no close") };
+    let Received::Method(Method::ConnectionClose(close)) = idle.hear() else { panic!("no close") };
     assert_eq!(close.reply_code, 320);
 
     cli.run("permission clear ann --vhost shop").ok();
-    assert_eq!(cli.run("vhost delete shop").code, 2, "nobody is there to be asked");
+    assert_eq!(cli.run("vhost delete shop").code, 2, "there is no terminal to confirm on");
     cli.run("vhost delete shop --yes").ok();
     assert_eq!(cli.run("vhost delete shop --yes").code, 3);
     assert_eq!(cli.run("vhost list --json").json()["vhosts"].as_array().unwrap().len(), 1);
@@ -150,7 +150,7 @@ fn users_are_made_let_in_where_they_may_be_and_sent_away() {
 fn topics_are_made_listed_described_and_deleted() {
     let cli = Cli::new();
     let made = cli.run("topic create orders --partitions 3 --config retention.ms=3600000");
-    assert_eq!((made.code, made.out.as_str(), made.err.as_str()), (0, "", "made: orders (3 partitions)\n"));
+    assert_eq!((made.code, made.out.as_str(), made.err.as_str()), (0, "", "created: orders (3 partitions)\n"));
     let made = cli.run("topic create payments --json").json();
     assert_eq!(made["topics"][0]["name"], "payments");
     assert_eq!(made["topics"][0]["partitions"], 1);
@@ -162,10 +162,17 @@ fn topics_are_made_listed_described_and_deleted() {
     assert!(again.err.starts_with("polylog: topic \"orders\": the topic already exists"), "{}", again.err);
     assert!(again.err.contains("--if-not-exists"), "{}", again.err);
     let again = cli.run("topic create orders refunds --if-not-exists");
-    assert_eq!((again.code, again.err.as_str()), (0, "exists: orders (3 partitions)\nmade: refunds (1 partition)\n"));
+    assert_eq!(
+        (again.code, again.err.as_str()),
+        (0, "exists: orders (3 partitions)\ncreated: refunds (1 partition)\n")
+    );
     let wrong = cli.run("topic create bad/name good --config retention.ms=1000");
     assert_eq!(wrong.code, 1);
-    assert!(wrong.err.contains("made: good") && wrong.err.contains("\"bad/name\": a topic name has"), "{}", wrong.err);
+    assert!(
+        wrong.err.contains("created: good") && wrong.err.contains("\"bad/name\": a topic name has"),
+        "{}",
+        wrong.err
+    );
     let wrong = cli.run("topic create other --config retention.md=1");
     assert!(wrong.code == 1 && wrong.err.contains("Unknown topic config name: retention.md"), "{}", wrong.err);
 
@@ -210,7 +217,7 @@ fn topics_are_made_listed_described_and_deleted() {
     let missing = cli.run("topic describe zzzzzzzzzzzz");
     assert_eq!(
         (missing.code, missing.err.as_str()),
-        (3, "polylog: there is no topic \"zzzzzzzzzzzz\"; `polylog topic list` shows those there are\n")
+        (3, "polylog: there is no topic \"zzzzzzzzzzzz\"; see `polylog topic list`\n")
     );
 
     let unasked = cli.run("topic delete orders");
@@ -259,7 +266,9 @@ fn topics_are_altered_and_trimmed() {
     assert_eq!((trimmed.code, trimmed.out.as_str(), trimmed.err.as_str()), (0, "", "trimmed: t-1 begins at 4\n"));
     assert_eq!(cli.run("consume t --partition 1").ok(), "4\n5\n6\n7\n8\n9\n");
     let trimmed = cli.run("topic trim t --before 2026-09-21T14:13:27Z --yes --json").json();
-    let partition = |partition: i32, start_offset: i64, deleted: i64| json!({"partition": partition, "start_offset": start_offset, "deleted": deleted});
+    let partition = |partition: i32, start: i64, deleted: i64| -> serde_json::Value {
+        json!({"partition": partition, "start_offset": start, "deleted": deleted})
+    };
     assert_eq!(
         trimmed,
         json!({"topic": "t", "partitions": [partition(0, 7, 7), partition(1, 7, 3), partition(2, 0, 0)]})
@@ -268,7 +277,7 @@ fn topics_are_altered_and_trimmed() {
     let gone = cli.run("consume t --partition 0 --from 3");
     assert_eq!(
         (gone.out.as_str(), gone.err.as_str()),
-        ("7\n8\n9\n", "polylog: t-0 has offsets 7 to 10 (not included)\n")
+        ("7\n8\n9\n", "polylog: start position out of range: t-0 has offsets 7 to 10 (exclusive)\n")
     );
     cli.run("topic trim t --before latest --yes").ok();
     assert_eq!(cli.run("consume t").ok(), "");
@@ -277,14 +286,14 @@ fn topics_are_altered_and_trimmed() {
 }
 
 #[test]
-fn a_group_whose_place_is_trimmed_away_goes_on_where_the_topic_begins() {
+fn a_group_with_a_trimmed_offset_resumes_at_the_start() {
     let cli = Cli::new();
     cli.run("topic create t").ok();
     cli.run_with("produce t", "a\nb\nc\nd\n").ok();
     assert_eq!(cli.run("consume t --group g --count 1").ok(), "a\n");
     cli.run("topic trim t --before 3 --yes").ok();
     let consumed = cli.run("consume t --group g");
-    assert_eq!(consumed.err, "polylog: t-0: records before offset 3 are gone; goes on there (from 1)\n");
+    assert_eq!(consumed.err, "polylog: t-0: records before offset 3 are gone; skipping ahead from offset 1\n");
     assert_eq!(consumed.ok(), "d\n");
 }
 
@@ -335,7 +344,8 @@ fn keys_headers_nulls_and_times_make_the_round_trip() {
 
     // Copy binary data from one topic to another.
     cli.run("topic create u --partitions 4 --config retention.ms=-1").ok();
-    let given = json!({"key_base64": "/wA=", "value_base64": "AP8=", "partition": 2, "timestamp_ms": 1_700_000_000_000_i64,
+    let given = json!({"key_base64": "/wA=", "value_base64": "AP8=", "partition": 2,
+        "timestamp_ms": 1_700_000_000_000_i64,
                        "headers": [{"name": "h", "value": null}]});
     cli.run_with("produce u --input json", &format!("{given}\n")).ok();
     let first = cli.run("consume u --json").ok();
@@ -373,10 +383,10 @@ fn consume_begins_and_ends_where_it_is_told() {
     assert_eq!(consume("--from 2023-11-14T22:13:22Z --until 2023-11-14T22:13:24Z"), "23");
     assert_eq!(consume("--from 10m"), "", "all are older than ten minutes");
     assert_eq!(consume("--until -8"), "01");
-    assert_eq!(consume("--from 8 --until 50"), "89", "what may come one day is not waited for");
+    assert_eq!(consume("--from 8 --until 50"), "89", "a future start position must not block");
     let beyond = cli.run("consume t --from 50");
     assert_eq!((beyond.code, beyond.out.as_str()), (0, ""));
-    assert_eq!(beyond.err, "polylog: t-0 has offsets 0 to 10 (not included)\n");
+    assert_eq!(beyond.err, "polylog: start position out of range: t-0 has offsets 0 to 10 (exclusive)\n");
 
     let wrong = cli.run("consume t --from soon");
     assert!(wrong.code == 2 && wrong.err.contains("earliest, latest, an offset"), "{}", wrong.err);
@@ -420,13 +430,13 @@ fn typed_lines_are_written_as_they_are_typed() {
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(said.starts_with("2 records written to t"), "{said}");
-    assert!(said.contains("interrupted: line 2 is the last that was read"), "{said}");
+    assert!(said.contains("interrupted after line 2"), "{said}");
     interrupt(&follow);
     assert_eq!(follow.wait().unwrap().code(), Some(0));
 }
 
 #[test]
-fn what_is_refused_names_its_line() {
+fn a_produce_error_names_its_line() {
     let cli = Cli::new();
     cli.run("topic create small --config max.message.bytes=2000").ok();
     let large = "x".repeat(3000);
@@ -435,11 +445,7 @@ fn what_is_refused_names_its_line() {
     assert_eq!(refused.code, 1);
     assert!(refused.err.contains("line 501 was refused by partition 0: MESSAGE_TOO_LARGE"), "{}", refused.err);
     assert!(refused.err.contains("500 records written to small"), "{}", refused.err);
-    assert_eq!(
-        cli.run("consume small").ok(),
-        "short\n".repeat(500),
-        "what was too large together is written in pieces"
-    );
+    assert_eq!(cli.run("consume small").ok(), "short\n".repeat(500), "an oversized batch is split");
 
     // Several oversized batches are in flight at once.
     cli.run("topic create narrow --config max.message.bytes=100000").ok();
@@ -449,7 +455,7 @@ fn what_is_refused_names_its_line() {
 
     let wrong = cli.run_with("produce small -K :", "a:1\nb2\nc:3\n");
     assert_eq!(wrong.code, 1);
-    assert!(wrong.err.contains("polylog: line 2: the key separator is not in it"), "{}", wrong.err);
+    assert!(wrong.err.contains("polylog: line 2: the key separator is missing"), "{}", wrong.err);
     let wrong = cli.run_with("produce small --input json", "{\"value\":\"a\"}\n{\"vlaue\":\"b\"}\n");
     assert!(wrong.code == 1 && wrong.err.contains("polylog: line 2: unknown field `vlaue`"), "{}", wrong.err);
     let wrong = cli.run_with("produce small --partition 7", "a\n");
@@ -532,7 +538,7 @@ fn a_group_goes_on_where_it_stopped() {
 }
 
 #[test]
-fn what_a_group_has_committed_is_set_only_on_demand() {
+fn group_reset_changes_offsets_only_with_execute() {
     let cli = Cli::new();
     cli.run("topic create t --partitions 2 --config retention.ms=-1").ok();
     let records: String = (0..10)
@@ -546,7 +552,7 @@ fn what_a_group_has_committed_is_set_only_on_demand() {
 
     let dry = cli.run("group reset g --to-earliest");
     assert_eq!(dry.out, "TOPIC  PARTITION  FROM  TO\nt              0    10   0\nt              1    10   0\n");
-    assert_eq!((dry.code, dry.err.as_str()), (0, "polylog: nothing was changed: --execute does it\n"));
+    assert_eq!((dry.code, dry.err.as_str()), (0, "polylog: this was a dry run; add --execute to apply it\n"));
     assert_eq!(cli.run("consume t --group g").ok(), "");
 
     let reset = |arguments: &str| {
@@ -576,7 +582,7 @@ fn what_a_group_has_committed_is_set_only_on_demand() {
     assert_eq!(cli.run("group reset g --to-earliest --topic t:5").code, 3);
     assert_eq!(cli.run("group reset h --to-earliest").code, 3);
     let new = cli.run("group reset h --topic t --to-latest --execute");
-    assert!(new.code == 0 && new.err.contains("there is no group \"h\" yet"), "{new:?}");
+    assert!(new.code == 0 && new.err.contains("group \"h\" does not exist"), "{new:?}");
     assert_eq!(cli.run("consume t --group h").ok(), "");
 
     assert_eq!(cli.run("group delete g").code, 2);
@@ -690,7 +696,7 @@ fn a_broker_that_is_killed_and_comes_back_costs_nothing_and_doubles_nothing() {
 }
 
 #[test]
-fn without_a_broker_it_is_said_where_one_was_looked_for() {
+fn an_unreachable_broker_error_names_the_address() {
     let cli = Cli::new();
     let nobody = cli.run("topic list --server 127.0.0.1:1");
     assert_eq!((nobody.code, nobody.out.as_str()), (4, ""));

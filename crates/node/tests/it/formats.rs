@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Stored formats as clients and operators meet them: origins, names, and directories of an older format.
 
-use crate::amqp_client::{AmqpClient, Said};
+use crate::amqp_client::{AmqpClient, Received};
 use crate::client::{Client, produce_request};
 use crate::process::{Node, TestDir, polylog, refused, serve};
 use head_amqp::wire::methods::{BasicConsume, BasicQos, QueueDeclare};
@@ -23,7 +23,7 @@ pub fn first_of_stream(node: &Node, name: &str) -> (head_amqp::wire::ShortString
     let arguments = TableWriter::new().string("x-stream-offset", "first").table();
     client.ask(1, BasicConsume { queue: name.into(), arguments, ..BasicConsume::default() });
     match client.hear() {
-        Said::Content(Method::BasicDeliver(deliver), body) => (deliver.exchange, body),
+        Received::Content(Method::BasicDeliver(deliver), body) => (deliver.exchange, body),
         other => panic!("{other:?}"),
     }
 }

@@ -8,7 +8,7 @@
 //! checkpoints and segments. The run `logged` was killed, so its objects lie only in the WAL.
 //! The fixture omits the trailing zeros of WAL slots.
 
-use crate::amqp_client::{AmqpClient, Said};
+use crate::amqp_client::{AmqpClient, Received};
 use crate::client::Client;
 use crate::formats::{declare_stream, first_of_stream};
 use crate::management::{GUEST, ask};
@@ -144,7 +144,7 @@ fn check_topic_and_group(node: &Node, run: &'static str) {
 
 fn check_vhost(node: &Node, run: &str) {
     let (_, answer) = AmqpClient::log_in(node.amqp(), run, "golden");
-    assert!(matches!(answer, Said::Method(Method::ConnectionTune(_))), "{answer:?}");
+    assert!(matches!(answer, Received::Method(Method::ConnectionTune(_))), "{answer:?}");
     assert_eq!(ask(node, &format!("GET permissions/{run}/{run}"), GUEST).1["write"], "^events$");
     publish(node, &format!("{run}/events"), "a.c", "new");
     for (queue, payloads) in

@@ -92,7 +92,7 @@ fn members_and_committed_offsets_outlive_a_kill_and_a_clean_stop() {
 }
 
 #[test]
-fn a_client_that_ends_while_its_member_waits_is_let_go_and_so_is_a_node_that_stops() {
+fn a_pending_join_blocks_neither_disconnect_nor_shutdown() {
     let dir = TestDir::new();
     let mut node = Node::start(&dir.data());
     let mut first = Client::connect(node.kafka);
@@ -108,6 +108,6 @@ fn a_client_that_ends_while_its_member_waits_is_let_go_and_so_is_a_node_that_sto
     second.stream.shutdown(Shutdown::Write).unwrap();
     assert!(second.closed_silently(), "long before the rebalance time-out");
     let mut third = wait(&mut first);
-    assert_eq!(node.terminate(), 0, "nobody waits for an answer that only others could bring");
+    assert_eq!(node.terminate(), 0, "a response that depends on other members must not be awaited");
     assert!(third.closed_silently());
 }

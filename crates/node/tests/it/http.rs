@@ -75,7 +75,7 @@ fn every_route_is_in_the_document_and_answers_what_it_says() {
 }
 
 #[test]
-fn the_node_says_who_it_is_and_what_it_holds() {
+fn the_node_endpoint_reports_identity_and_storage() {
     let dir = TestDir::new();
     let node = Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "2")]);
     let mut client = Client::connect(node.kafka);
@@ -160,7 +160,7 @@ fn a_topic_shows_its_partitions_and_what_was_set() {
 }
 
 #[test]
-fn what_cannot_be_answered_is_a_problem_in_one_shape() {
+fn errors_use_the_problem_details_format() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
     let document = good(&node, "/v1/openapi.json");
@@ -170,8 +170,8 @@ fn what_cannot_be_answered_is_a_problem_in_one_shape() {
         ("/v1/topics/..%2F..%2Fidentity", 404, "there is no topic \"../../identity\""),
         ("/v1/topics/%ff", 400, "percent-encoded"),
         (&format!("/v1/topics/{long}"), 404, "there is no topic"),
-        ("/v1/topics?limit=0", 400, "limit is 1 to 1000"),
-        ("/v1/topics?limit=99999999999999999999", 400, "limit is 1 to 1000"),
+        ("/v1/topics?limit=0", 400, "limit must be between 1 and 1000"),
+        ("/v1/topics?limit=99999999999999999999", 400, "limit must be between 1 and 1000"),
         ("/v1/topics?lmit=1", 400, "unknown parameter \"lmit\""),
         ("/v1/topics?after=%", 400, "percent-encoded"),
         ("/v1/nothing", 404, "/v1/openapi.json"),
@@ -264,7 +264,10 @@ fn groups_show_members_offsets_and_lag() {
         (&json!(member_id), &json!("tests"))
     );
     assert_eq!(group["members"][0]["assigned"], json!({ "t": [0] }));
-    let offset = |topic: &str, committed: u64, lag: u64| json!({ "topic": topic, "partition": 0, "committed_offset": committed, "start_offset": 0, "end_offset": 3, "lag": lag });
+    let offset = |topic: &str, committed: u64, lag: u64| {
+        json!({ "topic": topic, "partition": 0, "committed_offset": committed,
+            "start_offset": 0, "end_offset": 3, "lag": lag })
+    };
     assert_eq!(group["offsets"], json!([offset("t", 1, 2), offset("u", 3, 0)]));
     assert_eq!((&group["lag_total"], &group["offsets_complete"]), (&json!(2), &json!(true)));
 
@@ -308,7 +311,7 @@ fn series_of_lag_are_bounded_and_what_is_left_out_is_counted() {
 }
 
 #[test]
-fn an_address_that_others_reach_is_warned_of() {
+fn a_public_http_address_logs_a_warning() {
     for (address, is_warned_of) in [("127.0.0.1:0", false), ("0.0.0.0:0", true)] {
         let dir = TestDir::new();
         let mut command = serve(&dir.data());

@@ -18,7 +18,7 @@ fn produce_each(client: &mut Client, topic: &str, values: &[Bytes]) {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_after_kill_and_after_a_clean_stop() {
+fn acknowledged_records_survive_a_kill_and_a_clean_stop() {
     for shards in ["1", "2"] {
         let dir = TestDir::new();
         let values = values(50);
@@ -59,7 +59,7 @@ fn the_number_of_shards_is_fixed_when_the_directory_is_made() {
     Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "2")]).terminate();
     let (code, error) = refused(&serve(&dir.data()).args(["--shards", "3"]).output().unwrap());
     assert_eq!(code, 1);
-    assert!(error.contains("was made with 2 shard(s)") && error.contains("3 was asked for"), "{error}");
+    assert!(error.contains("was created with 2 shard(s)") && error.contains("cannot be changed to 3"), "{error}");
     assert_eq!(Node::start(&dir.data()).ready["shards"], 2);
 }
 

@@ -117,7 +117,7 @@ fn a_connection_is_seen_at_once_and_closed_with_a_reason() {
 }
 
 #[test]
-fn nobody_sees_anything_without_a_password_and_a_tag() {
+fn the_management_api_requires_a_password_and_a_tag() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());
     assert_eq!(ask(&node, "PUT users/ann {\"password\":\"a\",\"tags\":\"\"}", GUEST).0, 201);

@@ -35,7 +35,7 @@ fn the_service_manager_is_told_of_recovery_readiness_and_the_stop() {
 }
 
 #[test]
-fn a_manager_that_is_not_there_keeps_nobody_from_serving() {
+fn the_node_serves_without_its_service_manager() {
     let dir = TestDir::new();
     let mut command = serve(&dir.data());
     command.env("NOTIFY_SOCKET", dir.path().join("nobody"));
@@ -53,11 +53,11 @@ fn a_health_check_needs_nothing_but_the_binary() {
     assert_eq!(node.terminate(), 0);
     let (code, error) = refused(&ready());
     assert_eq!(code, 1);
-    assert!(error.starts_with(&format!("polylog: no answer from http://{http}/readyz: ")), "{error}");
+    assert!(error.starts_with(&format!("polylog: no response from http://{http}/readyz: ")), "{error}");
 
     let other = TestDir::new();
     let node = Node::start(&other.data());
     let (code, error) = refused(&polylog().args(["ready", "--http", &node.kafka.to_string()]).output().unwrap());
     assert_eq!(code, 1);
-    assert!(error.contains("is not Polylog") || error.contains("no answer"), "{error}");
+    assert!(error.contains("is not Polylog") || error.contains("no response"), "{error}");
 }

@@ -64,7 +64,7 @@ fn a_wrong_setting_stops_the_start_and_names_its_place() {
 }
 
 #[test]
-fn strangers_are_not_let_in_unless_the_operator_says_so() {
+fn a_public_anonymous_listener_needs_an_explicit_flag() {
     let dir = TestDir::new();
     let open = |arguments: &[&str]| {
         let mut command = serve(&dir.data());

@@ -53,7 +53,7 @@ fn hear(client: &mut impl Read) -> Method {
 }
 
 #[test]
-fn both_protocols_are_spoken_inside_tls_and_only_to_whom_a_certificate_vouches_for() {
+fn both_protocols_work_over_tls_and_enforce_client_certificates() {
     let dir = TestDir::new();
     let settings = dir.path().join("polylog.toml");
     let keys = format!("tls_certificate = {:?}\ntls_key = {:?}\n", file("server.pem"), file("server.key"));
@@ -116,7 +116,7 @@ fn both_protocols_are_spoken_inside_tls_and_only_to_whom_a_certificate_vouches_f
     open.write_all(&ask).unwrap();
     let mut alert = Vec::new();
     let _ = open.read_to_end(&mut alert);
-    assert_eq!(alert.first(), Some(&21), "what is said in the clear is no TLS");
+    assert_eq!(alert.first(), Some(&21), "plaintext must be rejected");
 }
 
 #[test]

@@ -15,7 +15,7 @@ const CHANNEL: u16 = 1;
 
 /// A decoded method or message from the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Received {
     Method(Method),
     /// A method with its body, such as a delivery.
     Content(Method, Bytes),
@@ -23,13 +23,13 @@ pub enum Heard {
 
 /// Buffers incoming bytes until a method or message is complete.
 #[derive(Debug, Default)]
-pub struct Ear {
+pub struct FrameDecoder {
     input: BytesMut,
     /// A partial message: its method, announced body length and body so far.
     content: Option<(Method, Option<u64>, BytesMut)>,
 }
 
-impl Ear {
+impl FrameDecoder {
     pub fn take(&mut self, bytes: &Bytes) {
         self.input.extend_from_slice(bytes);
     }
@@ -38,18 +38,18 @@ impl Ear {
     ///
     /// # Errors
     /// The broker violated the protocol.
-    pub fn hear(&mut self) -> Result<Option<Heard>, String> {
+    pub fn hear(&mut self) -> Result<Option<Received>, String> {
         while let Some(came) = frame::next(&mut self.input, 0).map_err(|error| format!("no frame: {error:?}"))? {
             if came.kind == frame::METHOD {
                 let method = Method::read(came.payload).map_err(|error| format!("no method: {error:?}"))?;
                 if self.content.is_some() {
-                    return Err(format!("{} came within a content", method.name()));
+                    return Err(format!("{} arrived in the middle of a message", method.name()));
                 }
                 if method.has_content() {
                     self.content = Some((method, None, BytesMut::new()));
                     continue;
                 }
-                return Ok(Some(Heard::Method(method)));
+                return Ok(Some(Received::Method(method)));
             }
             if came.kind == frame::HEARTBEAT {
                 continue;
@@ -65,7 +65,7 @@ impl Ear {
             if *length == Some(body.len() as u64)
                 && let Some((method, _, body)) = self.content.take()
             {
-                return Ok(Some(Heard::Content(method, body.freeze())));
+                return Ok(Some(Received::Content(method, body.freeze())));
             }
         }
         Ok(None)

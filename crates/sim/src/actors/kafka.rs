@@ -22,10 +22,10 @@ macro_rules! answers {
         }
 
         impl Answer {
-            fn read<T>(body: &mut Bytes, open: &Open<T>) -> Result<Answer, String> {
+            fn read<T>(body: &mut Bytes, open: &PendingRequest<T>) -> Result<Answer, String> {
                 match open.key {
                     $( $request::KEY => decode::<$response, T>(body, open).map(Answer::$variant), )*
-                    other => Err(format!("api {other} was never asked")),
+                    other => Err(format!("no request used api {other}")),
                 }
             }
         }
@@ -59,7 +59,7 @@ answers! {
 
 /// A request in flight. `T` is the caller's context.
 #[derive(Clone, Debug)]
-struct Open<T> {
+struct PendingRequest<T> {
     correlation: i32,
     key: i16,
     version: i16,
@@ -69,15 +69,15 @@ struct Open<T> {
 
 /// The requests in flight and the input buffer of one connection.
 #[derive(Clone, Debug)]
-pub struct Line<T> {
-    open: VecDeque<Open<T>>,
+pub struct RequestPipeline<T> {
+    open: VecDeque<PendingRequest<T>>,
     input: BytesMut,
     next_correlation: i32,
 }
 
-impl<T> Default for Line<T> {
-    fn default() -> Line<T> {
-        Line { open: VecDeque::new(), input: BytesMut::new(), next_correlation: 1 }
+impl<T> Default for RequestPipeline<T> {
+    fn default() -> RequestPipeline<T> {
+        RequestPipeline { open: VecDeque::new(), input: BytesMut::new(), next_correlation: 1 }
     }
 }
 
@@ -87,7 +87,7 @@ pub fn version_of<R: Message>(rng: &mut Rng, lowest: i16) -> i16 {
     min + rng.below((max - min + 1) as u64) as i16
 }
 
-impl<T> Line<T> {
+impl<T> RequestPipeline<T> {
     /// Encodes a request. Its response comes back with `note`.
     ///
     /// # Panics
@@ -103,10 +103,10 @@ impl<T> Line<T> {
         let mut out = BytesMut::new();
         out.extend_from_slice(&[0; 4]);
         header.encode(&mut out, R::header_version(version)).expect("a header");
-        request.encode(&mut out, version).expect("a request of a version that has all its fields");
+        request.encode(&mut out, version).expect("the version supports all fields of the request");
         let length = (out.len() - 4) as u32;
         out[..4].copy_from_slice(&length.to_be_bytes());
-        self.open.push_back(Open { correlation, key: R::KEY, version, asked_us: now_us, note });
+        self.open.push_back(PendingRequest { correlation, key: R::KEY, version, asked_us: now_us, note });
         out.freeze()
     }
 
@@ -148,13 +148,13 @@ impl<T> Line<T> {
         }
         self.input.advance(4);
         let mut body = self.input.split_to(length).freeze();
-        let Some(open) = self.open.pop_front() else { return Err("an answer to nothing that was asked".into()) };
+        let Some(open) = self.open.pop_front() else { return Err("a response without a request".into()) };
         let answer = Answer::read(&mut body, &open)?;
         Ok(Some((open.note, answer)))
     }
 }
 
-fn decode<R: Decodable + HeaderVersion, T>(body: &mut Bytes, open: &Open<T>) -> Result<R, String> {
+fn decode<R: Decodable + HeaderVersion, T>(body: &mut Bytes, open: &PendingRequest<T>) -> Result<R, String> {
     let what = || format!("the answer to api {} version {}", open.key, open.version);
     let header = ResponseHeader::decode(body, R::header_version(open.version))
         .map_err(|error| format!("{} has no header: {error}", what()))?;

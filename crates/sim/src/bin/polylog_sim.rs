@@ -48,7 +48,8 @@ impl Arguments {
     }
 }
 
-const USAGE: &str = "usage: polylog-sim [SCENARIO] [--seed N | --seeds N] [--shards 1|2] [--from N] [--jobs N] [--keep LIST] \
+const USAGE: &str = "usage: polylog-sim [SCENARIO] [--seed N | --seeds N] [--shards 1|2] [--from N] [--jobs N] \
+    [--keep LIST] \
                      [--trace] [--all] [--clients-alone] [--require-sometimes] [--planted [NAME]] [--once] [--list]";
 
 fn main() -> ExitCode {
@@ -67,7 +68,7 @@ fn main() -> ExitCode {
         return planted(&arguments, name.as_deref());
     }
     let Some(run) = scenarios::named(arguments.scenario()) else {
-        eprintln!("polylog-sim: no scenario is called {:?}; there are {}", arguments.scenario(), names());
+        eprintln!("polylog-sim: unknown scenario {:?}; available: {}", arguments.scenario(), names());
         return ExitCode::from(2);
     };
     if let Some(seed) = arguments.seed {
@@ -126,7 +127,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         } else if !name.starts_with("--") {
             arguments.scenario = Some(name);
         } else {
-            let value = inline.or_else(|| words.next()).ok_or_else(|| format!("{name} wants a value"))?;
+            let value = inline.or_else(|| words.next()).ok_or_else(|| format!("{name} needs a value"))?;
             let number = || value.replace('_', "").parse::<u64>().map_err(|_| format!("{name} {value}: not a number"));
             match name.as_str() {
                 "--seed" => arguments.seed = Some(number()?),
@@ -137,7 +138,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
                 "--keep" => {
                     arguments.keep = Some(parse_list(&value).ok_or_else(|| format!("--keep {value}: not a list"))?)
                 }
-                _ => return Err(format!("{name} is not known")),
+                _ => return Err(format!("unknown option {name}")),
             }
         }
         next = words.next();
@@ -218,16 +219,16 @@ fn report(arguments: &Arguments, run: Run, setup: &Setup, outcome: Outcome, shri
         println!("  #{index} {text}");
     }
     if let Some(failure) = &outcome.failure {
-        println!("which end in: {failure}");
+        println!("result: {failure}");
     }
     if !outcome.history.is_empty() && outcome.history.lines().count() < 400 {
         println!("history:\n{}", outcome.history);
     }
     let again =
         format!("cargo xtask sim {} --seed {} --shards {}", arguments.scenario(), setup.seed, setup.shard_count);
-    println!("the whole seed again:  {again}");
+    println!("replay the whole seed:    {again}");
     if let Some(keep) = &setup.keep {
-        println!("the operations above:  {again} --keep {} --trace", list(keep));
+        println!("replay these operations:  {again} --keep {} --trace", list(keep));
     }
 }
 
@@ -348,7 +349,7 @@ fn planted(arguments: &Arguments, name: Option<&str>) -> ExitCode {
         None => Bug::ALL.to_vec(),
         Some((_, Some(bug))) => vec![bug],
         Some((name, None)) => {
-            eprintln!("polylog-sim: no planted bug is called {name:?}; there are:");
+            eprintln!("polylog-sim: unknown planted bug {name:?}; available:");
             for bug in Bug::ALL {
                 eprintln!("  {}", bug.name());
             }
@@ -358,7 +359,8 @@ fn planted(arguments: &Arguments, name: Option<&str>) -> ExitCode {
     let mut missed = 0;
     // The table format of docs/reliability.md.
     println!(
-        "| anomaly | planted | scenario | seed | caught by | seed, by clients alone | caught by |\n|---|---|---|---|---|---|---|"
+        "| anomaly | planted | scenario | seed | caught by | seed, by clients alone | caught by \
+         |\n|---|---|---|---|---|---|---|"
     );
     for bug in bugs {
         let scenario = arguments.scenario.as_deref().unwrap_or(scenarios::suited(bug));

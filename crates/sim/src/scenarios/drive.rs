@@ -5,14 +5,14 @@
 //! Must not know: the clients, their goals, the guarantees.
 //!
 //! A turn runs the process, its outputs and the clients until nothing is due. The clock then jumps to the next event. A
-//! crashed or failed process restarts within the same turn. In-process clients (`APART` is false) pause with the
-//! process; remote clients keep running.
+//! crashed or failed process restarts within the same turn. In-process clients (`REMOTE_CLIENTS` is false) pause with
+//! the process; remote clients keep running.
 //!
 //! Scenarios with Kafka connections implement [`Wired`], which shares the connection handling.
 
 use super::trouble::Trouble;
 use super::{Failure, Outcome, Setup};
-use crate::actors::kafka::{Answer, Line};
+use crate::actors::kafka::{Answer, RequestPipeline};
 use crate::checker;
 use crate::guard::guard;
 use crate::history::History;
@@ -45,8 +45,8 @@ pub fn judge(history: &History, as_log: bool, sightings: &mut Sightings) -> Chec
     }
     if as_log {
         let linear = checker::linear::check(history);
-        sightings.saw_if(linear.found > 0, "history in one order");
-        sightings.saw_if(linear.given_up > 0, "search for an order given up");
+        sightings.saw_if(linear.found > 0, "history linearized");
+        sightings.saw_if(linear.given_up > 0, "linearizability search abandoned");
         if let Some(wrong) = linear.wrong {
             return Err(wrong);
         }
@@ -79,7 +79,7 @@ pub trait Drive {
     type Step: Copy + Debug;
 
     /// Whether clients reach the process over connections.
-    const APART: bool;
+    const REMOTE_CLIENTS: bool;
 
     fn world(&mut self) -> &mut World;
 
@@ -99,13 +99,13 @@ pub trait Drive {
     fn due_after(&self, now_us: u64) -> Option<u64>;
 
     /// Flushes finished responses before the process exits on a WAL failure.
-    fn last_words(&mut self) {}
+    fn flush_before_exit(&mut self) {}
 
     /// Tells the clients that the process died.
     fn died(&mut self, death: Death);
 
     /// Called after each restart.
-    fn begun_again(&mut self) {}
+    fn restarted(&mut self) {}
 
     // Provided methods.
 
@@ -120,7 +120,7 @@ pub trait Drive {
     }
 
     /// Injects a fault.
-    fn suffer(&mut self, trouble: Trouble) -> Checked {
+    fn inject(&mut self, trouble: Trouble) -> Checked {
         let now_us = self.world().clock.us();
         match trouble {
             Trouble::Die { death, after_operations: 0 } => self.die(death)?,
@@ -137,7 +137,7 @@ pub trait Drive {
                 self.world().sightings.saw(if ms < 0 { "wall clock set back" } else { "wall clock set ahead" });
                 self.world().jump_wall_ms(ms);
             }
-            Trouble::Pause { ms } if Self::APART => self.world().pause_until(now_us + ms * 1000),
+            Trouble::Pause { ms } if Self::REMOTE_CLIENTS => self.world().pause_until(now_us + ms * 1000),
             Trouble::Pause { ms } => {
                 self.world().sightings.saw("process paused");
                 self.world().clock.advance_to(now_us + ms * 1000);
@@ -147,7 +147,7 @@ pub trait Drive {
                     self.world().pause_until(now_us + pause_ms * 1000);
                 }
                 self.world().start_rival()?;
-                if !Self::APART {
+                if !Self::REMOTE_CLIENTS {
                     self.world().clock.advance_to(now_us + pause_ms * 1000);
                 }
             }
@@ -160,7 +160,7 @@ pub trait Drive {
     fn start(&mut self) -> Checked {
         match self.world().start() {
             Ok(()) => Ok(()),
-            Err(Refused::Wrong(wrong)) => Err(wrong),
+            Err(Refused::Violation(wrong)) => Err(wrong),
             Err(Refused::Damage(corrupt)) => Err(format!("refused: {corrupt}")),
         }
     }
@@ -168,15 +168,15 @@ pub trait Drive {
     /// Crashes and restarts the process.
     fn die(&mut self, death: Death) -> Checked {
         self.world().die(death);
-        self.begin_again(death)?;
+        self.restart(death)?;
         self.turn()
     }
 
     /// Restarts the process after a crash.
-    fn begin_again(&mut self, death: Death) -> Checked {
+    fn restart(&mut self, death: Death) -> Checked {
         self.died(death);
         self.start()?;
-        self.begun_again();
+        self.restarted();
         Ok(())
     }
 
@@ -187,16 +187,16 @@ pub trait Drive {
             if !self.world().paused() {
                 let Some(outputs) = self.world().pump() else {
                     let death = self.world().fuse_death;
-                    self.begin_again(death)?;
+                    self.restart(death)?;
                     continue;
                 };
                 busy = !outputs.is_empty();
                 self.take(outputs)?;
                 if self.world().failed() {
                     self.world().sightings.saw("failed sync ended the process");
-                    self.last_words();
+                    self.flush_before_exit();
                     self.world().die(Death::Kill);
-                    self.begin_again(Death::Kill)?;
+                    self.restart(Death::Kill)?;
                     continue;
                 }
             }
@@ -274,7 +274,7 @@ pub trait Wired {
     fn client_count(&self) -> usize;
 
     /// A client's end of its connection, if it has one.
-    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut Line<Self::Note>);
+    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<Self::Note>);
 
     /// Runs one client. Returns whether the client made progress.
     fn act_as(&mut self, client: usize) -> Result<bool, String>;
@@ -291,12 +291,12 @@ pub trait Wired {
     /// Like [`Drive::died`], called after the connections have been closed.
     fn died(&mut self, death: Death);
 
-    /// See [`Drive::begun_again`].
-    fn begun_again(&mut self) {}
+    /// See [`Drive::restarted`].
+    fn restarted(&mut self) {}
 
     /// Breaks a client's connection. With `half_open`, the server does not notice.
     fn cut(&mut self, client: usize, half_open: bool) {
-        let late = self.bears_lateness(client);
+        let late = self.tolerates_late_bytes(client);
         if let Some(id) = self.end_of(client).0 {
             let (service, world) = self.wire();
             service.cut(world, id, half_open, late);
@@ -305,7 +305,7 @@ pub trait Wired {
     }
 
     /// Whether this client tolerates bytes from an old connection arriving after bytes from its next connection.
-    fn bears_lateness(&self, _client: usize) -> bool {
+    fn tolerates_late_bytes(&self, _client: usize) -> bool {
         true
     }
 
@@ -333,7 +333,7 @@ pub trait Wired {
 
 impl<R: Wired> Drive for R {
     type Step = R::Step;
-    const APART: bool = true;
+    const REMOTE_CLIENTS: bool = true;
 
     fn world(&mut self) -> &mut World {
         Wired::world(self)
@@ -366,7 +366,7 @@ impl<R: Wired> Drive for R {
         Wired::due_after(self, now_us)
     }
 
-    fn last_words(&mut self) {
+    fn flush_before_exit(&mut self) {
         let (service, world) = self.wire();
         service.flush_all(world);
     }
@@ -377,7 +377,7 @@ impl<R: Wired> Drive for R {
         Wired::died(self, death);
     }
 
-    fn begun_again(&mut self) {
-        Wired::begun_again(self);
+    fn restarted(&mut self) {
+        Wired::restarted(self);
     }
 }

@@ -63,7 +63,7 @@ fn tell(run: &mut Run<'_>, plan: &[(usize, Planned)], rng: &mut Rng) -> Checked 
     run.wait(PROVEN_US, SETTLE_US_MAX, |run| {
         let before = std::mem::replace(&mut durable, run.world.process().durable());
         let is_at_rest = before == durable && run.world.process().idle();
-        (!is_at_rest).then(|| format!("the log goes on, at {durable:?}"))
+        (!is_at_rest).then(|| format!("the WAL still grows, at {durable:?}"))
     })?;
 
     let running = rng.percent(25);
@@ -85,12 +85,12 @@ fn tell(run: &mut Run<'_>, plan: &[(usize, Planned)], rng: &mut Rng) -> Checked 
                 }
                 return Ok(());
             }
-            Err(Refused::Wrong(wrong)) => return Err(format!("{file}: {what}: {wrong}")),
+            Err(Refused::Violation(wrong)) => return Err(format!("{file}: {what}: {wrong}")),
         }
     }
     run.settle().map_err(|wrong| format!("{file}: {what}: {wrong}"))?;
     run.drain_all().map_err(|wrong| format!("{wrong} (after damage to {file}: {what})"))?;
-    if run.world.sightings.count("damage answered to a reader") == 0 {
+    if run.world.sightings.count("damage reported to a reader") == 0 {
         run.world.sightings.saw("damage without effect");
     }
     Ok(())
@@ -129,7 +129,7 @@ fn damage(
             0..50 => {
                 let bit = rng.below(8) as u32;
                 disk.flip(file, at, bit);
-                return Some((file, format!("bit {bit} of byte {at} turned over")));
+                return Some((file, format!("bit {bit} of byte {at} flipped")));
             }
             50..60 => {
                 disk.overwrite(file, page, &vec![0; end - page]);
@@ -141,7 +141,7 @@ fn damage(
                     continue;
                 }
                 disk.overwrite(file, page, old);
-                return Some((file, format!("page at {page} as it was earlier")));
+                return Some((file, format!("page at {page} reverted")));
             }
             75..90 => {
                 let (from, from_bytes) = rng.pick(&files);
@@ -152,7 +152,7 @@ fn damage(
                     continue;
                 }
                 disk.overwrite(file, page, &moved);
-                return Some((file, format!("page at {page} written over by that at {from_page} of {from}")));
+                return Some((file, format!("page at {page} overwritten by the page at {from_page} of {from}")));
             }
             _ if !running => {
                 disk.cut(file, at);

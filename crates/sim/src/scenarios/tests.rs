@@ -45,12 +45,12 @@ fn kafka_clients_lose_nothing_on_two_shards() {
 }
 
 #[test]
-fn groups_keep_their_word_on_one_shard() {
+fn group_guarantees_hold_on_one_shard() {
     clean("groups", 1..4, 1);
 }
 
 #[test]
-fn groups_keep_their_word_on_two_shards() {
+fn group_guarantees_hold_on_two_shards() {
     clean("groups", 101..103, 2);
 }
 

@@ -7,7 +7,7 @@
 //! Each seed disables a random half of the faults (swarm testing), because one fault can mask the bug that another
 //! fault exposes. Failure reports list the enabled faults.
 
-use crate::network::Manner;
+use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::world::Death;
 use std::fmt;
@@ -109,10 +109,10 @@ impl Swarm {
 }
 
 /// Draws the network profiles from which each connection picks.
-pub fn manners(swarm: Swarm, rng: &mut Rng) -> Vec<Manner> {
+pub fn profiles(swarm: Swarm, rng: &mut Rng) -> Vec<LinkProfile> {
     let mut some = |fault, usual, from: &[u64]| if swarm.has(fault) { rng.pick(from) } else { usual };
     (0..4)
-        .map(|_| Manner {
+        .map(|_| LinkProfile {
             latency_us: some(Fault::Delay, 5, &[5, 50, 500, 5_000]),
             jitter_bits: some(Fault::Delay, 0, &[0, 6, 10, 13]),
             piece_bytes_max: some(Fault::Pieces, 100_000, &[1, 7, 100, 100_000]),

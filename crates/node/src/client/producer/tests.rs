@@ -22,9 +22,9 @@ enum Fate {
     Well,
     /// Reject with this error code.
     Refused(i16),
-    /// Disconnect before the append. `Unanswered` disconnects after the append.
+    /// Disconnect before the append. `NoReply` disconnects after the append.
     Unheard,
-    Unanswered,
+    NoReply,
 }
 
 #[derive(Default)]
@@ -118,9 +118,9 @@ fn answer(
             let (error_code, base_offset) = match fate {
                 Fate::Unheard => return false,
                 Fate::Refused(error_code) => (error_code, -1),
-                Fate::Well | Fate::Unanswered => append(&mut log, &bytes, batch_bytes_max),
+                Fate::Well | Fate::NoReply => append(&mut log, &bytes, batch_bytes_max),
             };
-            if fate == Fate::Unanswered {
+            if fate == Fate::NoReply {
                 return false;
             }
             let partition = PartitionProduceResponse {
@@ -136,7 +136,7 @@ fn answer(
                 TopicProduceResponse { name: "t".into(), topic_id: [1; 16], partition_responses: vec![partition] };
             ProduceResponse { responses: vec![topic], throttle_time_ms: 0 }.write(writer, format);
         }
-        other => panic!("nobody asks {other:?} here"),
+        other => panic!("unexpected request {other:?}"),
     }
     true
 }
@@ -193,7 +193,7 @@ fn append(log: &mut Log, bytes: &Bytes, batch_bytes_max: usize) -> (i16, i64) {
     (0, offset)
 }
 
-const WANTED: Wanted = Wanted { acks: -1, compression: Compression::None };
+const WANTED: ProducerOptions = ProducerOptions { acks: -1, compression: Compression::None };
 
 /// Writes ten batches of ten records, one request each.
 fn write_hundred(broker: &Broker) -> (Result<(), ProduceError>, Written) {
@@ -219,17 +219,17 @@ fn hundred() -> Vec<String> {
 }
 
 #[test]
-fn whatever_goes_wrong_for_a_while_every_record_is_written_once_and_in_order() {
+fn transient_failures_never_duplicate_or_reorder_records() {
     const BUSY: Fate = Fate::Refused(19);
     let fates: [&[Fate]; 8] = [
         &[],
         &[BUSY],
         &[Fate::Well, BUSY, Fate::Well, Fate::Well, BUSY],
         &[Fate::Well, Fate::Unheard],
-        &[Fate::Well, Fate::Unanswered],
-        &[Fate::Unanswered, Fate::Unheard, BUSY, Fate::Unanswered, BUSY, BUSY],
+        &[Fate::Well, Fate::NoReply],
+        &[Fate::NoReply, Fate::Unheard, BUSY, Fate::NoReply, BUSY, BUSY],
         &[Fate::Refused(6), Fate::Well, Fate::Refused(3), Fate::Well, Fate::Refused(56)],
-        &[Fate::Well, Fate::Well, Fate::Unheard, Fate::Well, Fate::Unheard, Fate::Well, Fate::Unanswered],
+        &[Fate::Well, Fate::Well, Fate::Unheard, Fate::Well, Fate::Unheard, Fate::Well, Fate::NoReply],
     ];
     for fates in fates {
         let broker = Broker::start(fates.to_vec(), usize::MAX);
@@ -250,17 +250,17 @@ fn batches_that_are_too_large_are_halved_while_others_are_under_way() {
 }
 
 #[test]
-fn a_lasting_refusal_ends_it_and_names_the_lines() {
+fn a_permanent_error_stops_the_producer_and_names_the_lines() {
     let broker = Broker::start(vec![Fate::Well, Fate::Refused(87)], usize::MAX);
     let (outcome, written) = write_hundred(&broker);
     let expected = ProduceError::Refused { first_line: 11, last_line: 20, partition: 0, error_code: 87, message: None };
     assert_eq!(outcome, Err(expected));
     assert_eq!(written.records, 10);
-    assert_eq!(broker.log.lock().unwrap().values, hundred()[..10], "nothing overtakes what was refused");
+    assert_eq!(broker.log.lock().unwrap().values, hundred()[..10], "no later batch may overtake the rejected batch");
 }
 
 #[test]
-fn what_stands_before_a_line_that_makes_no_sense_is_written() {
+fn records_before_an_invalid_line_are_written() {
     let broker = Broker::start(Vec::new(), usize::MAX);
     let mut client = Client::connect(&broker.address, Duration::from_secs(60)).unwrap();
     let topic = client.topic("t").unwrap();
@@ -274,12 +274,12 @@ fn what_stands_before_a_line_that_makes_no_sense_is_written() {
 }
 
 #[test]
-fn without_numbers_nothing_overtakes_what_has_to_be_repeated() {
+fn retries_keep_the_order_without_idempotence() {
     // The broker appends unsequenced batches in arrival order.
     let broker = Broker::start(vec![Fate::Well, Fate::Refused(19)], usize::MAX);
     let mut client = Client::connect(&broker.address, Duration::from_secs(60)).unwrap();
     let topic = client.topic("t").unwrap();
-    let mut producer = Producer::new(&mut client, topic, Wanted { acks: 1, ..WANTED }).unwrap();
+    let mut producer = Producer::new(&mut client, topic, ProducerOptions { acks: 1, ..WANTED }).unwrap();
     for line in 1..=100u64 {
         let value = Some(Bytes::from(line.to_string()));
         producer.add(&mut client, line, None, NewRecord { value, ..NewRecord::default() }).unwrap();

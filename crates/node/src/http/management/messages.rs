@@ -49,7 +49,7 @@ fn read_take(body: Body<'_>) -> Result<Take> {
         Some("reject_requeue_false") => Settlement::Reject,
         _ => {
             return Err(AdminError::invalid(
-                "ackmode is ack_requeue_true, ack_requeue_false, reject_requeue_true or reject_requeue_false",
+                "ackmode must be ack_requeue_true, ack_requeue_false, reject_requeue_true or reject_requeue_false",
             ));
         }
     };

@@ -139,7 +139,7 @@ impl<'a> Call<'a> {
         match self.parsed("limit") {
             Ok(None) => Ok(LIMIT_DEFAULT),
             Ok(Some(limit @ 1..=LIMIT_MAX)) => Ok(limit),
-            _ => Err(AdminError::invalid(format!("limit is 1 to {LIMIT_MAX}"))),
+            _ => Err(AdminError::invalid(format!("limit must be between 1 and {LIMIT_MAX}"))),
         }
     }
 

@@ -64,14 +64,14 @@ impl Judge {
             return Err(format!("message {number} was delivered and never sent"));
         };
         if message.is_rejected {
-            return Err(format!("message {number} was refused, and delivered all the same"));
+            return Err(format!("message {number} was refused but delivered"));
         }
         let doubt = if message.is_settled_for_good {
-            Some("came again after its acknowledgement was durable")
+            Some("was redelivered after its ack was durable")
         } else if message.settled_in == Some(life) {
-            Some("came again after it was acknowledged")
+            Some("was redelivered after its ack")
         } else if message.was_seen && !redelivered {
-            Some("came again as if for the first time")
+            Some("was redelivered without the redelivered flag")
         } else {
             None
         };

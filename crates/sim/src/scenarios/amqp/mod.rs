@@ -14,7 +14,7 @@ pub mod plan;
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
 use super::trouble::Fault;
 use super::{Outcome, Setup};
-use crate::actors::amqp::{self, Ear, Heard};
+use crate::actors::amqp::{self, FrameDecoder, Received};
 use crate::history::History;
 use crate::network::Arrival;
 use crate::process::Output;
@@ -29,7 +29,7 @@ use head_amqp::wire::methods::{
 };
 use head_amqp::wire::{Method, ShortString, Table, TableWriter, Value};
 use judge::Judge;
-use plan::{Options, Planned, Step, Way};
+use plan::{Options, Planned, RouteKind, Step};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Runs a seed.
@@ -59,7 +59,7 @@ enum Kind {
 struct Client {
     kind: Kind,
     link: Option<u64>,
-    ear: Ear,
+    decoder: FrameDecoder,
     not_before_us: u64,
     rng: Rng,
     stopped: bool,
@@ -78,16 +78,16 @@ fn name(what: &str, queue: usize) -> ShortString {
 }
 
 /// Declares a queue and the exchange or queue that feeds it.
-fn declare(out: &mut BytesMut, number: usize, way: Way) {
+fn declare(out: &mut BytesMut, number: usize, way: RouteKind) {
     let queue = name("queue", number);
     let declare =
         |queue, arguments| QueueDeclare { queue, durable: true, nowait: true, arguments, ..QueueDeclare::default() };
     amqp::say(out, declare(queue.clone(), Table::EMPTY));
     let (kind, arguments) = match way {
-        Way::Name => return,
-        Way::Binding => ("topic", Table::EMPTY),
-        Way::Delay { .. } => ("x-delayed-message", TableWriter::new().string("x-delayed-type", "direct").table()),
-        Way::Death { ttl_ms } => {
+        RouteKind::Name => return,
+        RouteKind::Binding => ("topic", Table::EMPTY),
+        RouteKind::Delay { .. } => ("x-delayed-message", TableWriter::new().string("x-delayed-type", "direct").table()),
+        RouteKind::Death { ttl_ms } => {
             let arguments = TableWriter::new()
                 .field("x-message-ttl", &Value::I64(ttl_ms as i64))
                 .string("x-dead-letter-exchange", "")
@@ -110,15 +110,17 @@ fn declare(out: &mut BytesMut, number: usize, way: Way) {
 }
 
 /// The publish method and headers that route a message to a queue.
-fn address(number: usize, way: Way) -> (BasicPublish, Option<Table>) {
+fn address(number: usize, way: RouteKind) -> (BasicPublish, Option<Table>) {
     let publish = BasicPublish::default();
     let by_exchange =
         || BasicPublish { exchange: name("exchange", number), routing_key: "key".into(), ..publish.clone() };
     match way {
-        Way::Name => (BasicPublish { routing_key: name("queue", number), ..publish }, None),
-        Way::Death { .. } => (BasicPublish { routing_key: name("mortal", number), ..publish }, None),
-        Way::Binding => (by_exchange(), None),
-        Way::Delay { ms } => (by_exchange(), Some(TableWriter::new().field("x-delay", &Value::I64(ms as i64)).table())),
+        RouteKind::Name => (BasicPublish { routing_key: name("queue", number), ..publish }, None),
+        RouteKind::Death { .. } => (BasicPublish { routing_key: name("mortal", number), ..publish }, None),
+        RouteKind::Binding => (by_exchange(), None),
+        RouteKind::Delay { ms } => {
+            (by_exchange(), Some(TableWriter::new().field("x-delay", &Value::I64(ms as i64)).table()))
+        }
     }
 }
 
@@ -130,7 +132,7 @@ impl<'a> Run<'a> {
         world.rival_at_death = storage.odds.swarm.has(Fault::Rival);
         let late = storage.odds.swarm.has(Fault::Late);
         let service =
-            Service::new(setup.seed, Amqp::default(), options.manners.clone(), late, storage.settings.shard_count);
+            Service::new(setup.seed, Amqp::default(), options.profiles.clone(), late, storage.settings.shard_count);
         let mut clients = Vec::new();
         for number in 0..options.producers + options.consumers {
             let mut rng = Rng::of(setup.seed, 2000 + u64::from(number));
@@ -159,7 +161,7 @@ impl<'a> Run<'a> {
     fn connect(&mut self, client: usize) {
         let id = self.service.open(&self.world, client);
         let state = &mut self.clients[client];
-        (state.link, state.ear) = (Some(id), Ear::default());
+        (state.link, state.decoder) = (Some(id), FrameDecoder::default());
         let mut out = BytesMut::new();
         amqp::hello(&mut out);
         self.options.ways.iter().enumerate().for_each(|(number, way)| declare(&mut out, number, *way));
@@ -206,36 +208,36 @@ impl<'a> Run<'a> {
         while let Some(arrival) = self.service.arrived(self.world.clock.us(), id) {
             busy = true;
             match arrival {
-                Arrival::Bytes(bytes) => self.clients[client].ear.take(&bytes),
+                Arrival::Bytes(bytes) => self.clients[client].decoder.take(&bytes),
                 Arrival::End => {
                     self.lost(client);
                     break;
                 }
             }
-            while let Some(heard) = self.clients[client].ear.hear()? {
+            while let Some(heard) = self.clients[client].decoder.hear()? {
                 self.heard(client, id, heard)?;
             }
         }
         Ok(busy)
     }
 
-    fn heard(&mut self, client: usize, link: u64, heard: Heard) -> Checked {
+    fn heard(&mut self, client: usize, link: u64, heard: Received) -> Checked {
         let (now_us, life) = (self.world.clock.us(), self.world.lives());
         let state = &mut self.clients[client];
         match (heard, &mut state.kind) {
-            (Heard::Method(Method::BasicAck(ack)), Kind::Producer { open, .. }) => {
+            (Received::Method(Method::BasicAck(ack)), Kind::Producer { open, .. }) => {
                 self.world.sightings.saw_if(ack.multiple, "several confirms at once");
                 confirm(&mut self.judge, open, (ack.delivery_tag, ack.multiple), true)
             }
-            (Heard::Method(Method::BasicNack(nack)), Kind::Producer { open, .. }) => {
+            (Received::Method(Method::BasicNack(nack)), Kind::Producer { open, .. }) => {
                 self.world.sightings.saw("publish not confirmed");
                 confirm(&mut self.judge, open, (nack.delivery_tag, nack.multiple), false)
             }
-            (Heard::Content(Method::BasicDeliver(deliver), body), Kind::Consumer { held, .. }) => {
-                let Some(number) = body.first_chunk() else { return Err("a body that nobody sent".into()) };
+            (Received::Content(Method::BasicDeliver(deliver), body), Kind::Consumer { held, .. }) => {
+                let Some(number) = body.first_chunk() else { return Err("a delivered body was never sent".into()) };
                 let message = u64::from_be_bytes(*number);
                 if body[8..].iter().any(|byte| *byte != message as u8) {
-                    return Err(format!("message {message} has another body than it was sent with"));
+                    return Err(format!("the body of message {message} changed"));
                 }
                 self.world.sightings.saw_if(deliver.redelivered, "message delivered again");
                 self.judge.delivered(link, message, deliver.redelivered, life)?;
@@ -243,31 +245,31 @@ impl<'a> Run<'a> {
                 held.insert(deliver.delivery_tag, (message, until_us));
                 Ok(())
             }
-            (Heard::Method(Method::QueueDeclareOk(_)), Kind::Consumer { asked, .. }) => {
-                let settled = asked.pop_front().ok_or("an answer to nothing")?;
+            (Received::Method(Method::QueueDeclareOk(_)), Kind::Consumer { asked, .. }) => {
+                let settled = asked.pop_front().ok_or("a declare-ok without a request")?;
                 settled.iter().for_each(|message| self.judge.settled(*message, life, false));
                 Ok(())
             }
-            (Heard::Method(Method::TxCommitOk(_)), Kind::Consumer { asked, .. }) => {
+            (Received::Method(Method::TxCommitOk(_)), Kind::Consumer { asked, .. }) => {
                 self.world.sightings.saw("transaction committed");
-                let settled = asked.pop_front().ok_or("a commit that nobody asked for")?;
+                let settled = asked.pop_front().ok_or("a commit-ok without a request")?;
                 settled.iter().for_each(|message| self.judge.settled(*message, life, true));
                 Ok(())
             }
             // The disk is full or the WAL failed. The client reconnects.
-            (Heard::Method(Method::ConnectionClose(close)), _) if matches!(close.reply_code, 506 | 541) => {
-                self.world.sightings.saw("connection closed for want of resources");
+            (Received::Method(Method::ConnectionClose(close)), _) if matches!(close.reply_code, 506 | 541) => {
+                self.world.sightings.saw("connection closed for lack of resources");
                 self.cut(client);
                 Ok(())
             }
-            (Heard::Method(Method::ConnectionClose(close)), _) => {
+            (Received::Method(Method::ConnectionClose(close)), _) => {
                 Err(format!("a client was refused: {} {}", close.reply_code, close.reply_text))
             }
-            (Heard::Method(Method::ChannelClose(close)), _) => {
+            (Received::Method(Method::ChannelClose(close)), _) => {
                 Err(format!("a channel was closed: {} {}", close.reply_code, close.reply_text))
             }
-            (Heard::Method(_), _) => Ok(()),
-            (Heard::Content(method, _), _) => Err(format!("{} came to somebody else", method.name())),
+            (Received::Method(_), _) => Ok(()),
+            (Received::Content(method, _), _) => Err(format!("unexpected {} for this client", method.name())),
         }
     }
 
@@ -362,7 +364,8 @@ impl<'a> Run<'a> {
         let mut last = Client::new(Kind::consumer(true), Rng::new(1));
         last.stopped = true;
         self.clients.push(last);
-        let delays_us = self.options.ways.iter().map(|way| if let Way::Delay { ms } = way { ms * 1_000 } else { 0 });
+        let delays_us =
+            self.options.ways.iter().map(|way| if let RouteKind::Delay { ms } = way { ms * 1_000 } else { 0 });
         let longest_us = delays_us.max().unwrap_or(0);
         self.wait(50_000 + longest_us / 1_000, SETTLE_US_MAX + longest_us, |run| {
             let Kind::Consumer { held, asked, .. } = &run.clients[run.clients.len() - 1].kind else { return None };
@@ -385,7 +388,7 @@ impl<'a> Run<'a> {
             });
             let open: usize = open.sum();
             if open > 0 {
-                Some(format!("{open} publishes are not decided"))
+                Some(format!("{open} publishes are unconfirmed"))
             } else {
                 run.judge.doubt().map(str::to_owned)
             }
@@ -400,7 +403,7 @@ fn confirm(judge: &mut Judge, open: &mut BTreeMap<u64, u64>, (tag, multiple): (u
         false => open.remove_entry(&tag).into_iter().collect(),
     };
     if decided.is_empty() {
-        return Err(format!("publish {tag} is decided twice, or was never made"));
+        return Err(format!("publish {tag} was confirmed twice or never sent"));
     }
     decided.values().for_each(|message| judge.confirmed(*message, is_taken));
     Ok(())
@@ -408,7 +411,7 @@ fn confirm(judge: &mut Judge, open: &mut BTreeMap<u64, u64>, (tag, multiple): (u
 
 impl Drive for Run<'_> {
     type Step = Step;
-    const APART: bool = true;
+    const REMOTE_CLIENTS: bool = true;
 
     fn world(&mut self) -> &mut World {
         &mut self.world
@@ -425,7 +428,7 @@ impl Drive for Run<'_> {
                 self.publish(producer as usize, queue, count, bytes as usize);
             }
             Step::Cut { client } => self.cut(client as usize % self.clients.len()),
-            Step::Trouble(trouble) => self.suffer(trouble)?,
+            Step::Trouble(trouble) => self.inject(trouble)?,
         }
         Ok(())
     }
@@ -460,7 +463,7 @@ impl Drive for Run<'_> {
         self.service.dues().chain(clients).filter(|due| *due > now_us).min()
     }
 
-    fn last_words(&mut self) {
+    fn flush_before_exit(&mut self) {
         self.service.flush_all(&mut self.world);
     }
 
@@ -482,6 +485,6 @@ impl Kind {
 
 impl Client {
     fn new(kind: Kind, rng: Rng) -> Client {
-        Client { kind, link: None, ear: Ear::default(), not_before_us: 0, rng, stopped: false }
+        Client { kind, link: None, decoder: FrameDecoder::default(), not_before_us: 0, rng, stopped: false }
     }
 }

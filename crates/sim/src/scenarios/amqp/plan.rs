@@ -2,11 +2,11 @@
 //! Generates the AMQP scenario's options and operations from a seed. Storage options and faults come from the kernel
 //! scenario.
 
-use crate::network::Manner;
+use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive;
 use crate::scenarios::kernel::plan as storage;
-use crate::scenarios::trouble::{Fault, Trouble, manners};
+use crate::scenarios::trouble::{Fault, Trouble, profiles};
 
 /// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
@@ -15,19 +15,19 @@ pub struct Options {
     pub producers: u32,
     pub consumers: u32,
     /// The route to each queue.
-    pub ways: Vec<Way>,
+    pub ways: Vec<RouteKind>,
     /// Percentage of consumers that settle in transactions.
     pub transactional_percent: u64,
     pub prefetch: u16,
     /// A consumer holds a delivery for up to 2^`work_bits` microseconds.
     pub work_bits: u64,
-    pub manners: Vec<Manner>,
+    pub profiles: Vec<LinkProfile>,
     pub cut_percent: u64,
 }
 
 /// The route by which messages reach a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum RouteKind {
     /// Through the default exchange.
     Name,
     /// Through a binding.
@@ -56,7 +56,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     let (storage, _) = storage::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 3);
     let swarm = storage.odds.swarm;
-    let manners = manners(swarm, &mut rng);
+    let profiles = profiles(swarm, &mut rng);
     let options = Options {
         producers: rng.within(1..4) as u32,
         consumers: rng.within(1..5) as u32,
@@ -64,7 +64,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
         transactional_percent: rng.pick(&[0, 50, 100]),
         prefetch: rng.pick(&[0, 1, 3, 50]),
         work_bits: rng.pick(&[0, 10, 14, 18]),
-        manners,
+        profiles,
         cut_percent: rng.pick(&[2, 5]) * u64::from(swarm.has(Fault::Cut)),
         storage,
     };
@@ -78,16 +78,16 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     (options, plan)
 }
 
-fn draw_way(rng: &mut Rng) -> Way {
+fn draw_way(rng: &mut Rng) -> RouteKind {
     match rng.below(6) {
-        0 => Way::Binding,
-        1 => Way::Death { ttl_ms: rng.magnitude(7) },
+        0 => RouteKind::Binding,
+        1 => RouteKind::Death { ttl_ms: rng.magnitude(7) },
         2 => {
             // Delays of hours are slow even in simulation, so keep them rare.
             let bits = if rng.percent(10) { 25 } else { 16 };
-            Way::Delay { ms: 1 + rng.magnitude(bits) }
+            RouteKind::Delay { ms: 1 + rng.magnitude(bits) }
         }
-        _ => Way::Name,
+        _ => RouteKind::Name,
     }
 }
 

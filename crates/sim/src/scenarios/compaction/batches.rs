@@ -55,7 +55,7 @@ fn key(number: u64) -> Bytes {
 
 /// One batch as a reader received it.
 #[derive(Clone, Debug)]
-pub struct Got {
+pub struct ReadBatch {
     pub header: Header,
     /// Offset and number of each record.
     pub records: Vec<(u64, u64)>,
@@ -65,18 +65,18 @@ pub struct Got {
 ///
 /// # Errors
 /// A batch is malformed, or a record differs.
-pub fn walk(piece: &Bytes, sent: impl Fn(u64) -> Option<Content>) -> Result<Vec<Got>, String> {
+pub fn walk(piece: &Bytes, sent: impl Fn(u64) -> Option<Content>) -> Result<Vec<ReadBatch>, String> {
     let mut rest = piece.clone();
     let mut out = Vec::new();
     while !rest.is_empty() {
         let header = Header::read(&rest).filter(|header| header.bytes <= rest.len() && header.bytes >= HEADER_BYTES);
-        let header = header.ok_or("what was read is no whole batch")?;
+        let header = header.ok_or("a read returned an incomplete batch")?;
         let one = rest.split_to(header.bytes);
         let base = header.base_offset.0;
         if crc::crc32c(&one[CRC_START..]) != header.crc {
             return Err(format!("the batch at {base} has a wrong checksum"));
         }
-        let inner = batch::inflate(&one, &header).map_err(|_| format!("the batch at {base} cannot be inflated"))?;
+        let inner = batch::inflate(&one, &header).map_err(|_| format!("the batch at {base} cannot be decompressed"))?;
         let mut records = Vec::new();
         let mut before = -1;
         let mut latest_ms = i64::MIN;
@@ -90,7 +90,7 @@ pub fn walk(piece: &Bytes, sent: impl Fn(u64) -> Option<Content>) -> Result<Vec<
             let offset = base + given.offset_delta as u64;
             let number = given.headers().find(|(name, _)| *name == NAME.as_bytes()).and_then(|(_, value)| value);
             let number = number.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
-            let content = number.and_then(&sent).ok_or_else(|| format!("nobody sent what stands at {offset}"))?;
+            let content = number.and_then(&sent).ok_or_else(|| format!("the record at {offset} was never sent"))?;
             let wanted = record(&content);
             let headers = wanted.headers.iter().map(|(name, value)| (name.as_ref(), value.as_deref()));
             if given.key != wanted.key.as_deref()
@@ -98,14 +98,14 @@ pub fn walk(piece: &Bytes, sent: impl Fn(u64) -> Option<Content>) -> Result<Vec<
                 || given.timestamp_ms != wanted.timestamp_ms
                 || !given.headers().eq(headers)
             {
-                return Err(format!("record {} at {offset} is not as it was sent: {given:?}", content.number));
+                return Err(format!("record {} at {offset} differs from the sent record: {given:?}", content.number));
             }
             records.push((offset, content.number));
         }
         if latest_ms > header.max_timestamp_ms {
             return Err(format!("the batch at {base} has a record of {latest_ms}, later than its largest time"));
         }
-        out.push(Got { header, records });
+        out.push(ReadBatch { header, records });
     }
     Ok(out)
 }

@@ -14,8 +14,8 @@
 //!
 //! A send with an unknown outcome may have superseded a record of its key, even if no client saw that send.
 
-use super::batches::{Content, Got};
-use super::plan::Keeps;
+use super::batches::{Content, ReadBatch};
+use super::plan::CleanupPolicy;
 use model::PartitionId;
 use model::batch::{Header, Numbering};
 use model::compression::Compression;
@@ -43,7 +43,7 @@ struct Sent {
 
 /// A read in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct Pending {
     pub partition: PartitionId,
     pub from: u64,
     /// Logical time at which the read began.
@@ -54,7 +54,7 @@ pub struct Asked {
 
 /// The first read that skipped an offset.
 #[derive(Clone, Copy, Debug)]
-struct Passed {
+struct FirstSkip {
     /// Logical time of the response.
     moment: u64,
     high: u64,
@@ -62,10 +62,10 @@ struct Passed {
 }
 
 #[derive(Debug, Default)]
-struct Place {
+struct PartitionState {
     /// The record number observed at each offset.
     at: BTreeMap<u64, u64>,
-    passed: BTreeMap<u64, Passed>,
+    passed: BTreeMap<u64, FirstSkip>,
     start_floor: u64,
     high_floor: u64,
     trimmed_to: u64,
@@ -85,7 +85,7 @@ struct Limits {
 #[derive(Debug, Default)]
 pub struct Judge {
     sent: BTreeMap<u64, Sent>,
-    places: BTreeMap<PartitionId, Place>,
+    places: BTreeMap<PartitionId, PartitionState>,
     moment: u64,
     seen_rarely: Vec<&'static str>,
 }
@@ -99,7 +99,7 @@ impl Judge {
     }
 
     /// Records cleanup settings that may now apply to a partition.
-    pub fn keeps(&mut self, partition: PartitionId, keeps: &Keeps) {
+    pub fn keeps(&mut self, partition: PartitionId, keeps: &CleanupPolicy) {
         let limits = &mut self.places.entry(partition).or_default().limits;
         limits.expires |= keeps.retention_ms.is_some() || keeps.retention_bytes.is_some();
         if let Some(compaction) = keeps.compaction {
@@ -145,7 +145,7 @@ impl Judge {
             if let Some(sent) = self.sent.get_mut(&number) {
                 sent.fate = Fate::Refused;
                 if let Some(offset) = sent.offset {
-                    return Err(format!("record {number} was refused, and stands at {offset}"));
+                    return Err(format!("record {number} was refused but is stored at {offset}"));
                 }
             }
         }
@@ -160,29 +160,29 @@ impl Judge {
     fn stands(&mut self, partition: PartitionId, offset: u64, number: u64) -> Checked {
         let sent = self.sent.get_mut(&number).ok_or("a record that was never sent")?;
         if sent.partition != partition {
-            return Err(format!("record {number} of partition {} stands in {partition}", sent.partition));
+            return Err(format!("record {number} of partition {} is stored in {partition}", sent.partition));
         }
         if sent.fate == Fate::Refused {
-            return Err(format!("record {number} was refused, and stands at {offset}"));
+            return Err(format!("record {number} was refused but is stored at {offset}"));
         }
         if let Some(other) = sent.offset.filter(|other| *other != offset) {
-            return Err(format!("record {number} stands at {other} and at {offset} of partition {partition}"));
+            return Err(format!("record {number} is stored at both {other} and {offset} of partition {partition}"));
         }
         sent.offset = Some(offset);
         match self.places.entry(partition).or_default().at.insert(offset, number) {
             Some(other) if other != number => {
-                Err(format!("at {offset} of partition {partition} stood record {other}, now {number}"))
+                Err(format!("offset {offset} of partition {partition} changed from record {other} to {number}"))
             }
             _ => Ok(()),
         }
     }
 
     /// Records the start of a read or watermark query.
-    pub fn asks(&mut self, partition: PartitionId, from: u64) -> Asked {
+    pub fn asks(&mut self, partition: PartitionId, from: u64) -> Pending {
         self.moment += 1;
         let place = self.places.entry(partition).or_default();
         let (start_floor, high_floor) = (place.start_floor, place.high_floor);
-        Asked { partition, from, moment: self.moment, start_floor, high_floor }
+        Pending { partition, from, moment: self.moment, start_floor, high_floor }
     }
 
     /// Records a trim request.
@@ -192,12 +192,12 @@ impl Judge {
     }
 
     /// Checks a reported start offset and high watermark.
-    pub fn marks(&mut self, asked: &Asked, start: u64, high: u64) -> Checked {
+    pub fn marks(&mut self, asked: &Pending, start: u64, high: u64) -> Checked {
         let partition = asked.partition;
         let place = self.places.entry(partition).or_default();
         if start < asked.start_floor || high < asked.high_floor {
             return Err(format!(
-                "partition {partition} reaches from {start} to {high}; it had reached from {} to {} before",
+                "the range of partition {partition} regressed to {start}..{high} from {}..{}",
                 asked.start_floor, asked.high_floor
             ));
         }
@@ -216,16 +216,24 @@ impl Judge {
     ///
     /// # Errors
     /// The result violates a guarantee.
-    pub fn read(&mut self, asked: &Asked, got: &[Got], start: u64, high: u64, wall_ms: u64) -> Result<u64, String> {
+    pub fn read(
+        &mut self,
+        asked: &Pending,
+        got: &[ReadBatch],
+        start: u64,
+        high: u64,
+        wall_ms: u64,
+    ) -> Result<u64, String> {
         self.marks(asked, start, high)?;
-        let Asked { partition, from, moment, .. } = *asked;
+        let Pending { partition, from, moment, .. } = *asked;
         let mut next = from;
         let mut seen = Vec::new();
         for (index, batch) in got.iter().enumerate() {
             let (base, end) = (batch.header.base_offset.0, batch.header.next_offset().0);
             if end <= next || end > high || (index > 0 && base < next) {
                 return Err(format!(
-                    "a read from {from} of partition {partition}, high {high}: a batch of {base}..{end} where {next} is next"
+                    "a read from {from} of partition {partition}, high {high}: a batch of {base}..{end} where {next} \
+                     is next"
                 ));
             }
             next = end;
@@ -238,7 +246,8 @@ impl Judge {
                 let place = self.places.entry(partition).or_default();
                 if let Some(passed) = place.passed.get(offset).filter(|passed| passed.moment < moment) {
                     return Err(format!(
-                        "record {number} at {offset} of partition {partition} is back: it was passed over at moment {}, now is {moment}",
+                        "record {number} at {offset} of partition {partition} was skipped at time {} but is back at \
+                         {moment}",
                         passed.moment
                     ));
                 }
@@ -260,7 +269,7 @@ impl Judge {
         let mut seen = seen.into_iter().peekable();
         for offset in from..next {
             if seen.next_if_eq(&offset).is_none() {
-                place.passed.entry(offset).or_insert(Passed { moment, high, wall_ms });
+                place.passed.entry(offset).or_insert(FirstSkip { moment, high, wall_ms });
             }
         }
         Ok(next)
@@ -272,11 +281,11 @@ impl Judge {
         let Numbering { producer_id, producer_epoch, base_sequence } = sent.numbering;
         let told = (header.producer_id, header.producer_epoch, header.base_sequence);
         if told != (producer_id, producer_epoch, base_sequence) {
-            return Err(format!("record {number} was sent by {:?}, and is told to be of {told:?}", sent.numbering));
+            return Err(format!("record {number} was sent by {:?} but is attributed to {told:?}", sent.numbering));
         }
         if header.compression() != Some(sent.compression) {
             return Err(format!(
-                "record {number} was sent with {:?}, and is told with {:?}",
+                "record {number} was sent with {:?} but is stored with {:?}",
                 sent.compression,
                 header.compression()
             ));
@@ -320,10 +329,10 @@ impl Judge {
 
     fn right_to_leave(
         &self,
-        place: &Place,
+        place: &PartitionState,
         offset: u64,
         sent: &Sent,
-        passed: &Passed,
+        passed: &FirstSkip,
         of_key: &BTreeMap<u64, Vec<u64>>,
         unsure: &[u64],
     ) -> Result<&'static str, String> {
@@ -335,7 +344,7 @@ impl Judge {
             u64::try_from(sent.content.timestamp_ms).unwrap_or(0).saturating_add(limits.lag_ms) <= passed.wall_ms
         };
         if !old_enough(sent) {
-            return Err(format!("it is younger than the least lag of {} ms", limits.lag_ms));
+            return Err(format!("it is younger than the minimum lag of {} ms", limits.lag_ms));
         }
         let Some(key) = sent.content.key else { return Ok("record without a key removed") };
         let mut later =
@@ -344,21 +353,21 @@ impl Judge {
             return Ok("superseded record removed");
         }
         if unsure.contains(&key) {
-            return Ok("record gone for one that nobody knows of");
+            return Ok("record superseded by a send with unknown outcome");
         }
         if sent.content.value_bytes.is_none() {
             if sent.at_ms.saturating_add(limits.tombstone_ms) <= passed.wall_ms {
                 return Ok("tombstone removed");
             }
             return Err(format!(
-                "it was sent at {} and may go {} ms later, that is after {}",
+                "it was sent at {} and must stay for {} ms, but the time is {}",
                 sent.at_ms, limits.tombstone_ms, passed.wall_ms
             ));
         }
         Err("it is the last of its key".into())
     }
 
-    fn order(&self, partition: PartitionId, place: &Place) -> Checked {
+    fn order(&self, partition: PartitionId, place: &PartitionState) -> Checked {
         let mut last: BTreeMap<u64, u64> = BTreeMap::new();
         for (offset, number) in &place.at {
             if let Some(before) = last.insert(number >> 40, *number).filter(|before| before > number) {
@@ -383,7 +392,7 @@ impl Judge {
             let content = self.sent[number].content;
             let why = match content.key {
                 None => "it has no key",
-                Some(key) if last_of[&key] != *offset => "a later one has its key",
+                Some(key) if last_of[&key] != *offset => "a later record has the same key",
                 Some(_) if content.value_bytes.is_none() => "it is a tombstone",
                 Some(_) => return None,
             };

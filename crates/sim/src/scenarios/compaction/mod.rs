@@ -16,14 +16,14 @@ mod plan;
 use super::drive::{Checked, Drive, SETTLE_US_MAX, play};
 use super::trouble::Fault;
 use super::{Outcome, Setup};
-use crate::actors::outbox::{Outbox, PendingDelivery};
+use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{History, Op};
 use crate::process::Output;
 use crate::rng::scatter;
 use crate::value;
 use crate::world::{Death, World};
-use batches::{Content, Got};
-use judge::{Asked as ReadAsked, Judge};
+use batches::{Content, ReadBatch};
+use judge::{Judge, Pending as PendingRead};
 use kernel::Ctx;
 use kernel::auth::Principal;
 use kernel::catalog::{Placement, Topic};
@@ -36,7 +36,7 @@ use kernel::reply::{Published, ReadReply, Reply};
 use model::batch::{Numbering, sequence_plus};
 use model::compression::Compression;
 use model::{HolderId, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Ticket, TopicId};
-use plan::{Keeps, Options, Step};
+use plan::{CleanupPolicy, Options, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -51,12 +51,12 @@ pub fn run(setup: &Setup) -> Outcome {
 }
 
 #[derive(Clone, Debug)]
-enum Asked {
+enum Pending {
     Publish { producer: usize, partition: PartitionId, op: Op },
     Repeat { op: Op, base: u64 },
     InitProducer { producer: usize },
-    Read(ReadAsked),
-    Trim { asked: ReadAsked },
+    Read(PendingRead),
+    Trim { asked: PendingRead },
     Declare { id: TopicId },
     Alter,
     Direct,
@@ -75,7 +75,7 @@ struct KnownTopic {
     id: TopicId,
     acked: bool,
     /// All cleanup settings that may have applied, in order.
-    keeps: Vec<Keeps>,
+    keeps: Vec<CleanupPolicy>,
     partitions: Vec<Placement>,
 }
 
@@ -87,7 +87,7 @@ struct Run<'a> {
     /// Indexed by the topic's number in the plan.
     topics: BTreeMap<u32, KnownTopic>,
     partitions: BTreeMap<PartitionId, (Placement, u32)>,
-    asked: BTreeMap<Ticket, Asked>,
+    asked: BTreeMap<Ticket, Pending>,
     answer: Option<Reply>,
     next_ticket: u64,
     next_op: Op,
@@ -98,7 +98,7 @@ struct Run<'a> {
 /// Time allowed for due compactions to finish, one partition after another, on a healed disk.
 const SLACK_MS: u64 = 20_000;
 /// The final settings, which make every record eligible for compaction.
-const LAST_ORDERS: Compaction =
+const FULL_COMPACTION: Compaction =
     Compaction { lag_ms_min: 0, lag_ms_max: 100, tail_ms_max: 100, tombstone_ms: 100, dirty_permille_min: 500 };
 
 impl<'a> Run<'a> {
@@ -135,14 +135,14 @@ impl<'a> Run<'a> {
         for producer in 0..self.producers.len() {
             let partitions: Vec<PartitionId> = self.producers[producer].boxes.keys().copied().collect();
             for partition in partitions {
-                while let Some(parcel) = self.producers[producer]
+                while let Some(pending_batch) = self.producers[producer]
                     .boxes
                     .get_mut(&partition)
-                    .and_then(|outbox| outbox.next_parcel(now_us))
+                    .and_then(|outbox| outbox.next_batch(now_us))
                     .cloned()
                 {
-                    let asked = Asked::Publish { producer, partition, op: parcel.op };
-                    self.submit_batch(producer, partition, &parcel, asked);
+                    let asked = Pending::Publish { producer, partition, op: pending_batch.op };
+                    self.submit_batch(producer, partition, &pending_batch, asked);
                     any = true;
                 }
             }
@@ -150,9 +150,9 @@ impl<'a> Run<'a> {
         any
     }
 
-    fn submit_batch(&mut self, producer: usize, partition: PartitionId, parcel: &PendingDelivery, asked: Asked) {
+    fn submit_batch(&mut self, producer: usize, partition: PartitionId, pending_batch: &PendingBatch, asked: Pending) {
         let Some((placement, _)) = self.partitions.get(&partition).copied() else { return };
-        let batch = parcel.batch.clone();
+        let batch = pending_batch.batch.clone();
         // Claim keys even for keyless records. Such records can predate compaction, which must remove them.
         let publish = Publish {
             partition,
@@ -165,7 +165,7 @@ impl<'a> Run<'a> {
         self.ask(HolderId(10 + producer as u64), placement.shard, asked, Command::Publish(publish));
     }
 
-    fn ask(&mut self, holder: HolderId, shard: ShardId, asked: Asked, command: Command) {
+    fn ask(&mut self, holder: HolderId, shard: ShardId, asked: Pending, command: Command) {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.asked.insert(ticket, asked);
@@ -187,16 +187,16 @@ impl<'a> Run<'a> {
             Step::Repeat { producer, topic, partition } => {
                 let Some(placement) = self.place(topic, partition) else { return Ok(()) };
                 let outbox = self.producers[producer as usize].boxes.get(&placement.partition);
-                let Some(parcel) = outbox.and_then(Outbox::repeatable).cloned() else { return Ok(()) };
-                let Some(base) = parcel.base else { return Ok(()) };
-                let asked = Asked::Repeat { op: parcel.op, base };
-                self.submit_batch(producer as usize, placement.partition, &parcel, asked);
+                let Some(pending_batch) = outbox.and_then(Outbox::repeatable).cloned() else { return Ok(()) };
+                let Some(base) = pending_batch.base else { return Ok(()) };
+                let asked = Pending::Repeat { op: pending_batch.op, base };
+                self.submit_batch(producer as usize, placement.partition, &pending_batch, asked);
             }
             Step::Read { topic, partition, percent, bytes_max } => {
                 let Some(placement) = self.place(topic, partition) else { return Ok(()) };
                 let from = self.between(placement.partition, percent);
                 let asked = self.judge.asks(placement.partition, from);
-                self.ask(ADMIN, placement.shard, Asked::Read(asked), read(placement.partition, from, bytes_max));
+                self.ask(ADMIN, placement.shard, Pending::Read(asked), read(placement.partition, from, bytes_max));
             }
             Step::Trim { topic, partition, percent } => {
                 let Some(placement) = self.place(topic, partition) else { return Ok(()) };
@@ -204,15 +204,15 @@ impl<'a> Run<'a> {
                 let asked = self.judge.asks(placement.partition, before);
                 self.judge.trims(placement.partition, before);
                 let trim = Trim { partition: placement.partition, before: Some(Offset(before)) };
-                self.ask(ADMIN, placement.shard, Asked::Trim { asked }, Command::Trim(trim));
+                self.ask(ADMIN, placement.shard, Pending::Trim { asked }, Command::Trim(trim));
             }
             Step::Checkpoint => self.world.process().request_checkpoint(),
-            Step::Trouble(trouble) => self.suffer(trouble)?,
+            Step::Trouble(trouble) => self.inject(trouble)?,
         }
         Ok(())
     }
 
-    fn declare(&mut self, topic: u32, partition_count: u32, id: u64, keeps: Keeps) {
+    fn declare(&mut self, topic: u32, partition_count: u32, id: u64, keeps: CleanupPolicy) {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&id.to_be_bytes());
         bytes[8..].copy_from_slice(&scatter(id).to_be_bytes());
@@ -222,11 +222,11 @@ impl<'a> Run<'a> {
         let name: Arc<str> = format!("topic-{topic}").into();
         let settings = settings(keeps);
         let declare = DeclareTopic { topic: id, name, partition_count, settings, validate_only: false };
-        self.ask(ADMIN, ShardId::META, Asked::Declare { id }, Command::DeclareTopic(declare));
+        self.ask(ADMIN, ShardId::META, Pending::Declare { id }, Command::DeclareTopic(declare));
     }
 
     /// Returns whether the request was sent.
-    fn alter(&mut self, topic: u32, keeps: Keeps) -> bool {
+    fn alter(&mut self, topic: u32, keeps: CleanupPolicy) -> bool {
         let Some(seen) = self.learn(topic) else { return false };
         for placement in seen.partitions.iter() {
             self.judge.keeps(placement.partition, &keeps);
@@ -243,7 +243,7 @@ impl<'a> Run<'a> {
             partition_count,
             validate_only: false,
         };
-        self.ask(ADMIN, ShardId::META, Asked::Alter, Command::AlterTopic(alter));
+        self.ask(ADMIN, ShardId::META, Pending::Alter, Command::AlterTopic(alter));
         true
     }
 
@@ -288,7 +288,7 @@ impl<'a> Run<'a> {
         let now = self.world.clock.now();
         if self.producers[producer].numbered && self.producers[producer].identity.is_none() {
             if !std::mem::replace(&mut self.producers[producer].asking, true) {
-                let asked = Asked::InitProducer { producer };
+                let asked = Pending::InitProducer { producer };
                 self.ask(HolderId(10 + producer as u64), ShardId::META, asked, Command::InitProducer);
             }
             return Ok(());
@@ -325,7 +325,7 @@ impl<'a> Run<'a> {
         let compression = batch.header().compression().unwrap_or(Compression::None);
         self.world.sightings.saw_if(compression != Compression::None, "compressed batch");
         self.judge.sends(partition, &contents, numbering, compression, now.wall_ms);
-        outbox.push(PendingDelivery { op, first, count: records, batch, tries: 0, under_way: false, base: None });
+        outbox.push(PendingBatch { op, first, count: records, batch, tries: 0, in_flight: false, base: None });
         Ok(())
     }
 
@@ -333,37 +333,37 @@ impl<'a> Run<'a> {
 
     fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
         let Some(asked) = self.asked.remove(&ticket) else {
-            return Err(format!("an answer to nothing that was asked: {reply:?}"));
+            return Err(format!("a reply without a request: {reply:?}"));
         };
         match (asked, reply) {
-            (Asked::Direct, reply) => {
+            (Pending::Direct, reply) => {
                 self.answer = Some(reply);
                 Ok(())
             }
-            (Asked::Publish { producer, partition, op }, Reply::Published(outcome)) => {
+            (Pending::Publish { producer, partition, op }, Reply::Published(outcome)) => {
                 self.published(producer, partition, op, outcome)
             }
-            (Asked::Repeat { op, base }, Reply::Published(outcome)) => match outcome {
+            (Pending::Repeat { op, base }, Reply::Published(outcome)) => match outcome {
                 Ok(Published { base_offset, duplicate: true, .. }) if base_offset.0 == base => {
                     self.world.sightings.saw("dedupe hit");
                     Ok(())
                 }
                 Err(PublishError::LogFailed | PublishError::Overloaded { .. } | PublishError::StorageFull) => Ok(()),
-                other => Err(format!("the repeat of send {op}, which stands at {base}, was answered {other:?}")),
+                other => Err(format!("the retry of send {op}, stored at {base}, returned {other:?}")),
             },
-            (Asked::InitProducer { producer }, Reply::Producer(outcome)) => {
+            (Pending::InitProducer { producer }, Reply::Producer(outcome)) => {
                 self.producers[producer].asking = false;
                 if let Ok(ready) = outcome {
                     self.producers[producer].identity = Some((ready.id, ready.epoch));
                 }
                 Ok(())
             }
-            (Asked::Read(asked), Reply::Read(outcome)) => match outcome {
+            (Pending::Read(asked), Reply::Read(outcome)) => match outcome {
                 Ok(read) => self.was_read(&asked, &read).map(|_| ()),
                 Err(ReadError::OutOfRange { start, high }) => {
                     self.note_marks(&asked, start.0, high.0)?;
                     if (start.0..=high.0).contains(&asked.from) {
-                        return Err(format!("{asked:?} is called out of the range {start}..={high}"));
+                        return Err(format!("{asked:?} was reported outside the range {start}..={high}"));
                     }
                     Ok(())
                 }
@@ -371,7 +371,7 @@ impl<'a> Run<'a> {
                 Err(ReadError::NotFound) if self.not_made(asked.partition) => Ok(()),
                 Err(error) => Err(format!("{asked:?} was refused: {error:?}")),
             },
-            (Asked::Trim { asked }, Reply::Trimmed(outcome)) => match outcome {
+            (Pending::Trim { asked }, Reply::Trimmed(outcome)) => match outcome {
                 Ok(trimmed) if trimmed.start.0 >= asked.from => {
                     self.world.sightings.saw("trim");
                     let seen = self.seen.entry(asked.partition).or_default();
@@ -383,15 +383,15 @@ impl<'a> Run<'a> {
                 Err(TrimError::NotFound) if self.not_made(asked.partition) => Ok(()),
                 other => Err(format!("the trim of {asked:?} was answered {other:?}")),
             },
-            (Asked::Declare { id }, Reply::Declared(outcome)) => match outcome {
+            (Pending::Declare { id }, Reply::Declared(outcome)) => match outcome {
                 Ok(_) => {
                     self.topics.values_mut().filter(|known| known.id == id).for_each(|known| known.acked = true);
                     Ok(())
                 }
                 Err(DeclareError::Overloaded { .. } | DeclareError::StorageFull | DeclareError::LogFailed) => Ok(()),
-                Err(error) => Err(format!("a topic cannot be made: {error:?}")),
+                Err(error) => Err(format!("cannot create a topic: {error:?}")),
             },
-            (Asked::Alter, Reply::Altered(outcome)) => match outcome {
+            (Pending::Alter, Reply::Altered(outcome)) => match outcome {
                 Ok(_) => {
                     self.world.sightings.saw("topic altered");
                     Ok(())
@@ -420,21 +420,21 @@ impl<'a> Run<'a> {
         let now_us = self.world.clock.us();
         let not_made = self.not_made(partition);
         let Some(outbox) = self.producers[producer].boxes.get_mut(&partition) else { return Ok(()) };
-        let Some(parcel) = outbox.parcel(op).cloned() else {
+        let Some(pending_batch) = outbox.pending_batch(op).cloned() else {
             return Err(format!("send {op} was answered twice: {outcome:?}"));
         };
         let (front, numbered) = (outbox.is_front(op), outbox.numbered);
         match outcome {
             Ok(published) => {
-                if published.duplicate && parcel.tries == 1 {
-                    return Err(format!("send {op}, sent once, was answered as a repeat: {published:?}"));
+                if published.duplicate && pending_batch.tries == 1 {
+                    return Err(format!("the first attempt of send {op} was reported as a duplicate: {published:?}"));
                 }
                 self.world.sightings.saw_if(published.duplicate, "dedupe hit");
                 let base = published.base_offset.0;
                 outbox.acked(op, base);
                 let seen = self.seen.entry(partition).or_default();
-                seen.1 = seen.1.max(base + u64::from(parcel.count));
-                return self.judge.acked(partition, parcel.first, parcel.count, base);
+                seen.1 = seen.1.max(base + u64::from(pending_batch.count));
+                return self.judge.acked(partition, pending_batch.first, pending_batch.count, base);
             }
             Err(PublishError::LogFailed) => return Ok(()),
             Err(PublishError::Overloaded { retry_after_ms }) if numbered => {
@@ -455,21 +455,21 @@ impl<'a> Run<'a> {
             }
             Err(PublishError::NotFound) if not_made => {}
             Err(PublishError::Overloaded { .. } | PublishError::StorageFull) => {}
-            Err(error) => return Err(format!("send {op} (try {}) was refused: {error:?}", parcel.tries)),
+            Err(error) => return Err(format!("send {op} (try {}) was refused: {error:?}", pending_batch.tries)),
         }
         outbox.remove(op);
-        self.judge.refused(parcel.first, parcel.count)
+        self.judge.refused(pending_batch.first, pending_batch.count)
     }
 
-    fn note_marks(&mut self, asked: &ReadAsked, start: u64, high: u64) -> Checked {
+    fn note_marks(&mut self, asked: &PendingRead, start: u64, high: u64) -> Checked {
         let seen = self.seen.entry(asked.partition).or_default();
         *seen = (seen.0.max(start), seen.1.max(high));
         self.judge.marks(asked, start, high)
     }
 
-    fn was_read(&mut self, asked: &ReadAsked, read: &ReadReply) -> Result<(u64, Vec<(u64, u64)>), String> {
+    fn was_read(&mut self, asked: &PendingRead, read: &ReadReply) -> Result<(u64, Vec<(u64, u64)>), String> {
         self.note_marks(asked, read.start.0, read.high.0)?;
-        let mut got: Vec<Got> = Vec::new();
+        let mut got: Vec<ReadBatch> = Vec::new();
         for piece in &read.pieces {
             got.extend(batches::walk(piece, |number| self.judge.content(number))?);
         }
@@ -485,12 +485,12 @@ impl<'a> Run<'a> {
         self.world.heal();
         self.settle()?;
         let topics: Vec<u32> = self.topics.keys().copied().collect();
-        if self.options.last_orders {
+        if self.options.full_compaction {
             for topic in &topics {
                 if self.learn(*topic).is_some_and(|topic| topic.settings.compaction.is_some()) {
                     self.alter(
                         *topic,
-                        Keeps { compaction: Some(LAST_ORDERS), retention_ms: None, retention_bytes: None },
+                        CleanupPolicy { compaction: Some(FULL_COMPACTION), retention_ms: None, retention_bytes: None },
                     );
                 }
             }
@@ -535,7 +535,7 @@ impl<'a> Run<'a> {
     fn direct(&mut self, placement: Placement, command: Command) -> Result<Reply, String> {
         self.answer = None;
         let what = format!("{command:?}");
-        self.ask(ADMIN, placement.shard, Asked::Direct, command);
+        self.ask(ADMIN, placement.shard, Pending::Direct, command);
         self.await_answer(&what, |run| run.answer.take())
     }
 
@@ -602,7 +602,7 @@ impl<'a> Run<'a> {
 
 impl Drive for Run<'_> {
     type Step = Step;
-    const APART: bool = false;
+    const REMOTE_CLIENTS: bool = false;
 
     fn world(&mut self) -> &mut World {
         &mut self.world
@@ -655,8 +655,8 @@ fn is_bounded(compaction: &Compaction) -> bool {
     compaction.lag_ms_max < i64::MAX as u64 || compaction.dirty_permille_min == 0
 }
 
-fn settings(keeps: Keeps) -> TopicSettings {
-    let Keeps { compaction, retention_ms, retention_bytes } = keeps;
+fn settings(keeps: CleanupPolicy) -> TopicSettings {
+    let CleanupPolicy { compaction, retention_ms, retention_bytes } = keeps;
     TopicSettings { compaction, retention_ms, retention_bytes, ..TopicSettings::default() }
 }
 

@@ -19,12 +19,12 @@ pub struct Options {
     pub tombstone_percent: u64,
     pub compressed_percent: u64,
     /// Whether the run ends by forcing full compaction.
-    pub last_orders: bool,
+    pub full_compaction: bool,
 }
 
 /// A topic's compaction and retention settings.
 #[derive(Clone, Copy, Debug)]
-pub struct Keeps {
+pub struct CleanupPolicy {
     pub compaction: Option<Compaction>,
     pub retention_ms: Option<u64>,
     pub retention_bytes: Option<u64>,
@@ -40,11 +40,11 @@ pub enum Step {
         topic: u32,
         partitions: u32,
         id: u64,
-        keeps: Keeps,
+        keeps: CleanupPolicy,
     },
     Alter {
         topic: u32,
-        keeps: Keeps,
+        keeps: CleanupPolicy,
     },
     Publish {
         producer: u32,
@@ -96,7 +96,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
         keys: rng.pick(&[2, 5, 12, 40]),
         tombstone_percent: rng.pick(&[0, 10, 40]),
         compressed_percent: rng.pick(&[0, 30, 100]),
-        last_orders: rng.percent(60),
+        full_compaction: rng.percent(60),
     };
     let mut plan = Vec::with_capacity(options.around.operations as usize);
     for topic in 0..options.around.topics {
@@ -119,7 +119,7 @@ fn declare(rng: &mut Rng, options: &Options, topic: u32) -> Step {
     }
 }
 
-fn keeps(rng: &mut Rng, expiry: bool) -> Keeps {
+fn keeps(rng: &mut Rng, expiry: bool) -> CleanupPolicy {
     let compaction = Compaction {
         lag_ms_min: rng.pick(&[0, 0, 0, 30, 300]),
         lag_ms_max: rng.pick(&[i64::MAX as u64, 400, 50]),
@@ -129,7 +129,7 @@ fn keeps(rng: &mut Rng, expiry: bool) -> Keeps {
     };
     let compaction = rng.percent(80).then_some(compaction);
     let expires = expiry && rng.percent(50);
-    Keeps {
+    CleanupPolicy {
         compaction,
         retention_ms: (expires && rng.percent(50)).then(|| rng.within(50..2_000)),
         retention_bytes: (expires && rng.percent(50)).then(|| rng.within(1_000..100_000)),

@@ -31,7 +31,7 @@ pub struct Credentials {
 
 /// The facts known when a request was sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Before {
+pub struct PriorFacts {
     epoch: Option<u64>,
     generation: i32,
     /// The member was already fenced.
@@ -40,7 +40,7 @@ pub struct Before {
 
 /// An assignment as a member received it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Handed {
+pub struct Assignment {
     pub generation: i32,
     /// The leader's sync operation that produced the assignment.
     pub op: u64,
@@ -89,12 +89,12 @@ impl Judge {
     }
 
     /// Captures the current facts, for checking a later response.
-    pub fn before(&self, who: &Credentials) -> Before {
+    pub fn before(&self, who: &Credentials) -> PriorFacts {
         let Some(group) = self.groups.get(&who.group) else {
-            return Before { epoch: None, generation: 0, gone: false };
+            return PriorFacts { epoch: None, generation: 0, gone: false };
         };
         let epoch = (!group.anchors.is_empty()).then_some(group.epoch);
-        Before { epoch, generation: group.told, gone: group.gone.contains_key(&who.member_id) }
+        PriorFacts { epoch, generation: group.told, gone: group.gone.contains_key(&who.member_id) }
     }
 
     /// Returns the anchor epoch if the group must exist.
@@ -115,7 +115,7 @@ impl Judge {
     ///
     /// # Errors
     /// The generation decreased.
-    pub fn joined(&mut self, who: &Credentials, before: Before) -> Checked {
+    pub fn joined(&mut self, who: &Credentials, before: PriorFacts) -> Checked {
         let group = self.group(who.group);
         let anchored = !group.anchors.is_empty();
         if anchored && before.epoch == Some(group.epoch) && who.generation < before.generation {
@@ -145,11 +145,11 @@ impl Judge {
     ///
     /// # Errors
     /// A partition has or may have two owners.
-    pub fn synced(&mut self, who: &Credentials, before: Before, handed: Option<&Handed>) -> Checked {
+    pub fn synced(&mut self, who: &Credentials, before: PriorFacts, handed: Option<&Assignment>) -> Checked {
         self.accepted(who, before, "a sync")?;
         let group = self.group(who.group);
         if !group.joined.contains(&(who.generation, who.member_id.clone())) {
-            return Err(format!("only who joined a generation is given an assignment in it: {who:?}"));
+            return Err(format!("a member got an assignment in a generation that it never joined: {who:?}"));
         }
         let epoch = group.epoch;
         let anchored = !group.anchors.is_empty();
@@ -157,7 +157,7 @@ impl Judge {
         let Some(handed) = handed else { return Ok(()) };
         if handed.generation != who.generation {
             return Err(format!(
-                "one owner a partition and generation: {} asked in generation {} and was handed what was meant for {}",
+                "one owner per partition: {} synced in generation {} but got an assignment for generation {}",
                 who.member_id, who.generation, handed.generation
             ));
         }
@@ -171,7 +171,7 @@ impl Judge {
         };
         if !mine(&handed.whose) {
             return Err(format!(
-                "one owner a partition and generation: {} was handed what is {}'s in generation {} of group {}",
+                "one owner per partition: {} got the assignment of {} in generation {} of group {}",
                 who.member_id, handed.whose, who.generation, who.group
             ));
         }
@@ -180,7 +180,7 @@ impl Judge {
         if owners.op != handed.op {
             if anchored && owners.epoch == epoch {
                 return Err(format!(
-                    "one owner a partition and generation: generation {} of group {} has assignments of syncs {} and {}",
+                    "one owner per partition: generation {} of group {} has assignments from syncs {} and {}",
                     who.generation, who.group, owners.op, handed.op
                 ));
             }
@@ -191,7 +191,7 @@ impl Judge {
                 && other != handed.whose
             {
                 return Err(format!(
-                    "one owner a partition and generation: {partition:?} is {other}'s and {}'s in generation {} of group {}",
+                    "one owner per partition: {partition:?} belongs to {other} and {} in generation {} of group {}",
                     handed.whose, who.generation, who.group
                 ));
             }
@@ -203,17 +203,17 @@ impl Judge {
     ///
     /// # Errors
     /// The member should have been fenced.
-    pub fn accepted(&mut self, who: &Credentials, before: Before, what: &str) -> Checked {
+    pub fn accepted(&mut self, who: &Credentials, before: PriorFacts, what: &str) -> Checked {
         let group = self.group(who.group);
         if before.gone && group.gone.contains_key(&who.member_id) {
             return Err(format!(
-                "a fenced word does not count: {what} of {} in generation {} of group {} was accepted after it left or was replaced",
+                "fencing failed: {what} of {} in generation {} of group {} was accepted after it left or was replaced",
                 who.member_id, who.generation, who.group
             ));
         }
         if before.epoch == Some(group.epoch) && !group.anchors.is_empty() && who.generation < before.generation {
             return Err(format!(
-                "a fenced word does not count: {what} of {} in generation {} of group {} was accepted, generation {} had begun",
+                "fencing failed: {what} of {} in generation {} of group {} was accepted, generation {} had begun",
                 who.member_id, who.generation, who.group, before.generation
             ));
         }
@@ -263,8 +263,8 @@ mod tests {
         Credentials { group: 1, generation, member_id: member_id.into(), instance: None }
     }
 
-    fn handed(generation: i32, op: u64, whose: &str, partition: i32) -> Handed {
-        Handed { generation, op, whose: whose.into(), partitions: vec![(0, partition)] }
+    fn handed(generation: i32, op: u64, whose: &str, partition: i32) -> Assignment {
+        Assignment { generation, op, whose: whose.into(), partitions: vec![(0, partition)] }
     }
 
     /// Two members in generation 3, with one commit.
@@ -283,13 +283,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_another_s_is_not_handed_out() {
+    fn a_misdelivered_assignment_is_detected() {
         let mut judge = two();
         let before = judge.before(&who(3, "a"));
-        let wrong = judge.synced(&who(3, "a"), before, Some(&handed(3, 7, "b", 1))).expect_err("b owns it");
+        let wrong = judge.synced(&who(3, "a"), before, Some(&handed(3, 7, "b", 1))).expect_err("b owns the partition");
         assert!(wrong.starts_with("one owner"), "{wrong}");
         let before = judge.before(&who(3, "c"));
-        assert!(judge.synced(&who(3, "c"), before, Some(&handed(3, 7, "c", 2))).is_err(), "it never joined");
+        assert!(judge.synced(&who(3, "c"), before, Some(&handed(3, 7, "c", 2))).is_err(), "c never joined");
     }
 
     #[test]
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_does_not_go_back_and_its_old_word_does_not_count() {
+    fn generations_never_decrease_and_old_generations_are_fenced() {
         let mut judge = two();
         let old = who(3, "a");
         let before = judge.before(&old);
@@ -313,12 +313,12 @@ mod tests {
         assert!(judge.joined(&who(3, "c"), before).is_err());
         judge.restarted();
         let before = judge.before(&old);
-        judge.accepted(&old, before, "a commit").expect("generation 4 was not on media");
+        judge.accepted(&old, before, "a commit").expect("generation 4 was not durable");
         assert!(judge.joined(&who(2, "c"), before).is_err(), "generation 3 was");
     }
 
     #[test]
-    fn who_left_or_was_replaced_has_nothing_to_say() {
+    fn departed_and_replaced_members_are_fenced() {
         let mut judge = two();
         judge.left(&who(3, "a"));
         let before = judge.before(&who(3, "a"));
@@ -328,13 +328,13 @@ mod tests {
         let two = Credentials { member_id: "i-2".into(), ..one.clone() };
         let before = judge.before(&one);
         judge.joined(&one, before).expect("joined");
-        judge.accepted(&one, before, "a commit").expect("it is the one");
+        judge.accepted(&one, before, "a commit").expect("the member still holds the instance");
         judge.joined(&two, before).expect("joined");
         let before = judge.before(&one);
         assert!(judge.accepted(&one, before, "a commit").is_err());
         judge.restarted();
         let before = judge.before(&one);
-        assert!(judge.accepted(&one, before, "a commit").is_err(), "the stable generation knew it");
+        assert!(judge.accepted(&one, before, "a commit").is_err(), "the replacement was durable");
     }
 
     #[test]
@@ -342,7 +342,7 @@ mod tests {
         let mut judge = two();
         judge.forgetting(None, 0, 1000);
         let before = judge.before(&who(1, "c"));
-        judge.joined(&who(1, "c"), before).expect("it may be another group");
+        judge.joined(&who(1, "c"), before).expect("the group may have been recreated");
         judge.committed(1, 0, 1);
         let before = judge.before(&who(1, "c"));
         judge.accepted(&who(1, "c"), before, "a commit").expect("its own generation");

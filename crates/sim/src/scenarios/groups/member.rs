@@ -7,7 +7,7 @@
 //! A leader assigns ranges and tags each assignment with group, generation, sync operation and recipient. A member can
 //! therefore detect a misdelivered assignment.
 
-use super::judge::{Before, Checked, Credentials, Handed};
+use super::judge::{Assignment, Checked, Credentials, PriorFacts};
 use super::{Committing, Key, Note, Recalling, Run, Uuid, group_name, name_of, number, text, topic_of};
 use crate::history::{Event, Op};
 use crate::rng::Rng;
@@ -200,7 +200,7 @@ pub fn commit_of(text: &str) -> Option<(Op, i32)> {
 }
 
 /// Encodes an assignment. `all` counts the partitions assigned by the same sync.
-pub fn assignment(handed: &Handed, group: u32, all: u64, rng: &mut Rng) -> Bytes {
+pub fn assignment(handed: &Assignment, group: u32, all: u64, rng: &mut Rng) -> Bytes {
     let mut topics: BTreeMap<u32, Vec<i32>> = BTreeMap::new();
     for (topic, index) in &handed.partitions {
         topics.entry(*topic).or_default().push(*index);
@@ -220,7 +220,7 @@ pub fn assignment(handed: &Handed, group: u32, all: u64, rng: &mut Rng) -> Bytes
 }
 
 /// Decodes an assignment and its partition total. Returns `None` unless a leader of this group wrote it.
-pub fn read_assignment(group: u32, bytes: &Bytes) -> Option<(u64, Handed)> {
+pub fn read_assignment(group: u32, bytes: &Bytes) -> Option<(u64, Assignment)> {
     let version = i16::from_be_bytes(*bytes.first_chunk()?);
     let mut bytes = bytes.slice(2..);
     let message = ConsumerProtocolAssignment::decode(&mut bytes, version).ok()?;
@@ -236,7 +236,7 @@ pub fn read_assignment(group: u32, bytes: &Bytes) -> Option<(u64, Handed)> {
         let number = topic_of(&topic.topic.0)?;
         partitions.extend(topic.partitions.iter().map(|index| (number, *index)));
     }
-    Some((all, Handed { generation, op, whose, partitions }))
+    Some((all, Assignment { generation, op, whose, partitions }))
 }
 
 impl Run<'_> {
@@ -447,7 +447,7 @@ impl Run<'_> {
         &mut self,
         client: usize,
         asked_us: u64,
-        before: Before,
+        before: PriorFacts,
         joined: &JoinGroupResponse,
     ) -> Checked {
         let now_us = self.world.clock.us();
@@ -503,7 +503,7 @@ impl Run<'_> {
         });
         let who = member.who.clone();
         if leads && !joined.skip_assignment && !joined.members.iter().any(|one| one.member_id == joined.member_id) {
-            return Err(format!("JoinGroup makes a leader of who is no member: {joined:?}"));
+            return Err(format!("JoinGroup elected a leader that is not a member: {joined:?}"));
         }
         self.world.sightings.saw_if(replaced && self.judge.held(&who), "static member replaced");
         self.world.sightings.saw_if(joined.skip_assignment, "static leader came back");
@@ -530,7 +530,7 @@ impl Run<'_> {
             for (id, instance) in &*followers {
                 let partitions = shares.next().unwrap_or(&[]).to_vec();
                 let whose = instance.clone().unwrap_or_else(|| id.clone());
-                let handed = Handed { generation: who.generation, op, whose, partitions };
+                let handed = Assignment { generation: who.generation, op, whose, partitions };
                 let bytes = assignment(&handed, who.group, keys.len() as u64, &mut rng);
                 assignments.push(SyncGroupRequestAssignment::default().with_member_id(text(id)).with_assignment(bytes));
             }
@@ -544,7 +544,7 @@ impl Run<'_> {
         &mut self,
         client: usize,
         who: Credentials,
-        before: Before,
+        before: PriorFacts,
         asked_us: u64,
         synced: &SyncGroupResponse,
     ) -> Checked {
@@ -557,10 +557,10 @@ impl Run<'_> {
         }
         let handed = read_assignment(who.group, &synced.assignment);
         if handed.is_none() && !synced.assignment.is_empty() {
-            return Err(format!("SyncGroup answered an assignment that nobody made: {synced:?}"));
+            return Err(format!("SyncGroup returned an assignment that no leader sent: {synced:?}"));
         }
         self.judge.synced(&who, before, handed.as_ref().map(|(_, handed)| handed))?;
-        self.old_words.entry(who.group).or_default().push(who.clone());
+        self.stale_credentials.entry(who.group).or_default().push(who.clone());
         self.world.sightings.saw("group stable");
         let newest: BTreeMap<u32, Option<Uuid>> =
             self.topics.iter().map(|(topic, known)| (*topic, known.lives.last().copied())).collect();
@@ -610,7 +610,7 @@ impl Run<'_> {
         &mut self,
         client: usize,
         who: Credentials,
-        before: Before,
+        before: PriorFacts,
         asked_us: u64,
         code: i16,
     ) -> Checked {
@@ -659,13 +659,13 @@ impl Run<'_> {
             22 | 25 | 82 => {
                 if secure {
                     return Err(format!(
-                        "a member whose session lasts is not thrown out: {what} of {who:?} at {asked_us} us was answered {code}, \
-                         it was in good standing at {} us",
+                        "a live member was evicted: {what} of {who:?} at {asked_us} us returned {code}; last contact \
+                         at {} us",
                         member.contact_us
                     ));
                 }
                 self.world.sightings.saw(match code {
-                    22 => "word of an older generation",
+                    22 => "request from an older generation",
                     25 => "session expired",
                     _ => "static member fenced",
                 });
@@ -814,7 +814,7 @@ impl Run<'_> {
                     if by_member {
                         self.judge.accepted(&commit.who, commit.before, "a commit")?;
                     } else {
-                        self.world.sightings.saw("commit by a client alone");
+                        self.world.sightings.saw("commit by a non-member");
                         self.alone(&commit.who, commit.asked_us)?;
                     }
                     if quiet && self.options.lapse_ms.is_none() {
@@ -856,7 +856,7 @@ impl Run<'_> {
             .find(|(_, member)| member.group == who.group && member.surely_there(asked_us, now_us, grace_us));
         match there {
             Some((client, _)) => Err(format!(
-                "a fenced word does not count: a commit in nobody's name was accepted while client {client} is a member of group {}",
+                "fencing failed: a non-member's commit was accepted while client {client} is a member of group {}",
                 who.group
             )),
             None => Ok(()),
@@ -916,8 +916,7 @@ impl Run<'_> {
         let mut code = recalled.error_code;
         for topic in &recalled.topics {
             for one in &topic.partitions {
-                let key =
-                    (topic_of(&topic.name.0).ok_or("OffsetFetch names a topic that is none")?, one.partition_index);
+                let key = (topic_of(&topic.name.0).ok_or("OffsetFetch names an unknown topic")?, one.partition_index);
                 let metadata = one.metadata.as_ref().map(ToString::to_string).unwrap_or_default();
                 found.insert(key, (one.committed_offset, one.committed_leader_epoch, metadata, one.error_code));
             }
@@ -930,7 +929,7 @@ impl Run<'_> {
             for topic in &group.topics {
                 for one in &topic.partitions {
                     let key =
-                        (topic_of(&topic.name.0).ok_or("OffsetFetch names a topic that is none")?, one.partition_index);
+                        (topic_of(&topic.name.0).ok_or("OffsetFetch names an unknown topic")?, one.partition_index);
                     let metadata = one.metadata.as_ref().map(ToString::to_string).unwrap_or_default();
                     found.insert(key, (one.committed_offset, one.committed_leader_epoch, metadata, one.error_code));
                 }
@@ -961,7 +960,7 @@ impl Run<'_> {
                         .ok_or_else(|| format!("OffsetFetch answers metadata that nobody sent: {metadata:?}"))?;
                     // Older response versions lack the leader epoch.
                     if *leader_epoch != sent && *leader_epoch != -1 {
-                        return Err(format!("commit {commit} was sent with epoch {sent}, found is {leader_epoch}"));
+                        return Err(format!("commit {commit} was sent with epoch {sent} but has epoch {leader_epoch}"));
                     }
                     Some((commit, *offset as u64))
                 }
@@ -1114,7 +1113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_for_an_answer_longer_than_its_session_is_not_at_rest() {
+    fn a_member_without_recent_responses_is_not_stable() {
         let mut member = Member::new(0, None);
         (member.phase, member.contact_us) = (Phase::Stable, 1_000);
         assert!(member.answered_since(1_999 - 1_000));
@@ -1123,14 +1122,14 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_says_which_it_is() {
+    fn commit_metadata_round_trips() {
         assert_eq!(commit_of(&commit_text(77, -1)), Some((77, -1)));
         assert_eq!(commit_of("77"), None);
     }
 
     #[test]
-    fn an_assignment_says_whose_it_is() {
-        let handed = Handed { generation: 3, op: 9, whose: "a/b".into(), partitions: vec![(0, 1), (1, 0)] };
+    fn an_assignment_names_its_recipient() {
+        let handed = Assignment { generation: 3, op: 9, whose: "a/b".into(), partitions: vec![(0, 1), (1, 0)] };
         let mut rng = Rng::new(1);
         for _ in 0..8 {
             let bytes = assignment(&handed, 2, 5, &mut rng);

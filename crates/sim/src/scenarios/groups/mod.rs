@@ -20,7 +20,7 @@ pub mod plan;
 use super::drive::{Checked, Drive, Wired, judge, play};
 use super::trouble::Fault;
 use super::{Outcome, Setup};
-use crate::actors::kafka::{Answer, Line};
+use crate::actors::kafka::{Answer, RequestPipeline};
 use crate::history::{Event, History, Op};
 use crate::rng::{Rng, scatter};
 use crate::service::Service;
@@ -28,7 +28,7 @@ use crate::world::{Death, World};
 use bytes::Bytes;
 use head_kafka::Kafka;
 use head_kafka::Settings;
-use judge::{Before, Credentials, Judge};
+use judge::{Credentials, Judge, PriorFacts};
 use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::{Message, Request, StrBytes};
 use member::{Member, Phase};
@@ -79,7 +79,7 @@ fn text(text: &str) -> StrBytes {
 #[derive(Clone, Debug)]
 struct Committing {
     who: Credentials,
-    before: Before,
+    before: PriorFacts,
     /// The send time. `forgettings` is the deletion counter at that time.
     asked_us: u64,
     forgettings: u64,
@@ -101,9 +101,9 @@ enum Note {
     Versions,
     Metadata,
     Coordinator,
-    Join { asked_us: u64, before: Before },
-    Sync { who: Credentials, before: Before, asked_us: u64 },
-    Heartbeat { who: Credentials, before: Before, asked_us: u64 },
+    Join { asked_us: u64, before: PriorFacts },
+    Sync { who: Credentials, before: PriorFacts, asked_us: u64 },
+    Heartbeat { who: Credentials, before: PriorFacts, asked_us: u64 },
     Commit(Committing),
     Recall(Recalling),
     Leave(Credentials),
@@ -125,7 +125,7 @@ struct Client {
     /// The client's id in the history.
     number: u32,
     link: Option<u64>,
-    line: Line<Note>,
+    line: RequestPipeline<Note>,
     /// The client backs off until this time.
     not_before_us: u64,
     rng: Rng,
@@ -133,7 +133,7 @@ struct Client {
 
 /// A topic as clients know it.
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct KnownTopic {
     /// The topic's ids in observed order, newest last.
     lives: Vec<Uuid>,
     partitions: i32,
@@ -150,14 +150,14 @@ struct Run<'a> {
     judge: Judge,
     /// The broker's API versions, once known.
     spoken: BTreeMap<i16, (i16, i16)>,
-    topics: BTreeMap<u32, Known>,
+    topics: BTreeMap<u32, KnownTopic>,
     /// Offset deletions in flight. `forgettings` counts their starts and ends.
     forgetting: BTreeSet<Op>,
     forgettings: u64,
     /// Acknowledged commits, tracked in runs where offsets expire.
     lapsing: BTreeSet<(u32, Key)>,
     /// Past member credentials by group, for stale requests.
-    old_words: BTreeMap<u32, Vec<Credentials>>,
+    stale_credentials: BTreeMap<u32, Vec<Credentials>>,
     /// Faults have ended.
     calm: bool,
     /// The final group deletions have begun and retry until they succeed.
@@ -195,7 +195,7 @@ impl<'a> Run<'a> {
                 clients.push(Client::new(Kind::Member(Member::new(group, instance)), number, setup.seed));
             }
         }
-        let (manners, late) = (options.manners.clone(), storage.odds.swarm.has(Fault::Late));
+        let (profiles, late) = (options.profiles.clone(), storage.odds.swarm.has(Fault::Late));
         Run {
             world,
             options,
@@ -204,7 +204,7 @@ impl<'a> Run<'a> {
             service: Service::new(
                 setup.seed,
                 Kafka(Settings::default().into()),
-                manners,
+                profiles,
                 late,
                 storage.settings.shard_count,
             ),
@@ -214,7 +214,7 @@ impl<'a> Run<'a> {
             forgetting: BTreeSet::new(),
             forgettings: 0,
             lapsing: BTreeSet::new(),
-            old_words: BTreeMap::new(),
+            stale_credentials: BTreeMap::new(),
             calm: false,
             parting: false,
             steady: BTreeMap::new(),
@@ -334,7 +334,7 @@ impl<'a> Run<'a> {
                 let client = client as usize % self.clients.len();
                 self.cut(client, half_open);
             }
-            Step::Trouble(trouble) => self.suffer(trouble)?,
+            Step::Trouble(trouble) => self.inject(trouble)?,
         }
         Ok(())
     }
@@ -426,15 +426,15 @@ impl<'a> Run<'a> {
         }
         let quiet_us = (self.options.session_timeout_ms + self.options.rebalance_timeout_ms) * 1000;
         self.run_for(quiet_us)?;
-        self.come_to_pass("members leave", |run| run.members().all(|(_, member)| member.phase == Phase::Away))?;
+        self.wait_until("members leave", |run| run.members().all(|(_, member)| member.phase == Phase::Away))?;
         self.parting = true;
         for group in 0..self.groups() {
             self.task(ADMIN, Task::DeleteGroup { group });
         }
-        self.come_to_pass("groups are deleted", Run::no_tasks)?;
+        self.wait_until("groups are deleted", Run::no_tasks)?;
         self.look_at_all()?;
         self.task(LOOKER, Task::List);
-        self.come_to_pass("groups are listed", Run::no_tasks)?;
+        self.wait_until("groups are listed", Run::no_tasks)?;
         self.world.note_figures();
         judge(&self.history, false, &mut self.world.sightings)
     }
@@ -450,7 +450,7 @@ impl<'a> Run<'a> {
             self.task(LOOKER, Task::Describe { group });
         }
         self.task(LOOKER, Task::List);
-        self.come_to_pass("everything is looked at", Run::no_tasks)
+        self.wait_until("all offsets are fetched", Run::no_tasks)
     }
 
     fn no_tasks(&self) -> bool {
@@ -462,13 +462,13 @@ impl<'a> Run<'a> {
 
     /// Waits until all tasks are done and all groups are stable.
     fn settle(&mut self) -> Checked {
-        self.come_to_pass("groups come to rest", |run| run.no_tasks() && run.unrest().is_none())
+        self.wait_until("groups stabilize", |run| run.no_tasks() && run.unrest().is_none())
     }
 
-    fn come_to_pass(&mut self, what: &str, done: impl Fn(&Run<'a>) -> bool) -> Checked {
+    fn wait_until(&mut self, what: &str, done: impl Fn(&Run<'a>) -> bool) -> Checked {
         self.wait(20_000, 2 * self.limit_us(), |run| {
             let why = || run.unrest().unwrap_or_else(|| "a client has not finished".into());
-            (!done(run)).then(|| format!("it does not come to pass that {what}: {}", why()))
+            (!done(run)).then(|| format!("the run still waits until {what}: {}", why()))
         })
     }
 
@@ -491,7 +491,7 @@ impl<'a> Run<'a> {
                 }
                 // A member on a half-open connection may have been evicted without knowing.
                 if !member.answered_since(now_us.saturating_sub(grace_us)) {
-                    return Some(format!("client {client} of group {group} has not been heard of for long"));
+                    return Some(format!("client {client} of group {group} has no recent successful request"));
                 }
                 if member.handed != first.handed {
                     return Some(format!("client {client} of group {group} has another leader's assignment"));
@@ -500,7 +500,7 @@ impl<'a> Run<'a> {
             let owned: Vec<Key> = members.iter().flat_map(|(_, member)| member.owned.keys().copied()).collect();
             let Some((_, all)) = first.handed else { return Some(format!("group {group} has no assignment")) };
             if owned.len() != all as usize || owned.iter().collect::<BTreeSet<_>>().len() != owned.len() {
-                return Some(format!("of {all} partitions of group {group} owned are {owned:?}"));
+                return Some(format!("group {group} has {all} partitions, but members own {owned:?}"));
             }
         }
         None
@@ -555,7 +555,7 @@ impl Wired for Run<'_> {
         self.clients.len()
     }
 
-    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut Line<Note>) {
+    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<Note>) {
         let client = &mut self.clients[client];
         (client.link, &mut client.line)
     }
@@ -638,7 +638,7 @@ impl Wired for Run<'_> {
             self.unanswered(client, note);
         }
         let state = &mut self.clients[client];
-        state.line = Line::default();
+        state.line = RequestPipeline::default();
         state.not_before_us = state.not_before_us.max(now_us + state.rng.magnitude(14));
         if let Kind::Member(member) = &mut state.kind {
             member.disconnected();
@@ -660,7 +660,7 @@ impl Wired for Run<'_> {
         self.forgettings += 1;
     }
 
-    fn begun_again(&mut self) {
+    fn restarted(&mut self) {
         self.life_began_us = self.world.clock.us();
     }
 }
@@ -668,7 +668,7 @@ impl Wired for Run<'_> {
 impl Client {
     fn new(kind: Kind, number: u32, seed: u64) -> Client {
         let rng = Rng::of(seed, 2000 + u64::from(number));
-        Client { kind, number, link: None, line: Line::default(), not_before_us: 0, rng }
+        Client { kind, number, link: None, line: RequestPipeline::default(), not_before_us: 0, rng }
     }
 
     fn due_us(&self, limit_us: u64) -> Option<u64> {

@@ -5,9 +5,9 @@
 //! Owns: their single-request tasks and the allowed responses.
 //! Must not know: the behaviour of members.
 
-use super::judge::{Before, Checked, Credentials, Handed};
+use super::judge::{Assignment, Checked, Credentials, PriorFacts};
 use super::member::{assignment, heartbeat_request, read_assignment, sync_request};
-use super::plan::Use;
+use super::plan::StaleRequest;
 use super::{Key, Kind, Note, PARTITIONS_MAX, Run, group_name, group_of, name_of, number, text};
 use crate::actors::kafka::Answer;
 use crate::history::{Event, Op};
@@ -62,7 +62,7 @@ pub enum Task {
     Stale {
         group: u32,
         back: u32,
-        use_for: Use,
+        use_for: StaleRequest,
     },
     List,
     Describe {
@@ -84,8 +84,8 @@ pub enum Task {
     /// In flight: a request with stale credentials.
     Spoken {
         who: Credentials,
-        before: Before,
-        use_for: Use,
+        before: PriorFacts,
+        use_for: StaleRequest,
     },
     /// In flight: a listing, with the groups that must appear.
     Listing {
@@ -231,7 +231,7 @@ impl Run<'_> {
                 }
                 self.recall(client, group, &keys, all);
             }
-            Task::Stale { group, back, use_for } => self.speak_out_of_turn(client, group, back, use_for),
+            Task::Stale { group, back, use_for } => self.send_stale_request(client, group, back, use_for),
             Task::List => {
                 let Some(version) = self.version::<ListGroupsRequest>(client, 0, i16::MAX) else { return Ok(true) };
                 let there: Vec<(u32, u64)> =
@@ -269,28 +269,28 @@ impl Run<'_> {
     }
 
     /// Sends a request with a member's earlier credentials.
-    fn speak_out_of_turn(&mut self, client: usize, group: u32, back: u32, use_for: Use) {
-        let words = self.old_words.get(&group).map_or(&[][..], |words| &words[..]);
+    fn send_stale_request(&mut self, client: usize, group: u32, back: u32, use_for: StaleRequest) {
+        let words = self.stale_credentials.get(&group).map_or(&[][..], |words| &words[..]);
         let Some(who) = words.len().checked_sub(1 + back as usize).map(|index| words[index].clone()) else { return };
         let before = self.judge.before(&who);
         let lowest = if who.instance.is_some() { 3 } else { 0 };
         let note = Note::Task(Task::Spoken { who: who.clone(), before, use_for });
         match use_for {
-            Use::Commit => {
+            StaleRequest::Commit => {
                 let count = self.topics.get(&0).map_or(0, |known| known.partitions).max(1);
                 let key = (0, self.clients[client].rng.below(count as u64) as i32);
                 self.commit(client, who, &[(key, 1_000_000)]);
             }
-            Use::Heartbeat => {
+            StaleRequest::Heartbeat => {
                 let Some(version) = self.version::<HeartbeatRequest>(client, lowest, i16::MAX) else { return };
                 self.ask(client, version, &heartbeat_request(version, &who), note);
             }
-            Use::Sync => {
+            StaleRequest::Sync => {
                 // Pose as the leader, with an assignment that the broker must ignore.
                 let Some(version) = self.version::<SyncGroupRequest>(client, lowest, i16::MAX) else { return };
                 let op = self.history.next_op();
                 let whose = who.instance.clone().unwrap_or_else(|| who.member_id.clone());
-                let handed = Handed { generation: who.generation, op, whose, partitions: vec![(0, 0)] };
+                let handed = Assignment { generation: who.generation, op, whose, partitions: vec![(0, 0)] };
                 let bytes = assignment(&handed, group, 1, &mut self.clients[client].rng);
                 let one =
                     SyncGroupRequestAssignment::default().with_member_id(text(&who.member_id)).with_assignment(bytes);
@@ -316,11 +316,11 @@ impl Run<'_> {
             (Task::Forgetting { op, what, asked_us }, answer) => {
                 self.forget_answered(client, op, *what, asked_us, answer)
             }
-            (Task::Spoken { who, before, use_for: Use::Heartbeat }, Answer::Beaten(beaten)) => {
+            (Task::Spoken { who, before, use_for: StaleRequest::Heartbeat }, Answer::Beaten(beaten)) => {
                 match beaten.error_code {
                     0 => self.judge.accepted(&who, before, "a heartbeat"),
                     22 | 25 | 27 | 82 => {
-                        self.world.sightings.saw("old word refused");
+                        self.world.sightings.saw("stale credentials refused");
                         Ok(())
                     }
                     code if later(code) => Ok(()),
@@ -333,7 +333,7 @@ impl Run<'_> {
                     self.judge.synced(&who, before, handed.as_ref().map(|(_, handed)| handed))
                 }
                 22 | 25 | 27 | 82 => {
-                    self.world.sightings.saw("old word refused");
+                    self.world.sightings.saw("stale credentials refused");
                     Ok(())
                 }
                 code if later(code) => Ok(()),
@@ -413,7 +413,7 @@ impl Run<'_> {
             (Task::Make { topic }, 0) => {
                 let known = self.topics.entry(*topic).or_default();
                 let again = !known.lives.is_empty();
-                self.world.sightings.saw_if(again, "topic made again under its name");
+                self.world.sightings.saw_if(again, "topic recreated");
             }
             (Task::Remove { .. }, 0) => self.world.sightings.saw("topic with offsets deleted"),
             (Task::DeleteGroup { group }, 0) => {
@@ -476,7 +476,7 @@ impl Run<'_> {
             code if later(code) => return Ok(()),
             code => return Err(format!("DescribeGroups answered {code}")),
         }
-        let mut handed: Vec<(u64, Handed)> = Vec::new();
+        let mut handed: Vec<(u64, Assignment)> = Vec::new();
         for member in &one.members {
             if &*one.group_state == "Stable" && !member.member_assignment.is_empty() {
                 let read = read_assignment(group, &member.member_assignment);
@@ -487,7 +487,7 @@ impl Run<'_> {
         let mut owned = BTreeSet::new();
         for (_, one) in &handed {
             if one.op != handed[0].1.op || one.partitions.iter().any(|partition| !owned.insert(*partition)) {
-                return Err(format!("one owner a partition and generation: DescribeGroups shows {handed:?}"));
+                return Err(format!("one owner per partition: DescribeGroups shows {handed:?}"));
             }
         }
         Ok(())

@@ -2,17 +2,17 @@
 //! Generates the groups scenario's options and operations from a seed. Storage options and faults come from the kernel
 //! scenario.
 
-use crate::network::Manner;
+use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive;
 use crate::scenarios::kernel::plan as storage;
-use crate::scenarios::trouble::{Fault, Trouble, manners};
+use crate::scenarios::trouble::{Fault, Trouble, profiles};
 
 /// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub storage: storage::Options,
-    pub manners: Vec<Manner>,
+    pub profiles: Vec<LinkProfile>,
     /// How many members each group has.
     pub members: Vec<u32>,
     pub static_percent: u64,
@@ -66,7 +66,7 @@ pub enum Step {
     Stale {
         group: u32,
         back: u32,
-        use_for: Use,
+        use_for: StaleRequest,
     },
     Leave {
         member: u32,
@@ -127,7 +127,7 @@ pub enum Step {
 
 /// The request that carries stale credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
+pub enum StaleRequest {
     Commit,
     Heartbeat,
     Sync,
@@ -138,7 +138,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     let (mut storage, _) = storage::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 3);
     let swarm = storage.odds.swarm;
-    let manners = manners(swarm, &mut rng);
+    let profiles = profiles(swarm, &mut rng);
     let members = (0..rng.within(1..4)).map(|_| rng.pick(&[1, 2, 2, 3, 3, 4, 5, 8])).collect();
     let lapse_ms = rng.percent(15).then(|| rng.pick(&[300, 3_000]));
     storage.settings.groups.session_timeout_ms_min = 100;
@@ -149,7 +149,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
         storage.odds.swarm.leave_out(Fault::ClockJump);
     }
     let options = Options {
-        manners,
+        profiles,
         members,
         static_percent: rng.pick(&[0, 30, 60]),
         committers: rng.within(0..3) as u32,
@@ -198,7 +198,12 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
         54..62 => Step::Stale {
             group,
             back: rng.magnitude(4) as u32,
-            use_for: rng.pick(&[Use::Commit, Use::Commit, Use::Heartbeat, Use::Sync]),
+            use_for: rng.pick(&[
+                StaleRequest::Commit,
+                StaleRequest::Commit,
+                StaleRequest::Heartbeat,
+                StaleRequest::Sync,
+            ]),
         },
         62..66 => Step::Leave { member, away_ms },
         66..70 => Step::Vanish { member, away_ms },

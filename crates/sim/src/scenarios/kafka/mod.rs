@@ -14,8 +14,8 @@ mod stranger;
 use super::drive::{Checked, Drive, SETTLE_US_MAX, Wired, judge, play};
 use super::trouble::Fault;
 use super::{Outcome, Setup};
-use crate::actors::kafka::{Answer, Line, version_of};
-use crate::actors::outbox::{Outbox, PendingDelivery};
+use crate::actors::kafka::{Answer, RequestPipeline, version_of};
+use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{Event, History, Op, Producer as Sender};
 use crate::network::Arrival;
 use crate::records;
@@ -99,7 +99,7 @@ struct Client {
     /// The client's id in the history.
     number: u32,
     link: Option<u64>,
-    line: Line<Note>,
+    line: RequestPipeline<Note>,
     /// Whether metadata has arrived on this connection.
     introduced: bool,
     /// The client backs off until this time.
@@ -160,7 +160,7 @@ impl<'a> Run<'a> {
             service: Service::new(
                 setup.seed,
                 Kafka(Settings::default().into()),
-                options.manners.clone(),
+                options.profiles.clone(),
                 storage.odds.swarm.has(Fault::Late),
                 storage.settings.shard_count,
             ),
@@ -187,15 +187,15 @@ impl<'a> Run<'a> {
                 let client = client as usize % self.clients.len();
                 self.cut(client, half_open);
             }
-            Step::Babble { how, salt } => {
+            Step::Garbage { how, salt } => {
                 if self.strangers.len() == STRANGERS_MAX {
                     self.strangers_go(1);
                 }
                 let id = self.service.open(&self.world, STRANGER);
-                self.service.send(&self.world, id, stranger::babble(how, salt));
+                self.service.send(&self.world, id, stranger::garbage(how, salt));
                 self.strangers.push_back(id);
             }
-            Step::Trouble(trouble) => self.suffer(trouble)?,
+            Step::Trouble(trouble) => self.inject(trouble)?,
         }
         Ok(())
     }
@@ -205,7 +205,7 @@ impl<'a> Run<'a> {
         let mut busy = false;
         for id in &self.strangers {
             while let Some(arrival) = self.service.arrived(now_us, *id) {
-                self.world.sightings.saw_if(arrival == Arrival::End, "stranger shown out");
+                self.world.sightings.saw_if(arrival == Arrival::End, "stranger disconnected");
                 busy = true;
             }
         }
@@ -310,7 +310,7 @@ impl<'a> Run<'a> {
         let batch = records::batch(first, records, bytes, now.wall_ms as i64, 1, numbering);
         let state = &mut self.clients[client];
         let batch = match state.rng.percent(self.options.compressed_percent) {
-            true => compressed(&batch, state.rng.pick(&COMPRESSIONS)).expect("it can be compressed"),
+            true => compressed(&batch, state.rng.pick(&COMPRESSIONS)).expect("the batch compresses"),
             false => batch,
         };
         let is_compressed = batch.header().compression() != Some(Compression::None);
@@ -325,7 +325,7 @@ impl<'a> Run<'a> {
         let event =
             Event::Send { op, client: producer, partition: key.number(), first, count: records, producer: sender };
         self.history.push(now.mono_us, event);
-        outbox.push(PendingDelivery { op, first, count: records, batch, tries: 0, under_way: false, base: None });
+        outbox.push(PendingBatch { op, first, count: records, batch, tries: 0, in_flight: false, base: None });
     }
 
     fn produce(&mut self, client: usize) -> bool {
@@ -354,13 +354,13 @@ impl<'a> Run<'a> {
         let mut sent = Vec::new();
         let mut zstd = false;
         for (key, outbox) in boxes.iter_mut().filter(|(key, _)| topics.contains_key(&key.topic)) {
-            if let Some(parcel) = outbox.next_parcel(now_us) {
-                let records = Some(parcel.batch.bytes().clone());
-                zstd |= parcel.batch.header().compression() == Some(Compression::Zstd);
+            if let Some(pending_batch) = outbox.next_batch(now_us) {
+                let records = Some(pending_batch.batch.bytes().clone());
+                zstd |= pending_batch.batch.header().compression() == Some(Compression::Zstd);
                 data.entry(key.topic)
                     .or_default()
                     .push(PartitionProduceData::default().with_index(key.index).with_records(records));
-                sent.push((*key, parcel.op));
+                sent.push((*key, pending_batch.op));
             }
         }
         if sent.is_empty() {
@@ -505,7 +505,7 @@ impl<'a> Run<'a> {
             };
             let id = *topic.topic_id.as_bytes();
             match self.topics.insert(number, id) {
-                Some(before) if before != id => return Err(format!("topic {number} has another id than before")),
+                Some(before) if before != id => return Err(format!("the id of topic {number} changed")),
                 Some(_) => {}
                 None => {
                     for index in 0..self.options.partitions as i32 {
@@ -543,14 +543,14 @@ impl<'a> Run<'a> {
                 .and_then(|topic| topic.partition_responses.iter().find(|answer| answer.index == key.index));
             let Some(answer) = answer else { return Err(format!("no answer for op {op} on {key:?}: {produced:?}")) };
             let Some(outbox) = boxes.get_mut(&key) else { continue };
-            let Some(parcel) = outbox.parcel(op).cloned() else { continue };
+            let Some(pending_batch) = outbox.pending_batch(op).cloned() else { continue };
             let front = outbox.is_front(op);
             match answer.error_code {
                 0 => {
-                    self.world.sightings.saw_if(parcel.tries > 1 && lives > 1, "dedupe hit after restart");
+                    self.world.sightings.saw_if(pending_batch.tries > 1 && lives > 1, "dedupe hit after restart");
                     outbox.acked(op, answer.base_offset as u64);
                     self.history.push(now_us, Event::SendOk { op, offset: answer.base_offset as u64 });
-                    let end = answer.base_offset as u64 + u64::from(parcel.count);
+                    let end = answer.base_offset as u64 + u64::from(pending_batch.count);
                     let acked = self.acked.entry(key).or_default();
                     *acked = (*acked).max(end);
                 }
@@ -566,7 +566,7 @@ impl<'a> Run<'a> {
                 }
                 45 if *numbered && !front => outbox.again(op, now_us),
                 other => {
-                    return Err(format!("op {op} (try {}, front {front}) was answered {other}", parcel.tries));
+                    return Err(format!("op {op} (try {}, front {front}) was answered {other}", pending_batch.tries));
                 }
             }
         }
@@ -755,7 +755,7 @@ impl Wired for Run<'_> {
         self.clients.len()
     }
 
-    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut Line<Note>) {
+    fn end_of(&mut self, client: usize) -> (Option<u64>, &mut RequestPipeline<Note>) {
         let client = &mut self.clients[client];
         (client.link, &mut client.line)
     }
@@ -847,7 +847,7 @@ impl Wired for Run<'_> {
                 }
             }
         }
-        state.line = Line::default();
+        state.line = RequestPipeline::default();
         state.introduced = false;
         state.not_before_us = now_us + state.rng.magnitude(14);
         match &mut state.kind {
@@ -868,7 +868,7 @@ impl Wired for Run<'_> {
     }
 
     /// Only sequence numbers preserve order across connections.
-    fn bears_lateness(&self, client: usize) -> bool {
+    fn tolerates_late_bytes(&self, client: usize) -> bool {
         !matches!(self.clients[client].kind, Kind::Producer { numbered: false, .. })
     }
 
@@ -905,7 +905,7 @@ impl Client {
             kind,
             number,
             link: None,
-            line: Line::default(),
+            line: RequestPipeline::default(),
             introduced: false,
             not_before_us: 0,
             rng: Rng::of(seed, 1000 + u64::from(number)),

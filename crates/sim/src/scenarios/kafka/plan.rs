@@ -2,11 +2,11 @@
 //! Generates the Kafka scenario's options and operations from a seed. Storage options and faults come from the kernel
 //! scenario.
 
-use crate::network::Manner;
+use crate::network::LinkProfile;
 use crate::rng::Rng;
 use crate::scenarios::drive;
 use crate::scenarios::kernel::plan as storage;
-use crate::scenarios::trouble::{Fault, Trouble, manners};
+use crate::scenarios::trouble::{Fault, Trouble, profiles};
 
 /// The options that a seed fixes for the whole run.
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ pub struct Options {
     pub sessions_percent: u64,
     pub topics: u32,
     pub partitions: u32,
-    pub manners: Vec<Manner>,
+    pub profiles: Vec<LinkProfile>,
     pub cut_percent: u64,
     /// Percentage of cuts that leave the connection half open.
     pub half_open_percent: u64,
@@ -43,8 +43,8 @@ pub enum Step {
         half_open: bool,
     },
     /// A broken or malicious peer connects and sends garbage.
-    Babble {
-        how: Babble,
+    Garbage {
+        how: Garbage,
         salt: u64,
     },
     /// Injects a fault.
@@ -53,13 +53,13 @@ pub enum Step {
 
 /// The kinds of garbage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Babble {
+pub enum Garbage {
     /// A request announces more bytes than it sends.
     Lie,
     /// A request has flipped bits.
     Flips,
     /// A request is truncated.
-    Stump,
+    Truncated,
     Noise,
 }
 
@@ -68,7 +68,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     let (storage, _) = storage::draw_options(seed, shard_count);
     let mut rng = Rng::of(seed, 2);
     let swarm = storage.odds.swarm;
-    let manners = manners(swarm, &mut rng);
+    let profiles = profiles(swarm, &mut rng);
     let options = Options {
         producers: rng.within(1..4) as u32,
         numbered_percent: rng.pick(&[50, 100, 100]),
@@ -76,7 +76,7 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
         sessions_percent: rng.pick(&[0, 50, 100]),
         topics: rng.within(1..3) as u32,
         partitions: rng.within(1..4) as u32,
-        manners,
+        profiles,
         cut_percent: rng.pick(&[2, 5]) * u64::from(swarm.has(Fault::Cut) || swarm.has(Fault::HalfOpen)),
         half_open_percent: swarm.half_open_percent(),
         compressed_percent: rng.pick(&[0, 50, 100]),
@@ -108,8 +108,8 @@ fn draw_step(rng: &mut Rng, options: &Options) -> Step {
             records: 1 + rng.magnitude(storage.records_bits) as u32,
             bytes: rng.magnitude(storage.payload_bits) as u32,
         },
-        85..90 => Step::Babble {
-            how: rng.pick(&[Babble::Lie, Babble::Flips, Babble::Flips, Babble::Stump, Babble::Noise]),
+        85..90 => Step::Garbage {
+            how: rng.pick(&[Garbage::Lie, Garbage::Flips, Garbage::Flips, Garbage::Truncated, Garbage::Noise]),
             salt: rng.bits(),
         },
         _ => Step::Trouble(Trouble::Quiet { ms: rng.magnitude(9) }),

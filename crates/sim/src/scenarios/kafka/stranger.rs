@@ -8,8 +8,8 @@
 //! corrupted, and never their API key, so no state changes by accident. A corrupted Metadata request may enable
 //! auto-creation, so it names an otherwise unused topic.
 
-use super::plan::Babble;
-use crate::actors::kafka::{Line, version_of};
+use super::plan::Garbage;
+use crate::actors::kafka::{RequestPipeline, version_of};
 use crate::rng::Rng;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -24,35 +24,35 @@ const HEAD_BYTES: usize = 8;
 const ANNOUNCED_BYTES_MAX: u64 = 100 * 1024 * 1024;
 
 /// Generates garbage of one kind.
-pub fn babble(how: Babble, salt: u64) -> Bytes {
+pub fn garbage(how: Garbage, salt: u64) -> Bytes {
     let mut rng = Rng::new(salt);
     let mut request = BytesMut::from(&request(&mut rng)[..]);
     match how {
-        Babble::Lie => {
+        Garbage::Lie => {
             let announced = request.len() as u64 + rng.below(ANNOUNCED_BYTES_MAX);
             request[..4].copy_from_slice(&(announced as u32).to_be_bytes());
             let end = request.len().min(HEAD_BYTES + rng.below(100) as usize);
             request.truncate(end);
         }
-        Babble::Flips => {
+        Garbage::Flips => {
             for _ in 0..=rng.below(8) {
                 let at = HEAD_BYTES + rng.below((request.len() - HEAD_BYTES) as u64) as usize;
                 request[at] ^= 1 << rng.below(8);
             }
         }
-        Babble::Stump => {
+        Garbage::Truncated => {
             let end = HEAD_BYTES + rng.below((request.len() - HEAD_BYTES) as u64) as usize;
             request.truncate(end);
             request[..4].copy_from_slice(&(end as u32 - 4).to_be_bytes());
         }
-        Babble::Noise => request.iter_mut().for_each(|byte| *byte = rng.bits() as u8),
+        Garbage::Noise => request.iter_mut().for_each(|byte| *byte = rng.bits() as u8),
     }
     request.freeze()
 }
 
 fn request(rng: &mut Rng) -> Bytes {
     let name = |name| TopicName(StrBytes::from_static_str(name));
-    let mut line = Line::<()>::default();
+    let mut line = RequestPipeline::<()>::default();
     match rng.below(3) {
         0 => {
             let topics = vec![MetadataRequestTopic::default().with_name(Some(name("elsewhere")))];

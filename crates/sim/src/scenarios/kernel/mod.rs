@@ -13,7 +13,7 @@ pub mod plan;
 use super::drive::{Checked, Drive, SETTLE_US_MAX, judge, play};
 use super::trouble::{Fault, Trouble};
 use super::{Outcome, Setup};
-use crate::actors::outbox::{Outbox, PendingDelivery};
+use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{Event, History, Op, Producer as Sender};
 use crate::process::Output;
 use crate::records;
@@ -44,7 +44,7 @@ pub fn run(setup: &Setup) -> Outcome {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Asked {
+enum Pending {
     Publish {
         producer: usize,
         partition: PartitionId,
@@ -57,7 +57,7 @@ enum Asked {
     InitProducer {
         producer: usize,
     },
-    Read(ReadAsked),
+    Read(PendingRead),
     Look {
         op: Op,
         end: bool,
@@ -81,7 +81,7 @@ enum Asked {
 
 /// A read in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ReadAsked {
+struct PendingRead {
     reader: usize,
     /// The reader's generation at the request. A reconnected reader gets no wakeup for this read.
     generation: u64,
@@ -131,7 +131,7 @@ pub(super) struct Run<'a> {
     readers: Vec<Reader>,
     topics: BTreeMap<TopicId, KnownTopic>,
     partitions: BTreeMap<PartitionId, (Placement, TopicId)>,
-    asked: BTreeMap<Ticket, Asked>,
+    asked: BTreeMap<Ticket, Pending>,
     answer: Option<Reply>,
     next_ticket: u64,
     ids_given: BTreeSet<i64>,
@@ -212,7 +212,7 @@ impl<'a> Run<'a> {
         any
     }
 
-    fn ask(&mut self, holder: HolderId, shard: ShardId, asked: Asked, command: Command) -> Ticket {
+    fn ask(&mut self, holder: HolderId, shard: ShardId, asked: Pending, command: Command) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.asked.insert(ticket, asked);
@@ -247,7 +247,7 @@ impl<'a> Run<'a> {
                 let settings = TopicSettings { retention_ms, retention_bytes, ..TopicSettings::default() };
                 let declare =
                     DeclareTopic { topic: id, name, partition_count: partitions, settings, validate_only: false };
-                self.ask(ADMIN, ShardId::META, Asked::Declare { id, topic }, Command::DeclareTopic(declare));
+                self.ask(ADMIN, ShardId::META, Pending::Declare { id, topic }, Command::DeclareTopic(declare));
             }
             Step::Delete { topic } => {
                 let Some(id) = self.topic_id(topic) else { return Ok(()) };
@@ -262,7 +262,7 @@ impl<'a> Run<'a> {
                         drops.push(op);
                     }
                 }
-                self.ask(ADMIN, ShardId::META, Asked::Delete { id, drops }, Command::DeleteTopic { topic: id });
+                self.ask(ADMIN, ShardId::META, Pending::Delete { id, drops }, Command::DeleteTopic { topic: id });
             }
             Step::Publish { producer, topic, partition, records, bytes } => {
                 self.publish(producer as usize, topic, partition, records, bytes as usize);
@@ -279,10 +279,10 @@ impl<'a> Run<'a> {
                 let Some(outbox) = self.producers[producer as usize].boxes.get(&placement.partition) else {
                     return Ok(());
                 };
-                let Some(parcel) = outbox.repeatable().cloned() else { return Ok(()) };
-                let Some(base) = parcel.base else { return Ok(()) };
-                let asked = Asked::Repeat { op: parcel.op, base };
-                self.submit_batch(producer as usize, placement, &parcel, asked);
+                let Some(pending_batch) = outbox.repeatable().cloned() else { return Ok(()) };
+                let Some(base) = pending_batch.base else { return Ok(()) };
+                let asked = Pending::Repeat { op: pending_batch.op, base };
+                self.submit_batch(producer as usize, placement, &pending_batch, asked);
             }
             Step::Renew { producer } => {
                 let producer = &mut self.producers[producer as usize];
@@ -316,7 +316,7 @@ impl<'a> Run<'a> {
                     isolation: if end { Isolation::High } else { Isolation::Stable },
                     leader_epoch: None,
                 };
-                self.ask(ADMIN, placement.shard, Asked::Look { op, end }, Command::Locate(locate));
+                self.ask(ADMIN, placement.shard, Pending::Look { op, end }, Command::Locate(locate));
             }
             Step::Trim { topic, partition, percent, all } => {
                 let Some((placement, _)) = self.place(topic, partition) else { return Ok(()) };
@@ -328,7 +328,7 @@ impl<'a> Run<'a> {
                 let reach = self.trims.entry(placement.partition).or_default();
                 *reach = (*reach).max(before.unwrap_or(u64::MAX));
                 let trim = Trim { partition: placement.partition, before: before.map(Offset) };
-                let asked = Asked::Trim { op, partition: placement.partition, before };
+                let asked = Pending::Trim { op, partition: placement.partition, before };
                 self.ask(ADMIN, placement.shard, asked, Command::Trim(trim));
             }
             Step::Leave { reader } => {
@@ -345,7 +345,7 @@ impl<'a> Run<'a> {
             Step::Checkpoint => self.world.process().request_checkpoint(),
             Step::Trouble(trouble) => {
                 self.was_full |= matches!(trouble, Trouble::Full { .. });
-                self.suffer(trouble)?;
+                self.inject(trouble)?;
             }
         }
         Ok(())
@@ -387,7 +387,7 @@ impl<'a> Run<'a> {
         let now = self.world.clock.now();
         if self.producers[producer].numbered && self.producers[producer].identity.is_none() {
             if !std::mem::replace(&mut self.producers[producer].asking, true) {
-                let asked = Asked::InitProducer { producer };
+                let asked = Pending::InitProducer { producer };
                 self.ask(producer_holder(producer), ShardId::META, asked, Command::InitProducer);
             }
             return;
@@ -423,24 +423,24 @@ impl<'a> Run<'a> {
             producer: sender,
         };
         self.history.push(now.mono_us, event);
-        outbox.push(PendingDelivery { op, first, count: records, batch, tries: 0, under_way: false, base: None });
+        outbox.push(PendingBatch { op, first, count: records, batch, tries: 0, in_flight: false, base: None });
     }
 
     fn send_next(&mut self, producer: usize, partition: PartitionId, now_us: u64) -> bool {
         let Some((placement, _)) = self.partitions.get(&partition).copied() else { return false };
         let outbox = self.producers[producer].boxes.get_mut(&partition);
-        let Some(parcel) = outbox.and_then(|outbox| outbox.next_parcel(now_us)).cloned() else { return false };
-        let asked = Asked::Publish { producer, partition, op: parcel.op };
-        self.submit_batch(producer, placement, &parcel, asked);
+        let Some(pending_batch) = outbox.and_then(|outbox| outbox.next_batch(now_us)).cloned() else { return false };
+        let asked = Pending::Publish { producer, partition, op: pending_batch.op };
+        self.submit_batch(producer, placement, &pending_batch, asked);
         true
     }
 
-    fn submit_batch(&mut self, producer: usize, placement: Placement, parcel: &PendingDelivery, asked: Asked) {
+    fn submit_batch(&mut self, producer: usize, placement: Placement, pending_batch: &PendingBatch, asked: Pending) {
         let epoch = self.world.process().catalog().leader_epoch(&placement);
         let publish = Publish {
             partition: placement.partition,
-            leader_epoch: (self.options.leader_epochs && parcel.op.is_multiple_of(2)).then_some(epoch),
-            batch: parcel.batch.clone(),
+            leader_epoch: (self.options.leader_epochs && pending_batch.op.is_multiple_of(2)).then_some(epoch),
+            batch: pending_batch.batch.clone(),
             has_keys: false,
             // A spill repacks batches that a head built, so cover both kinds.
             origin: if producer.is_multiple_of(2) { Origin::VERBATIM } else { Origin::of_head(2) },
@@ -474,7 +474,7 @@ impl<'a> Run<'a> {
         };
         let holder = reader_holder(reader, self.readers[reader].generation);
         let generation = self.readers[reader].generation;
-        let asked = Asked::Read(ReadAsked { reader, generation, partition, op, from, at_position, watch });
+        let asked = Pending::Read(PendingRead { reader, generation, partition, op, from, at_position, watch });
         self.ask(holder, placement.shard, asked, Command::Read(read));
     }
 
@@ -482,28 +482,28 @@ impl<'a> Run<'a> {
 
     fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
         let Some(asked) = self.asked.remove(&ticket) else {
-            return Err(format!("an answer to nothing that was asked: {reply:?}"));
+            return Err(format!("a reply without a request: {reply:?}"));
         };
         let at_us = self.world.clock.us();
         match (asked, reply) {
-            (Asked::Direct, reply) => {
+            (Pending::Direct, reply) => {
                 self.answer = Some(reply);
                 Ok(())
             }
-            (Asked::Publish { producer, partition, op }, Reply::Published(outcome)) => {
+            (Pending::Publish { producer, partition, op }, Reply::Published(outcome)) => {
                 self.published(producer, partition, op, outcome)
             }
-            (Asked::Repeat { op, base }, Reply::Published(outcome)) => match outcome {
+            (Pending::Repeat { op, base }, Reply::Published(outcome)) => match outcome {
                 Ok(Published { base_offset, duplicate: true, .. }) if base_offset.0 == base => {
                     self.world.sightings.saw("dedupe hit");
                     Ok(())
                 }
-                Ok(other) => Err(format!("the repeat of op {op}, which stands at {base}, was answered {other:?}")),
+                Ok(other) => Err(format!("the retry of op {op}, stored at {base}, returned {other:?}")),
                 Err(PublishError::NotFound | PublishError::LogFailed) => Ok(()),
                 Err(PublishError::Overloaded { .. } | PublishError::StorageFull) => Ok(()),
-                Err(error) => Err(format!("the repeat of op {op}, which stands at {base}, was refused: {error:?}")),
+                Err(error) => Err(format!("the retry of op {op}, stored at {base}, was refused: {error:?}")),
             },
-            (Asked::InitProducer { producer }, Reply::Producer(outcome)) => {
+            (Pending::InitProducer { producer }, Reply::Producer(outcome)) => {
                 self.producers[producer].asking = false;
                 if let Ok(ready) = outcome {
                     if !self.ids_given.insert(ready.id.0) {
@@ -513,8 +513,8 @@ impl<'a> Run<'a> {
                 }
                 Ok(())
             }
-            (Asked::Read(asked), Reply::Read(outcome)) => self.was_read(asked, outcome),
-            (Asked::Look { op, end }, Reply::Located(outcome)) => {
+            (Pending::Read(asked), Reply::Read(outcome)) => self.was_read(asked, outcome),
+            (Pending::Look { op, end }, Reply::Located(outcome)) => {
                 let event = match outcome {
                     Ok(located) => {
                         let offset = located.offset.map(|offset| offset.0);
@@ -525,7 +525,7 @@ impl<'a> Run<'a> {
                 self.history.push(at_us, event);
                 Ok(())
             }
-            (Asked::Trim { op, partition, before }, Reply::Trimmed(outcome)) => match outcome {
+            (Pending::Trim { op, partition, before }, Reply::Trimmed(outcome)) => match outcome {
                 Ok(trimmed) => {
                     self.world.sightings.saw("trim");
                     self.history.push(at_us, Event::TrimOk { op, start: trimmed.start.0 });
@@ -553,8 +553,8 @@ impl<'a> Run<'a> {
                 Err(TrimError::LogFailed) => Ok(()),
                 Err(TrimError::NotOwner) => Err("a shard of this process refused a trim as not its own".into()),
             },
-            (Asked::Declare { id, topic }, Reply::Declared(outcome)) => self.declared(id, topic, outcome.map(drop)),
-            (Asked::Delete { id, drops }, Reply::Deleted(outcome)) => {
+            (Pending::Declare { id, topic }, Reply::Declared(outcome)) => self.declared(id, topic, outcome.map(drop)),
+            (Pending::Delete { id, drops }, Reply::Deleted(outcome)) => {
                 let event = match outcome {
                     Ok(()) => {
                         self.world.sightings.saw("topic deleted");
@@ -590,7 +590,7 @@ impl<'a> Run<'a> {
         let restarted = self.world.lives() > 1;
         let sightings = &mut self.world.sightings;
         let Some(outbox) = self.producers[producer].boxes.get_mut(&partition) else { return Ok(()) };
-        let Some(parcel) = outbox.parcel(op).cloned() else {
+        let Some(pending_batch) = outbox.pending_batch(op).cloned() else {
             if drop_asked {
                 // The send was abandoned when the partition disappeared.
                 return Ok(());
@@ -603,19 +603,19 @@ impl<'a> Run<'a> {
                 if published.duplicate {
                     sightings.saw("dedupe hit");
                     sightings.saw_if(restarted, "dedupe hit after restart");
-                    if parcel.tries == 1 {
-                        return Err(format!("op {op}, sent once, was answered as a repeat: {published:?}"));
+                    if pending_batch.tries == 1 {
+                        return Err(format!("the first attempt of op {op} was reported as a duplicate: {published:?}"));
                     }
                 }
                 outbox.acked(op, published.base_offset.0);
                 self.history.push(now_us, Event::SendOk { op, offset: published.base_offset.0 });
-                self.world.sightings.saw_if(self.was_full, "no space, and space again");
+                self.world.sightings.saw_if(self.was_full, "recovery from a full disk");
                 self.was_full = false;
                 let seen = self.seen.entry(partition).or_default();
-                seen.1 = seen.1.max(published.base_offset.0 + u64::from(parcel.count));
+                seen.1 = seen.1.max(published.base_offset.0 + u64::from(pending_batch.count));
                 if self.kept_ms(partition).is_some() && !published.duplicate {
-                    let (time_ms, step_ms) = self.times.get(&parcel.first).copied().unwrap_or_default();
-                    let times = (0..i64::from(parcel.count)).map(|number| time_ms + number * step_ms).collect();
+                    let (time_ms, step_ms) = self.times.get(&pending_batch.first).copied().unwrap_or_default();
+                    let times = (0..i64::from(pending_batch.count)).map(|number| time_ms + number * step_ms).collect();
                     self.ages.entry(partition).or_default().insert(published.base_offset.0, times);
                 }
                 return Ok(());
@@ -645,8 +645,8 @@ impl<'a> Run<'a> {
             Err(PublishError::NotFound) if drop_asked => {
                 // Earlier attempts may have been stored before the deletion.
                 let lost = self.producers[producer].boxes.remove(&partition).map(|mut outbox| outbox.drain());
-                for parcel in lost.unwrap_or_default() {
-                    self.history.push(now_us, Event::SendInfo { op: parcel.op });
+                for pending_batch in lost.unwrap_or_default() {
+                    self.history.push(now_us, Event::SendInfo { op: pending_batch.op });
                 }
                 return Ok(());
             }
@@ -658,7 +658,7 @@ impl<'a> Run<'a> {
                 }
             }
             Err(error) => {
-                return Err(format!("op {op} (try {}, front {front}) was refused: {error:?}", parcel.tries));
+                return Err(format!("op {op} (try {}, front {front}) was refused: {error:?}", pending_batch.tries));
             }
         }
         outbox.remove(op);
@@ -687,7 +687,8 @@ impl<'a> Run<'a> {
             for (offset, time_ms) in went.filter(|(offset, _)| (trimmed..start).contains(offset)) {
                 if time_ms + kept_ms as i64 >= wall_ms as i64 {
                     return Err(format!(
-                        "retention took offset {offset} of partition {partition}, of {time_ms}, at {wall_ms}: {kept_ms} ms are kept"
+                        "retention took offset {offset} of partition {partition}, of {time_ms}, at {wall_ms}: \
+                         {kept_ms} ms are kept"
                     ));
                 }
             }
@@ -719,7 +720,7 @@ impl<'a> Run<'a> {
                 };
             }
             if ends[0] != ends[1] {
-                return Err(format!("of partition {partition} {ends:?} are kept beyond their age"));
+                return Err(format!("partition {partition} keeps {ends:?} beyond their retention"));
             }
         }
         Ok(())
@@ -730,8 +731,8 @@ impl<'a> Run<'a> {
         topic.is_some_and(|topic| topic.acked)
     }
 
-    fn was_read(&mut self, asked: ReadAsked, outcome: Result<ReadReply, ReadError>) -> Checked {
-        let ReadAsked { reader, generation, partition, op, from, at_position, watch } = asked;
+    fn was_read(&mut self, asked: PendingRead, outcome: Result<ReadReply, ReadError>) -> Checked {
+        let PendingRead { reader, generation, partition, op, from, at_position, watch } = asked;
         let at_us = self.world.clock.us();
         match outcome {
             Ok(read) => {
@@ -809,11 +810,11 @@ impl<'a> Run<'a> {
                 let name: Arc<str> = format!("topic-{topic}").into();
                 let again =
                     self.topics.iter().any(|(other, known)| *other != id && known.name == name && known.deleted);
-                self.world.sightings.saw_if(again, "topic made again under its name");
+                self.world.sightings.saw_if(again, "topic recreated");
                 let Some(known) = self.topics.get_mut(&id) else { return Ok(()) };
                 known.acked = true;
                 if !there && !known.delete_asked {
-                    return Err(format!("topic {id} was answered as made, and is not in the catalog"));
+                    return Err(format!("topic {id} was acknowledged but is not in the catalog"));
                 }
                 Ok(())
             }
@@ -822,7 +823,7 @@ impl<'a> Run<'a> {
                 Ok(())
             }
             Err(DeclareError::LogFailed) => Ok(()),
-            Err(error) => Err(format!("a topic cannot be made: {error:?}")),
+            Err(error) => Err(format!("cannot create a topic: {error:?}")),
         }
     }
 
@@ -902,10 +903,10 @@ impl<'a> Run<'a> {
                     return Err(format!("topic {id} was made and is not in the catalog"));
                 };
                 if !known.partitions.is_empty() && *known.partitions != *topic.partitions {
-                    return Err(format!("topic {id} has other partitions than it had"));
+                    return Err(format!("the partitions of topic {id} changed"));
                 }
                 if catalog.by_name(&ctx, &known.name).map(|topic| topic.id) != Some(*id) {
-                    return Err(format!("topic {id} is not what its name {} means", known.name));
+                    return Err(format!("topic {id} cannot be found under its name {}", known.name));
                 }
             }
         }
@@ -923,7 +924,7 @@ impl<'a> Run<'a> {
     fn direct(&mut self, placement: Placement, command: Command) -> Result<Reply, String> {
         self.answer = None;
         let what = format!("{command:?}");
-        self.ask(ADMIN, placement.shard, Asked::Direct, command);
+        self.ask(ADMIN, placement.shard, Pending::Direct, command);
         self.await_answer(&what, |run| run.answer.take())
     }
 
@@ -1004,7 +1005,7 @@ impl<'a> Run<'a> {
                 }
                 Reply::Read(Err(ReadError::Corrupt(corrupt))) if self.world.damage_done => {
                     // The error must name the file, and later offsets must remain readable.
-                    self.world.sightings.saw("damage answered to a reader");
+                    self.world.sightings.saw("damage reported to a reader");
                     self.history.push(at_us, Event::ReadCorrupt { op });
                     if corrupt.name.is_empty() {
                         return Err(format!("damage without a file's name: {corrupt:?}"));
@@ -1055,7 +1056,7 @@ impl<'a> Run<'a> {
 
 impl Drive for Run<'_> {
     type Step = Step;
-    const APART: bool = false;
+    const REMOTE_CLIENTS: bool = false;
 
     fn world(&mut self) -> &mut World {
         &mut self.world
@@ -1075,7 +1076,7 @@ impl Drive for Run<'_> {
                 Output::Reply { ticket, reply, .. } => self.answered(ticket, reply)?,
                 Output::Wake { holder, watch } => self.woken(holder, watch)?,
                 Output::Deliver { holder, .. } | Output::Notice { holder, .. } => {
-                    return Err(format!("holder {holder} is given something of a queue"));
+                    return Err(format!("holder {holder} got an unexpected queue delivery"));
                 }
             }
         }
@@ -1097,15 +1098,15 @@ impl Drive for Run<'_> {
         self.history.push(at_us, Event::Restart { power_lost: death == Death::Power });
         for (_, asked) in std::mem::take(&mut self.asked) {
             match asked {
-                Asked::Read(ReadAsked { op, .. }) => self.history.push(at_us, Event::ReadFail { op }),
-                Asked::Look { op, .. } => self.history.push(at_us, Event::LookFail { op }),
-                Asked::Publish { .. }
-                | Asked::Repeat { .. }
-                | Asked::InitProducer { .. }
-                | Asked::Trim { .. }
-                | Asked::Declare { .. }
-                | Asked::Delete { .. }
-                | Asked::Direct => {}
+                Pending::Read(PendingRead { op, .. }) => self.history.push(at_us, Event::ReadFail { op }),
+                Pending::Look { op, .. } => self.history.push(at_us, Event::LookFail { op }),
+                Pending::Publish { .. }
+                | Pending::Repeat { .. }
+                | Pending::InitProducer { .. }
+                | Pending::Trim { .. }
+                | Pending::Declare { .. }
+                | Pending::Delete { .. }
+                | Pending::Direct => {}
             }
         }
         for producer in &mut self.producers {

@@ -154,7 +154,7 @@ pub fn draw_options(seed: u64, shard_count: u32) -> (Options, Rng) {
         sync_error_one_in,
         write_error_one_in,
         read_error_one_in,
-        under_way_percent: rng.pick(&[0, 50, 90]),
+        in_flight_percent: rng.pick(&[0, 50, 90]),
         stale_read_one_in: 0,
     };
     let settings = Settings {

@@ -6,7 +6,7 @@
 
 use super::drive::{self, Checked, Drive, Planned, SETTLE_US_MAX};
 use super::kernel::plan::draw_options;
-use super::trouble::{Trouble, manners};
+use super::trouble::{Trouble, profiles};
 use super::{Outcome, Setup};
 use crate::history::History;
 use crate::network::Arrival;
@@ -58,7 +58,7 @@ pub fn run(setup: &Setup) -> Outcome {
     let (options, _) = draw_options(setup.seed, setup.shard_count);
     let mut rng = Rng::of(setup.seed, 3);
     let world = World::new(setup.seed, options.settings.clone(), options.knobs.clone());
-    let mut service = Service::new(setup.seed, HEAD, manners(options.odds.swarm, &mut rng), false, setup.shard_count);
+    let mut service = Service::new(setup.seed, HEAD, profiles(options.odds.swarm, &mut rng), false, setup.shard_count);
     let (link, machine) = (service.open(&world, STREAM), open_machine(&world));
     let plan = (0..80).map(|_| {
         let publish = Step::Publish { client: rng.pick(&[STREAM, MACHINE]) };
@@ -164,7 +164,7 @@ impl Run {
 
 impl Drive for Run {
     type Step = Step;
-    const APART: bool = true;
+    const REMOTE_CLIENTS: bool = true;
 
     fn world(&mut self) -> &mut World {
         &mut self.world
@@ -177,7 +177,7 @@ impl Drive for Run {
     fn step(&mut self, step: Step) -> Checked {
         match step {
             Step::Publish { client } => self.publish(client),
-            Step::Trouble(trouble) => self.suffer(trouble)?,
+            Step::Trouble(trouble) => self.inject(trouble)?,
         }
         Ok(())
     }

@@ -7,7 +7,7 @@
 //! The witness is a queue and a topic with names that the plan uses too. One partition of the topic lies on shard 1.
 //! The witness must survive every restart and must receive none of the plan's records.
 
-use super::{ADMIN, Run, TOPIC, What, name};
+use super::{ADMIN, RequestKind, Run, TOPIC, name};
 use crate::scenarios::drive::{Checked, Drive, SETTLE_US_MAX};
 use kernel::auth::Principal;
 use kernel::auth::facts::{Fact, FactKey, Namespace};
@@ -84,7 +84,7 @@ impl Run<'_> {
         let what = format!("{command:?}");
         let end_us = self.world.clock.us() + SETTLE_US_MAX;
         loop {
-            let ticket = self.ask_shard(shard, ctx, What::Direct, command.clone());
+            let ticket = self.ask_shard(shard, ctx, RequestKind::Direct, command.clone());
             match self.await_answer(&what, |run| (!run.asked.contains_key(&ticket)).then(|| run.answer.take()))? {
                 Some(reply) if accept(&reply) => return Ok(reply),
                 reply if self.world.clock.us() > end_us => return Err(format!("stuck: {what} gets {reply:?}")),

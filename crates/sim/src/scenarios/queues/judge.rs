@@ -13,13 +13,13 @@
 //! 6. A consumer never exceeds its prefetch limit. With single active consumer, the first consumer gets every record.
 //! 7. A declared queue exists until it is deleted, loses its owner or expires.
 
-use super::plan::{Kind, KindOfLife};
+use super::plan::{Kind, PlannedLifetime};
 use crate::scenarios::drive::Checked;
 use kernel::queue::{Lease, SettleAction};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Identifies one connection of a queue client.
-pub type Who = u64;
+pub type ClientId = u64;
 
 /// The queue's index in the plan, and the record's number.
 type Key = (u32, u64);
@@ -37,7 +37,7 @@ struct Record {
     /// The record may have been purged, deleted with its queue, or lost by a no-ack consumer.
     may_be_gone: bool,
     ended: Option<End>,
-    held: Option<(Who, Lease)>,
+    held: Option<(ClientId, Lease)>,
     was_given: bool,
     /// Number of disconnects before the record was sent.
     left_before: u64,
@@ -45,7 +45,7 @@ struct Record {
 }
 
 #[derive(Clone, Debug)]
-struct Known {
+struct KnownQueue {
     kind: Kind,
     /// The queue must exist.
     is_there: bool,
@@ -55,7 +55,7 @@ struct Known {
     made_at: u64,
     /// A no-ack consumer has run since the last restart, so a crash may lose deliveries.
     loses: bool,
-    owner: Option<Who>,
+    owner: Option<ClientId>,
     /// Times of use, by ticket.
     uses: BTreeMap<u64, u64>,
     /// Confirmed consumers in confirmation order, followed by pending consumers.
@@ -65,7 +65,7 @@ struct Known {
 
 #[derive(Clone, Copy, Debug)]
 struct Consumer {
-    who: Who,
+    who: ClientId,
     number: u64,
     is_leaving: bool,
     /// The broker has confirmed the consumer.
@@ -75,8 +75,8 @@ struct Consumer {
 
 /// One observed delivery.
 #[derive(Clone, Copy, Debug)]
-pub struct Given {
-    pub who: Who,
+pub struct ObservedDelivery {
+    pub who: ClientId,
     /// `None` for a get.
     pub consumer: Option<u64>,
     pub lease: Lease,
@@ -90,7 +90,7 @@ pub struct Given {
 /// The observed state of all queues and records.
 #[derive(Default)]
 pub struct Judge {
-    queues: Vec<Known>,
+    queues: Vec<KnownQueue>,
     records: BTreeMap<Key, Record>,
     /// Commands of the same turn may share a frame.
     pub turn: u64,
@@ -102,7 +102,7 @@ pub struct Judge {
 
 impl Judge {
     pub fn new(kinds: &[Kind]) -> Judge {
-        let known = |kind: &Kind| Known {
+        let known = |kind: &Kind| KnownQueue {
             kind: *kind,
             is_there: false,
             removed_at: 0,
@@ -127,7 +127,7 @@ impl Judge {
     pub fn declared(
         &mut self,
         queue: u32,
-        who: Who,
+        who: ClientId,
         existed: bool,
         (asked, last_asked): (u64, u64),
         (asked_us, answered_us): (u64, u64),
@@ -148,7 +148,7 @@ impl Judge {
         known.is_there = true;
         known.uses.insert(asked, asked_us);
         // Only the owner can declare an exclusive queue successfully.
-        if known.kind.life == KindOfLife::Owned {
+        if known.kind.life == PlannedLifetime::Owned {
             known.owner = Some(who);
         }
         Ok(())
@@ -169,7 +169,7 @@ impl Judge {
                 self.removed(queue, asked);
                 return Ok(());
             }
-            return Err(format!("queue {queue} is gone at {answered_us} us, it may not before {until_us}"));
+            return Err(format!("queue {queue} is gone at {answered_us} us but may not expire before {until_us}"));
         }
         Err(format!("queue {queue} was declared, and is not there"))
     }
@@ -237,7 +237,7 @@ impl Judge {
         for ((_, number), record) in self.records.range_mut((queue, first)..(queue, first + u64::from(count))) {
             record.refused = true;
             if record.was_given {
-                return Err(format!("record {number} of queue {queue} was refused, and somebody has got it"));
+                return Err(format!("record {number} of queue {queue} was refused but delivered"));
             }
         }
         Ok(())
@@ -255,14 +255,14 @@ impl Judge {
         }
     }
 
-    pub fn given(&mut self, queue: u32, given: Given) -> Checked {
-        let Given { who, lease, number, .. } = given;
+    pub fn given(&mut self, queue: u32, given: ObservedDelivery) -> Checked {
+        let ObservedDelivery { who, lease, number, .. } = given;
         let what = || format!("record {number} of queue {queue} at {:?}, given to {who}", lease.handle);
         self.check_place(queue, &given).map_err(|wrong| format!("{}: {wrong}", what()))?;
         self.check_consumer(queue, &given).map_err(|wrong| format!("{}: {wrong}", what()))?;
         let (life, left) = (self.life, self.left);
         let Some(record) = self.records.get_mut(&(queue, number)) else {
-            return Err(format!("{}: nobody has sent it", what()));
+            return Err(format!("{}: it was never sent", what()));
         };
         if record.refused {
             return Err(format!("{}: it was refused", what()));
@@ -272,17 +272,17 @@ impl Judge {
         }
         match record.ended {
             Some(End { life: ended, .. }) if ended == life && !given.is_late => {
-                return Err(format!("{}: it was settled in this life", what()));
+                return Err(format!("{}: it was settled since the last restart", what()));
             }
-            Some(End { is_safe: true, .. }) => return Err(format!("{}: it was settled for good", what())),
+            Some(End { is_safe: true, .. }) => return Err(format!("{}: it was durably settled", what())),
             Some(_) => self.sightings.push("settled record given again after a restart"),
             None => {}
         }
         if record.was_given && !given.redelivered {
-            return Err(format!("{}: it was given out before, and comes as new", what()));
+            return Err(format!("{}: a repeated delivery lacks the redelivered flag", what()));
         }
         if !record.was_given && given.redelivered && record.left_before == left {
-            return Err(format!("{}: nobody had it before, and it comes as redelivered", what()));
+            return Err(format!("{}: a first delivery has the redelivered flag", what()));
         }
         if record.was_given {
             self.sightings.push("record redelivered");
@@ -297,20 +297,20 @@ impl Judge {
         Ok(())
     }
 
-    fn check_place(&mut self, queue: u32, given: &Given) -> Checked {
+    fn check_place(&mut self, queue: u32, given: &ObservedDelivery) -> Checked {
         let place = (given.lease.queue.0, given.lease.handle.key);
         let known = &mut self.queues[queue as usize];
         if let Some(other) = known.numbers.insert(place, given.number).filter(|other| *other != given.number) {
-            return Err(format!("record {other} stood there before"));
+            return Err(format!("record {other} had this key before"));
         }
         let record = self.records.get_mut(&(queue, given.number));
         match record.and_then(|record| record.place.replace(place)) {
-            Some(before) if before != place => Err(format!("it stood at {before:?} before")),
+            Some(before) if before != place => Err(format!("its key was {before:?} before")),
             _ => Ok(()),
         }
     }
 
-    fn check_consumer(&self, queue: u32, given: &Given) -> Checked {
+    fn check_consumer(&self, queue: u32, given: &ObservedDelivery) -> Checked {
         let Some(number) = given.consumer.filter(|_| !given.is_late) else { return Ok(()) };
         let known = &self.queues[queue as usize];
         let is_it = |consumer: &&Consumer| (consumer.who, consumer.number) == (given.who, number);
@@ -325,7 +325,7 @@ impl Judge {
     }
 
     /// A consumer's prefetch limit, if any.
-    pub fn records_max(&self, queue: u32, who: Who, number: u64) -> Option<u32> {
+    pub fn records_max(&self, queue: u32, who: ClientId, number: u64) -> Option<u32> {
         let mut consumers = self.queues[queue as usize].consumers.iter();
         consumers.find(|consumer| (consumer.who, consumer.number) == (who, number))?.records_max
     }
@@ -360,7 +360,7 @@ impl Judge {
 
     // Clients.
 
-    pub fn consumes(&mut self, queue: u32, who: Who, number: u64, no_ack: bool, records_max: Option<u32>) {
+    pub fn consumes(&mut self, queue: u32, who: ClientId, number: u64, no_ack: bool, records_max: Option<u32>) {
         let consumer = Consumer { who, number, is_leaving: false, is_there: false, records_max };
         let known = &mut self.queues[queue as usize];
         known.loses |= no_ack;
@@ -368,7 +368,7 @@ impl Judge {
     }
 
     /// Records that the broker confirmed a consumer.
-    pub fn consuming(&mut self, who: Who, number: u64) {
+    pub fn consuming(&mut self, who: ClientId, number: u64) {
         for known in &mut self.queues {
             let consumers = &mut known.consumers;
             let own = consumers.iter().position(|consumer| (consumer.who, consumer.number) == (who, number));
@@ -383,7 +383,7 @@ impl Judge {
     }
 
     /// Records a cancel request. Deliveries in flight still arrive.
-    pub fn cancels(&mut self, who: Who, number: u64) {
+    pub fn cancels(&mut self, who: ClientId, number: u64) {
         let consumers = self.queues.iter_mut().flat_map(|known| &mut known.consumers);
         let mut own = consumers.filter(|consumer| (consumer.who, consumer.number) == (who, number));
         if let Some(consumer) = own.next() {
@@ -391,7 +391,7 @@ impl Judge {
         }
     }
 
-    pub fn cancelled(&mut self, who: Who, number: u64, asked: u64, at_us: u64) {
+    pub fn cancelled(&mut self, who: ClientId, number: u64, asked: u64, at_us: u64) {
         for known in &mut self.queues {
             let is_it = |consumer: &Consumer| (consumer.who, consumer.number) == (who, number);
             if known.consumers.iter().any(|consumer| is_it(consumer) && consumer.is_there) {
@@ -402,7 +402,7 @@ impl Judge {
     }
 
     /// Records a disconnect, which requeues the client's records and deletes its exclusive queues.
-    pub fn gone(&mut self, who: Who, asked: u64, at_us: u64) {
+    pub fn gone(&mut self, who: ClientId, asked: u64, at_us: u64) {
         self.left += 1;
         let mut holds = false;
         for record in self.records.values_mut() {
@@ -445,7 +445,7 @@ impl Judge {
             }
             known.consumers.clear();
             known.uses.insert(asked, at_us);
-            if known.kind.life != KindOfLife::Durable {
+            if known.kind.life != PlannedLifetime::Durable {
                 // Ids of volatile queues restart after a crash.
                 known.numbers.clear();
                 self.removed(queue, asked);

@@ -20,7 +20,7 @@ use crate::process::Output;
 use crate::value;
 use crate::world::{Death, World};
 use bytes::Bytes;
-use judge::{Given, Judge, Who};
+use judge::{ClientId, Judge, ObservedDelivery};
 use kernel::Ctx;
 use kernel::auth::Principal;
 use kernel::command::{Command, DeclareTopic, Origin, Publish, TopicSettings};
@@ -34,7 +34,7 @@ use kernel::routing::{Arguments, Kind};
 use kernel::subscription::{ConsumerId, Settings};
 use model::batch::{Batch, NewRecord, Numbering, Record, build};
 use model::{HolderId, NamespaceId, ShardId, Ticket, TopicId};
-use plan::{KindOfLife, Options, Step};
+use plan::{Options, PlannedLifetime, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -53,15 +53,15 @@ pub fn run(setup: &Setup) -> Outcome {
 
 /// A request in flight, with its sender and time.
 #[derive(Clone, Debug)]
-struct Asked {
-    what: What,
-    who: Who,
+struct Pending {
+    what: RequestKind,
+    who: ClientId,
     at_us: u64,
     turn: u64,
 }
 
 #[derive(Clone, Debug)]
-enum What {
+enum RequestKind {
     Declare {
         queue: u32,
     },
@@ -72,7 +72,7 @@ enum What {
         queues: Vec<u32>,
         first: u64,
         count: u32,
-        acked: Vec<Held>,
+        acked: Vec<LeasedRecord>,
     },
     /// An append to the topic's log.
     Write {
@@ -107,11 +107,11 @@ struct User {
     consumers: Vec<u64>,
     next_number: u64,
     /// Leased records, in delivery order.
-    held: Vec<Held>,
+    held: Vec<LeasedRecord>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct LeasedRecord {
     lease: Lease,
     queue: u32,
     number: u64,
@@ -130,13 +130,13 @@ struct Run<'a> {
     users: Vec<User>,
     /// The next number of each producer's records.
     producers: Vec<u64>,
-    asked: BTreeMap<Ticket, Asked>,
+    asked: BTreeMap<Ticket, Pending>,
     answer: Option<Reply>,
     next_ticket: u64,
     /// Credit to return to consumers.
-    room: Vec<(Who, Credit)>,
+    room: Vec<(ClientId, Credit)>,
     /// The queue and no-ack flag of every consumer so far.
-    consumers: BTreeMap<(Who, u64), (u32, bool)>,
+    consumers: BTreeMap<(ClientId, u64), (u32, bool)>,
     /// The ticket that bound each queue to the topic. `None` if the binding is uncertain.
     bound: Vec<Option<u64>>,
 }
@@ -147,7 +147,7 @@ const TOPIC: &str = "written";
 /// Stride between the holder ids of one client's connections.
 const USERS_MAX: u64 = 100;
 /// The holder for sends and for the final phase.
-const ADMIN: Who = 1_000_000;
+const ADMIN: ClientId = 1_000_000;
 
 fn name(queue: u32) -> Arc<str> {
     format!("queue-{queue}").into()
@@ -178,39 +178,39 @@ impl<'a> Run<'a> {
     }
 
     fn is_logged(&self, queue: u32) -> bool {
-        self.options.queues[queue as usize].life == KindOfLife::Durable
+        self.options.queues[queue as usize].life == PlannedLifetime::Durable
     }
 
-    fn who(&self, user: u32) -> Who {
+    fn who(&self, user: u32) -> ClientId {
         let user = u64::from(user) % u64::from(self.options.holders);
         USERS_MAX * (self.users[user as usize].lives + 1) + user
     }
 
     /// Returns the client if `who` is its current connection.
-    fn user(&mut self, who: Who) -> Option<&mut User> {
+    fn user(&mut self, who: ClientId) -> Option<&mut User> {
         let user = self.users.get_mut((who % USERS_MAX) as usize).filter(|_| who < ADMIN)?;
         (who / USERS_MAX == user.lives + 1).then_some(user)
     }
 
-    fn ctx(&self, who: Who) -> Ctx {
+    fn ctx(&self, who: ClientId) -> Ctx {
         Ctx { principal: Principal::Anonymous, namespace: self.namespace, holder: HolderId(who) }
     }
 
-    fn ask(&mut self, who: Who, what: What, command: Command) {
+    fn ask(&mut self, who: ClientId, what: RequestKind, command: Command) {
         self.ask_shard(self.cell, &self.ctx(who), what, command);
     }
 
-    fn ask_shard(&mut self, shard: ShardId, ctx: &Ctx, what: What, command: Command) -> Ticket {
+    fn ask_shard(&mut self, shard: ShardId, ctx: &Ctx, what: RequestKind, command: Command) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         let (at_us, turn) = (self.world.clock.us(), self.judge.turn);
-        self.asked.insert(ticket, Asked { what, who: ctx.holder.0, at_us, turn });
+        self.asked.insert(ticket, Pending { what, who: ctx.holder.0, at_us, turn });
         self.world.process().submit(shard, ctx, ticket, command);
         ticket
     }
 
     /// Sends a command that has no reply.
-    fn tell(&mut self, who: Who, command: Command) {
+    fn tell(&mut self, who: ClientId, command: Command) {
         let ctx = self.ctx(who);
         self.world.process().submit(self.cell, &ctx, Ticket(0), command);
     }
@@ -223,28 +223,28 @@ impl<'a> Run<'a> {
                 let who = self.who(holder);
                 let declare =
                     DeclareQueue { name: name(queue), settings: Some(self.settings(queue, who)), by_policy: false };
-                self.ask(who, What::Declare { queue }, Command::DeclareQueue(declare));
+                self.ask(who, RequestKind::Declare { queue }, Command::DeclareQueue(declare));
                 self.bind(who, queue);
             }
             Step::Delete { queue } => {
                 // Only the owner may delete an exclusive queue.
-                if self.options.queues[queue as usize].life == KindOfLife::Owned {
+                if self.options.queues[queue as usize].life == PlannedLifetime::Owned {
                     return Ok(());
                 }
                 self.judge.removed(queue, self.next_ticket);
                 self.bound[queue as usize] = None;
                 let command = Command::DeleteQueue { name: name(queue), if_unused: false, if_empty: false };
-                self.ask(ADMIN, What::Delete, command);
+                self.ask(ADMIN, RequestKind::Delete, command);
             }
             Step::Purge { queue } => {
                 self.judge.purged(queue);
-                self.ask(ADMIN, What::Purge, Command::Purge { queue: name(queue) });
+                self.ask(ADMIN, RequestKind::Purge, Command::Purge { queue: name(queue) });
             }
             Step::Send { producer, queue, also, records, bytes } => {
                 let mut queues = vec![queue];
                 queues.extend(also.filter(|also| *also != queue));
                 let (route, first) = self.route(producer, &queues, records, bytes);
-                let what = What::Send { queues, first, count: records, acked: Vec::new() };
+                let what = RequestKind::Send { queues, first, count: records, acked: Vec::new() };
                 self.ask(ADMIN, what, Command::Route(Box::new(route)));
             }
             Step::Write { producer, queue, records, bytes } => {
@@ -261,7 +261,7 @@ impl<'a> Run<'a> {
                     origin: Origin::VERBATIM,
                     feeds_queues: true,
                 };
-                self.ask(ADMIN, What::Write { queue, first, count: records }, Command::Publish(publish));
+                self.ask(ADMIN, RequestKind::Write { queue, first, count: records }, Command::Publish(publish));
             }
             Step::Consume { holder, queue, no_ack, records_max, room_bytes, pool } => {
                 let who = self.who(holder);
@@ -281,7 +281,7 @@ impl<'a> Run<'a> {
                     pool: pool.map(|records_max| Pool { id: 7, records_max }),
                     room_bytes,
                 };
-                self.ask(who, What::Consume { queue, number }, Command::Consume(consume));
+                self.ask(who, RequestKind::Consume { queue, number }, Command::Consume(consume));
             }
             Step::Cancel { holder, number } => {
                 let who = self.who(holder);
@@ -289,11 +289,11 @@ impl<'a> Run<'a> {
                 let at = number as usize % user.consumers.len().max(1);
                 let Some(number) = user.consumers.get(at).copied() else { return Ok(()) };
                 self.judge.cancels(who, number);
-                self.ask(who, What::Cancel { number }, Command::Cancel { consumer: ConsumerId(number) });
+                self.ask(who, RequestKind::Cancel { number }, Command::Cancel { consumer: ConsumerId(number) });
             }
             Step::Get { holder, queue, no_ack } => {
                 let who = self.who(holder);
-                self.ask(who, What::Get { queue, no_ack }, Command::Take { queue: name(queue), no_ack });
+                self.ask(who, RequestKind::Get { queue, no_ack }, Command::Take { queue: name(queue), no_ack });
             }
             Step::Settle { holder, percent, newest, how } => {
                 let who = self.who(holder);
@@ -306,7 +306,7 @@ impl<'a> Run<'a> {
                 // The records stay leased until the reply confirms the settlement.
                 let acked = self.user(who).map(|user| std::mem::take(&mut user.held)).unwrap_or_default();
                 let settle = Settle { leases: acked.iter().map(|held| held.lease).collect(), how: SettleAction::Ack };
-                let what = What::Send { queues: vec![queue], first, count: 1, acked };
+                let what = RequestKind::Send { queues: vec![queue], first, count: 1, acked };
                 let atomic = Atomic { routes: vec![route], settles: vec![settle] };
                 self.ask(who, what, Command::Atomic(Box::new(atomic)));
             }
@@ -315,23 +315,23 @@ impl<'a> Run<'a> {
                 self.leave(who);
             }
             Step::Checkpoint => self.world.process().request_checkpoint(),
-            Step::Trouble(trouble) => self.suffer(trouble)?,
+            Step::Trouble(trouble) => self.inject(trouble)?,
         }
         Ok(())
     }
 
     /// Binds a queue to the topic. A missing topic is first declared as an exchange, which places its log on the
     /// queues' shard.
-    fn bind(&mut self, who: Who, queue: u32) {
+    fn bind(&mut self, who: ClientId, queue: u32) {
         let admin = self.ctx(ADMIN);
         if self.world.process().catalog().by_name(&admin, TOPIC).is_none() {
             let (id, name) = (TopicId([7; 16]), Arc::<str>::from(TOPIC));
             let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Direct)));
             let exchange = DeclareRoutedTopic { id, name: name.clone(), settings, by_policy: false, is_given: false };
-            self.ask(ADMIN, What::Topic, Command::DeclareRoutedTopic(exchange));
+            self.ask(ADMIN, RequestKind::Topic, Command::DeclareRoutedTopic(exchange));
             let settings = TopicSettings::default();
             let topic = DeclareTopic { topic: id, name, partition_count: 1, settings, validate_only: false };
-            self.ask(ADMIN, What::Topic, Command::DeclareTopic(topic));
+            self.ask(ADMIN, RequestKind::Topic, Command::DeclareTopic(topic));
         }
         let key = name(queue);
         let bind = Bind {
@@ -340,10 +340,10 @@ impl<'a> Run<'a> {
             key: Arc::from(key.as_bytes()),
             arguments: Arguments::default(),
         };
-        self.ask(who, What::Bind { queue }, Command::Bind(bind));
+        self.ask(who, RequestKind::Bind { queue }, Command::Bind(bind));
     }
 
-    fn leave(&mut self, who: Who) {
+    fn leave(&mut self, who: ClientId) {
         let at_us = self.world.clock.us();
         self.judge.gone(who, self.next_ticket - 1, at_us);
         self.tell(who, Command::Gone);
@@ -352,7 +352,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn settings(&self, queue: u32, who: Who) -> Arc<QueueSettings> {
+    fn settings(&self, queue: u32, who: ClientId) -> Arc<QueueSettings> {
         let kind = self.options.queues[queue as usize];
         let ledger = Settings {
             single_active: kind.single_active,
@@ -362,9 +362,9 @@ impl<'a> Run<'a> {
         };
         Arc::new(QueueSettings {
             life: match kind.life {
-                KindOfLife::Durable => Lifetime::Durable,
-                KindOfLife::Volatile => Lifetime::Volatile,
-                KindOfLife::Owned => Lifetime::Holder(HolderId(who)),
+                PlannedLifetime::Durable => Lifetime::Durable,
+                PlannedLifetime::Volatile => Lifetime::Volatile,
+                PlannedLifetime::Owned => Lifetime::Holder(HolderId(who)),
             },
             unused_ms_max: kind.unused_ms_max,
             ledger: Arc::new(ledger),
@@ -396,11 +396,12 @@ impl<'a> Run<'a> {
         (Route::plain(Arc::from(""), keys, batch, Origin::of_head(2)), first)
     }
 
-    fn settle_part(&mut self, who: Who, percent: u32, newest: bool, how: SettleAction) -> Settle {
+    fn settle_part(&mut self, who: ClientId, percent: u32, newest: bool, how: SettleAction) -> Settle {
         let Some(user) = self.user(who) else { return Settle { leases: Vec::new(), how } };
         let count = (user.held.len() * percent as usize).div_ceil(100);
         let kept = user.held.len() - count;
-        let settled: Vec<Held> = if newest { user.held.split_off(kept) } else { user.held.drain(..count).collect() };
+        let settled: Vec<LeasedRecord> =
+            if newest { user.held.split_off(kept) } else { user.held.drain(..count).collect() };
         for held in &settled {
             self.judge.settled(held.queue, held.number, held.lease, how);
         }
@@ -411,16 +412,16 @@ impl<'a> Run<'a> {
 
     fn answered(&mut self, ticket: Ticket, reply: Reply) -> Checked {
         let Some(asked) = self.asked.remove(&ticket) else {
-            return Err(format!("an answer to nothing that was asked: {reply:?}"));
+            return Err(format!("a reply without a request: {reply:?}"));
         };
-        let Asked { what, who, at_us, turn } = asked;
+        let Pending { what, who, at_us, turn } = asked;
         let now_us = self.world.clock.us();
         match (what, reply) {
-            (What::Direct, reply) => self.answer = Some(reply),
-            (What::Declare { queue }, Reply::Queue(outcome)) => match outcome {
+            (RequestKind::Direct, reply) => self.answer = Some(reply),
+            (RequestKind::Declare { queue }, Reply::Queue(outcome)) => match outcome {
                 Ok(declared) => {
                     // The owner may have disconnected meanwhile, which deletes the queue.
-                    let is_owned = self.options.queues[queue as usize].life == KindOfLife::Owned;
+                    let is_owned = self.options.queues[queue as usize].life == PlannedLifetime::Owned;
                     if !is_owned || self.user(who).is_some() {
                         let tickets = (ticket.0, self.next_ticket - 1);
                         self.judge.declared(queue, who, declared.existed, tickets, (at_us, now_us))?;
@@ -432,14 +433,14 @@ impl<'a> Run<'a> {
                 Err(error) if is_busy(&error) || error == QueueError::Locked => {}
                 Err(error) => return Err(format!("queue {queue} cannot be declared: {error:?}")),
             },
-            (What::Delete | What::Purge, Reply::Done(_))
-            | (What::Topic, Reply::RoutedTopic(_) | Reply::Declared(_)) => {}
-            (What::Bind { queue }, Reply::Done(outcome)) => {
+            (RequestKind::Delete | RequestKind::Purge, Reply::Done(_))
+            | (RequestKind::Topic, Reply::RoutedTopic(_) | Reply::Declared(_)) => {}
+            (RequestKind::Bind { queue }, Reply::Done(outcome)) => {
                 if outcome.is_ok() {
                     self.bound[queue as usize] = Some(ticket.0);
                 }
             }
-            (What::Write { queue, first, count }, Reply::Published(outcome)) => match outcome {
+            (RequestKind::Write { queue, first, count }, Reply::Published(outcome)) => match outcome {
                 Ok(_) => {
                     let is_bound = self.bound[queue as usize].is_some_and(|bound| bound < ticket.0);
                     // A volatile queue may drop the record silently.
@@ -455,7 +456,7 @@ impl<'a> Run<'a> {
                 }
                 Err(error) => return Err(format!("record {first} was not written: {error:?}")),
             },
-            (What::Send { queues, first, count, acked }, reply) => {
+            (RequestKind::Send { queues, first, count, acked }, reply) => {
                 let outcome = match reply {
                     Reply::Routed(outcome) => outcome,
                     Reply::Committed(Ok(routed)) => Ok(routed[0]),
@@ -491,7 +492,7 @@ impl<'a> Run<'a> {
                     Err(error) => return Err(format!("record {first} was refused: {error:?}")),
                 }
             }
-            (What::Consume { queue, number }, Reply::Done(outcome)) => {
+            (RequestKind::Consume { queue, number }, Reply::Done(outcome)) => {
                 if outcome.is_ok() {
                     self.judge.consuming(who, number);
                 }
@@ -505,17 +506,17 @@ impl<'a> Run<'a> {
                         QueueError::Locked | QueueError::LogFailed => {}
                         // The request waited behind a change, and its holder disconnected.
                         error if is_busy(&error) && self.user(who).is_none() => {}
-                        error => return Err(format!("nobody may consume from queue {queue}: {error:?}")),
+                        error => return Err(format!("cannot consume from queue {queue}: {error:?}")),
                     }
                 }
             }
-            (What::Cancel { number }, Reply::Done(_)) => {
+            (RequestKind::Cancel { number }, Reply::Done(_)) => {
                 self.judge.cancelled(who, number, ticket.0, at_us);
                 if let Some(user) = self.user(who) {
                     user.consumers.retain(|known| *known != number);
                 }
             }
-            (What::Get { queue, no_ack }, Reply::Taken(outcome)) => match outcome {
+            (RequestKind::Get { queue, no_ack }, Reply::Taken(outcome)) => match outcome {
                 Ok(taken) => {
                     self.judge.used(queue, ticket.0, at_us);
                     if let Some(taken) = taken {
@@ -527,43 +528,43 @@ impl<'a> Run<'a> {
                 Err(QueueError::LogFailed) if no_ack => self.judge.may_have_lost_one(queue),
                 Err(QueueError::Locked | QueueError::LogFailed | QueueError::Unreadable) => {}
                 Err(error) if is_busy(&error) && self.user(who).is_none() => {}
-                Err(error) => return Err(format!("nothing can be taken from queue {queue}: {error:?}")),
+                Err(error) => return Err(format!("cannot get from queue {queue}: {error:?}")),
             },
             (what, reply) => return Err(format!("{what:?} was answered with {reply:?}")),
         }
         Ok(())
     }
 
-    fn given(&mut self, who: Who, queue: u32, no_ack: bool, delivery: &Delivery) -> Checked {
+    fn given(&mut self, who: ClientId, queue: u32, no_ack: bool, delivery: &Delivery) -> Checked {
         let record = Record::of(&delivery.record, delivery.timestamp_ms);
         let Some(number) = record.and_then(|record| record.value).and_then(value::number_of) else {
-            return Err(format!("queue {queue} gives a record that nobody has sent: {delivery:?}"));
+            return Err(format!("queue {queue} delivered a record that was never sent: {delivery:?}"));
         };
         let consumer = delivery.consumer.map(|consumer| consumer.0);
         let (lease, redelivered, is_late) = (delivery.lease, delivery.redelivered, self.user(who).is_none());
-        self.judge.given(queue, Given { who, consumer, lease, number, redelivered, no_ack, is_late })?;
+        self.judge.given(queue, ObservedDelivery { who, consumer, lease, number, redelivered, no_ack, is_late })?;
         let records_max = consumer.and_then(|consumer| self.judge.records_max(queue, who, consumer));
         let Some(user) = self.user(who).filter(|_| !no_ack) else { return Ok(()) };
-        user.held.push(Held { lease, queue, number, consumer });
+        user.held.push(LeasedRecord { lease, queue, number, consumer });
         let held = user.held.iter().filter(|held| held.consumer == consumer).count();
         match records_max {
             Some(max) if held > max as usize => {
-                Err(format!("consumer {consumer:?} of {who} holds {held}, it may {max}"))
+                Err(format!("consumer {consumer:?} of {who} holds {held} records, above its limit of {max}"))
             }
             _ => Ok(()),
         }
     }
 
-    fn is_unknown(&mut self, acked: &[Held]) {
+    fn is_unknown(&mut self, acked: &[LeasedRecord]) {
         acked.iter().for_each(|held| self.judge.may_be_settled(held.queue, held.number));
     }
 
-    fn delivered(&mut self, who: Who, deliveries: &[Delivery]) -> Checked {
+    fn delivered(&mut self, who: ClientId, deliveries: &[Delivery]) -> Checked {
         for delivery in deliveries {
             let Some(consumer) = delivery.consumer else { return Err("a take was answered as a delivery".into()) };
             self.room.push((who, Credit::Room { consumer, bytes: u64::from(delivery.room_bytes) }));
             let Some((queue, no_ack)) = self.consumers.get(&(who, consumer.0)).copied() else {
-                return Err(format!("{who} is given something for consumer {consumer:?}, which it never had"));
+                return Err(format!("{who} got a delivery for the unknown consumer {consumer:?}"));
             };
             self.given(who, queue, no_ack, delivery)?;
         }
@@ -606,7 +607,7 @@ impl<'a> Run<'a> {
         self.await_cell()?;
         self.answer = None;
         let what = format!("{command:?}");
-        self.ask(ADMIN, What::Direct, command);
+        self.ask(ADMIN, RequestKind::Direct, command);
         self.await_answer(&what, |run| run.answer.take())
     }
 
@@ -649,7 +650,7 @@ fn is_busy(error: &QueueError) -> bool {
 
 impl Drive for Run<'_> {
     type Step = Step;
-    const APART: bool = false;
+    const REMOTE_CLIENTS: bool = false;
 
     fn world(&mut self) -> &mut World {
         &mut self.world
@@ -675,7 +676,7 @@ impl Drive for Run<'_> {
                 Output::Reply { ticket, reply, .. } => self.answered(ticket, reply)?,
                 Output::Deliver { holder, deliveries } => self.delivered(holder.0, &deliveries)?,
                 Output::Notice { notice: Notice::ConsumerGone(_), .. } => {}
-                other => return Err(format!("nobody asked for {other:?}")),
+                other => return Err(format!("unexpected {other:?}")),
             }
         }
         Ok(())
@@ -701,8 +702,8 @@ impl Drive for Run<'_> {
         self.room.clear();
         for asked in std::mem::take(&mut self.asked).into_values() {
             match asked.what {
-                What::Get { queue, no_ack: true } => self.judge.may_have_lost_one(queue),
-                What::Send { acked, .. } => self.is_unknown(&acked),
+                RequestKind::Get { queue, no_ack: true } => self.judge.may_have_lost_one(queue),
+                RequestKind::Send { acked, .. } => self.is_unknown(&acked),
                 _ => {}
             }
         }
@@ -711,7 +712,7 @@ impl Drive for Run<'_> {
         }
     }
 
-    fn begun_again(&mut self) {
+    fn restarted(&mut self) {
         let at_us = self.world.clock.us();
         self.judge.restarted(self.next_ticket - 1, at_us);
     }

@@ -24,7 +24,7 @@ pub struct Options {
 /// A queue's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kind {
-    pub life: KindOfLife,
+    pub life: PlannedLifetime,
     pub single_active: bool,
     /// Idle time after which the queue expires.
     pub unused_ms_max: Option<u64>,
@@ -32,7 +32,7 @@ pub struct Kind {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KindOfLife {
+pub enum PlannedLifetime {
     Durable,
     Volatile,
     /// Exclusive to the declaring client.
@@ -123,12 +123,17 @@ pub fn draw(seed: u64, shard_count: u32) -> (Options, Vec<Planned>) {
     around.settings.lent_batch_bytes_min = rng.pick(&[64, 64 << 10]);
     around.settings.shared_bytes_min = Rng::of(seed, 7).pick(&[1, 300, 2_000]);
     let kind = |rng: &mut Rng| Kind {
-        life: rng.pick(&[KindOfLife::Durable, KindOfLife::Durable, KindOfLife::Volatile, KindOfLife::Owned]),
+        life: rng.pick(&[
+            PlannedLifetime::Durable,
+            PlannedLifetime::Durable,
+            PlannedLifetime::Volatile,
+            PlannedLifetime::Owned,
+        ]),
         single_active: rng.percent(20),
         unused_ms_max: rng.percent(15).then(|| rng.within(1..400)),
         counts_failures: rng.percent(30),
     };
-    let mut queues = vec![Kind { life: KindOfLife::Durable, unused_ms_max: None, ..kind(&mut rng) }];
+    let mut queues = vec![Kind { life: PlannedLifetime::Durable, unused_ms_max: None, ..kind(&mut rng) }];
     queues.extend((0..rng.below(4)).map(|_| kind(&mut rng)));
     let in_second_cell = shard_count > 1 && Rng::of(seed, 8).percent(75);
     let options = Options { around, queues, in_second_cell, holders: rng.within(1..5) as u32 };
