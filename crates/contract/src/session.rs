@@ -139,7 +139,7 @@ pub struct Submission {
 /// Input to a session from the broker.
 #[derive(Debug)]
 pub enum Event {
-    /// Handles a shard's reply to a command.
+    /// A shard's reply to a command.
     Reply(Ticket, Reply),
     /// A watched partition has new records.
     Wake(u64),

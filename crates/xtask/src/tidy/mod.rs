@@ -11,6 +11,7 @@ mod licences;
 mod names;
 mod neutral;
 mod places;
+mod prose;
 mod reasons;
 mod source;
 mod spdx;
@@ -41,6 +42,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("no protocol in the kernel", |_, texts| Ok(neutral::check(texts))),
     ("words in names", |_, texts| Ok(names::check(texts))),
     ("licence line first", |_, texts| Ok(spdx::check(texts))),
+    ("plain English", |_, texts| Ok(prose::check(texts))),
     ("unused dependencies", |workspace, texts| unused::check(&workspace.metadata, texts)),
     ("licences", |workspace, _| licences::check(&workspace.metadata)),
     ("a reason for each dependency", |workspace, texts| reasons::check(&workspace.metadata, texts)),
