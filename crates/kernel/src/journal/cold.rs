@@ -224,7 +224,8 @@ impl Cold {
         self.ahead.forget_held(partition);
     }
 
-    /// Ignores merges, prefetches, scratch writes and the reserve, which can be abandoned at any time.
+    /// True if no operation is queued or in flight. Merges, compactions, prefetches, scratch writes and the reserve
+    /// do not count, because a shutdown can abandon them.
     pub(super) fn is_idle(&self) -> bool {
         let may_be_left = |what: &BlobUse| {
             use BlobUse::{Ahead, CompactRead, MergePut, MergeRead, Reserve, ScratchPut, UseReserve};

@@ -5,7 +5,7 @@
 //! journal (queues, producers, peers, coordinators, admission). The journal never calls them; it returns values.
 //!
 //! Every field is private to this folder. A borrower can do three things:
-//! - log a record, which also folds the record into the state (`frame.rs`);
+//! - log a record, which also *folds* (applies) the record into the state (`frame.rs`);
 //! - send an answer or a delivery once a frame is durable (`release.rs`, `deliveries.rs`);
 //! - read the state and the stored records (`partitions.rs`, `cold.rs`).
 //!
@@ -49,7 +49,7 @@ use model::media::WalDone;
 use model::{Now, PartitionId, ShardEpoch};
 use std::collections::VecDeque;
 
-/// The durable half of a shard.
+/// A shard's log, the state built from that log, and the effects that wait for durability.
 pub(crate) struct Journal {
     config: ShardConfig,
     epoch: ShardEpoch,
@@ -126,7 +126,7 @@ impl Journal {
         self.spill.no_space() || self.takes_no_publishes()
     }
 
-    /// Is there room for coordinators' notes and ledgers' outcomes? These small records get an extra eighth of the
+    /// True if coordinators' notes and ledgers' outcomes have room. These small records get an extra eighth of the
     /// tail, so that publishers cannot keep consumers from committing.
     pub(crate) fn has_room_for_notes(&self) -> bool {
         let bytes_max = self.config.tail_bytes_max;
@@ -146,7 +146,7 @@ impl Journal {
     /// `is_room_wanted`: a command waits for room in the tail, so a spill is due however full the tail is.
     pub(crate) fn finish(&mut self, now: Now, is_room_wanted: bool) {
         self.begin_waiting_searches();
-        // A spill also trims the log, which gives a short log room.
+        // A spill also trims the log, which frees log space on a full disk.
         let is_wanted = self.is_log_short || is_room_wanted;
         // A spill cuts at the last closed frame.
         if !self.may_hold_frame() || self.spill_is_due(is_wanted) {

@@ -151,7 +151,7 @@ impl Journal {
         }
     }
 
-    /// The exit for everything that has waited for frame `after`.
+    /// Emits an effect that has waited for frame `after`, which must be durable.
     fn let_out(&mut self, after: Lsn, what: PendingEffect) {
         assert!(after <= self.release.durable, "no reply leaves before its frame");
         self.effects.push_back(what.effect());

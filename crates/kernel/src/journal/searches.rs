@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Searches by time, which scan batches off the shard.
+//! Searches by time, which scan batches in the background.
 //!
 //! Owns: the searches under way and waiting. Must not know: how a batch is scanned (`log/scan.rs`), or on which thread.
 //!

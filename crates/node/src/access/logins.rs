@@ -132,7 +132,7 @@ fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
 }
 
 /// Seeds a new data directory as RabbitMQ does: one namespace, and the administrator `guest` with password `guest`.
-/// Heads accept `guest` from the local machine only.
+/// `gate.rs` keeps protocol logins of `guest` local by default. HTTP accepts `guest` from any address.
 pub async fn set_up(node: &Arc<Node>) {
     if !node.catalog.load().access.is_empty() {
         return;

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const LABEL_BYTES_MAX: usize = 255;
 
 pub struct Lag {
-    /// This many pairs of group and topic get a series.
+    /// At most this many pairs of group and topic get a series.
     series_max: usize,
     last: Mutex<Option<(Instant, GroupLevels)>>,
     /// The start of the latest count, successful or not.

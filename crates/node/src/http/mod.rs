@@ -55,7 +55,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Sleep;
 
-/// Further connections wait in the listener's backlog.
+/// Maximum open connections. Further connections wait in the listener's backlog.
 const CONNECTIONS_MAX: usize = 256;
 /// A connection ends after this time, so peers that send half a request cannot hold their places.
 const LIFE_MAX: Duration = Duration::from_secs(30);

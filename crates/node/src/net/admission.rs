@@ -4,8 +4,8 @@
 //! Owns: the counts, and the decision at a limit.
 //! Must not know: sockets.
 //!
-//! At a limit, the oldest connection that never sent a request is evicted. The new connection is refused only if no
-//! such connection exists. Silent connections therefore cannot lock out real clients.
+//! At a limit, the oldest *silent* (not yet established) connection is evicted. The new connection is refused only
+//! if no such connection exists. Silent connections therefore cannot lock out real clients.
 
 use crate::net::outbox::Outbox;
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ struct AddressState {
     silent: SilentConnections,
 }
 
-/// Connections that had sent no request at the last sweep, oldest first.
+/// Connections that were not established at the last sweep, oldest first.
 #[derive(Debug, Default)]
 struct SilentConnections {
     queue: VecDeque<(IpAddr, Arc<Outbox>)>,

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Drives one connection of any protocol. No other file touches both a socket and a head's session.
+//! Moves bytes between one socket and a head's `Stream`. `driver.rs` connects that session to the rest of the node.
 //!
 //! Owns: the socket, the buffers and their bounds, the order read -> session -> shards -> session -> write.
 //! Must not know: the meaning of requests (session) or commands (shard).
@@ -146,11 +146,11 @@ struct FetchUsage {
     since_us: u64,
     /// Records arrived since output was last collected.
     came: bool,
-    /// Record bytes that the session held at that time.
+    /// Record bytes that the session held when output was last collected.
     held_bytes: usize,
     /// Upper bound on the record bytes in `output`.
     leaving_bytes: usize,
-    /// Time when those records entered `output`.
+    /// Time when the records of `leaving_bytes` entered `output`.
     leaving_us: u64,
 }
 

@@ -50,7 +50,7 @@ struct Inner {
 #[derive(Debug, Default)]
 pub struct Outbox {
     inner: Mutex<Inner>,
-    /// The client has sent a request, which protects the connection from eviction.
+    /// The session is established, which protects the connection from eviction.
     established: AtomicBool,
     /// The connection is no longer counted by `admission.rs`.
     released: AtomicBool,
@@ -124,14 +124,14 @@ impl Outbox {
         Poll::Pending
     }
 
-    /// Records that the client has sent a request.
+    /// Records that `Session::is_established` has turned true.
     pub fn set_established(&self) {
         if !self.established.load(Ordering::Relaxed) {
             self.established.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether the client has sent a request.
+    /// Whether the session is established.
     pub fn is_established(&self) -> bool {
         self.established.load(Ordering::Relaxed)
     }

@@ -48,7 +48,7 @@ pub struct Envelope {
     pub body: Bytes,
 }
 
-/// The words for queues, routes, bindings, messages and policies in one namespace.
+/// Validates and translates the queues, routes, bindings, messages and policies in one namespace.
 pub trait QueueDialect: Send + Sync {
     /// Returns the name under which permissions match the default route, whose own name is empty.
     fn default_route_alias(&self) -> &'static str;
@@ -97,7 +97,7 @@ pub type SettingChanges = BTreeMap<String, Option<String>>;
 /// A group's committed offsets: topic, partition number, offset.
 pub type Commits = Vec<(TopicId, u32, u64)>;
 
-/// The words for topic settings, and the coordinator of consumer groups.
+/// Validates topic settings, and talks to the coordinator of consumer groups.
 pub trait LogDialect: Send + Sync {
     fn default_partition_count(&self) -> u32;
 

@@ -16,7 +16,7 @@ use kernel::reply::Described;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// One group's answer shows this many committed offsets.
+/// One group's answer shows at most this many committed offsets.
 const OFFSETS_MAX: usize = 100_000;
 /// A count over all groups stops at this many committed offsets.
 const LAG_OFFSETS_MAX: usize = 200_000;

@@ -63,7 +63,7 @@ pub struct Query {
     pub descending: bool,
     /// The `next_after` of the previous page.
     pub after: Option<String>,
-    /// Rows to pass over behind `after`. Each skipped row costs the memory of one key.
+    /// Rows to skip, counted from the cursor `after`. Each skipped row costs the memory of one key.
     pub skip: usize,
     pub limit: usize,
 }
@@ -212,7 +212,7 @@ impl OwnedKey {
 pub struct Selector<'a, T> {
     query: &'a Query,
     after: Option<OwnedKey>,
-    /// The best key that missed the page. No key behind this key can reach the page.
+    /// The best key that missed the page. No later key can reach the page.
     cutoff: Option<OwnedKey>,
     kept: Vec<(OwnedKey, T)>,
     total: u64,

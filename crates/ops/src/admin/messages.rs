@@ -27,7 +27,7 @@ const MESSAGES_MAX: u64 = 10_000;
 /// A take answers with the messages collected after this time, well before its link times out.
 const TAKE_US_MAX: u64 = 2_000_000;
 const READ_BYTES_MAX: u32 = 1024 * 1024;
-/// A record shows this many headers. An empty header takes 2 stored bytes but about 100 bytes as a row.
+/// A record shows at most this many headers. An empty header takes 2 stored bytes but about 100 bytes as a row.
 const HEADERS_MAX: usize = 100;
 
 words! {

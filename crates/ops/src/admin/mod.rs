@@ -5,12 +5,12 @@
 //! Must not know: HTTP, sockets, the async runtime, any protocol's wire format.
 //!
 //! ```text
-//! /v1, /api, CLI -> Admin (rights, paging) -> Host (shards, registry, connections)
-//!                                          -> dialects (a head's names for settings)
+//! /v1 (CLI), /api -> Admin (rights, paging) -> Host (shards, registry, connections)
+//!                                           -> dialects (a head's names for settings)
 //! ```
 //!
 //! Invariants:
-//! - Every public method of [`Admin`] checks the caller's rights itself, so a translator cannot forget the check.
+//! - Every public method of [`Admin`] checks the caller's rights itself, so an HTTP handler cannot forget the check.
 //! - A list selects its page from names alone (`listing.rs`) and builds rows for that page only.
 //! - A change returns after the change is durable. Settling taken messages is the one exception.
 
@@ -54,7 +54,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Acts as `user`, whose credentials the translator has verified. `None` is a caller without credentials.
+    /// Acts as `user`, whose credentials the HTTP layer has verified. `None` is a caller without credentials.
     pub fn new(host: Arc<dyn Host>, user: Option<Arc<str>>) -> Admin {
         Admin { host, user }
     }

@@ -18,11 +18,11 @@ use std::ops::Range;
 words! {
     /// The point from which a position counts.
     Anchor {
-        /// `value` records behind the partition's first record.
+        /// The partition's first offset plus `value`.
         Start = "start",
-        /// `value` records behind the partition's end, so `value` is 0 or negative.
+        /// The partition's end offset plus `value`, so `value` is 0 or negative.
         End = "end",
-        /// `value` records behind the offset that is being moved.
+        /// The offset that is being moved, plus `value`.
         Current = "current",
         /// The offset `value`.
         Offset = "offset",

@@ -107,7 +107,7 @@ impl Admin {
     }
 }
 
-/// Looks before declaring, because a declaration waits while the broker is busy and a survey does not.
+/// Declares missing built-in routes. A survey runs first, because only a declaration waits while the broker is busy.
 pub(super) async fn declare_built_ins(scope: &Scope) -> Result<()> {
     let (system, commands) = (scope.acting_as(Principal::System), scope.dialect().built_in_routes());
     if let Some(Command::DeclareRoutedTopic(last)) = commands.last()

@@ -117,7 +117,7 @@ impl Admin {
         Ok(page.with_rows(rows))
     }
 
-    /// Returns a topic with up to `limit` partitions behind the partition `after`.
+    /// Returns a topic with up to `limit` partitions that follow the partition `after`.
     pub async fn topic(&self, namespace: &str, name: &str, after: Option<u32>, limit: usize) -> Result<TopicAnswer> {
         let scope = self.enter_for_figures(namespace)?;
         let topic = find(&scope, name)?;

@@ -28,8 +28,8 @@ use model::Now;
 use model::media::{BlobOp, MediaError};
 use std::collections::BTreeSet;
 
-/// The copy limit starts at the tail size. It halves after a merge runs out of space and doubles after a success, at
-/// most this many times.
+/// The copy limit starts at the tail size. It halves after a merge runs out of space and doubles after a success.
+/// The limit stays between `tail >> HALVED_MAX` and `tail << DOUBLED_MAX`.
 const HALVED_MAX: i32 = 5;
 const DOUBLED_MAX: i32 = 5;
 

@@ -8,6 +8,9 @@
 //! ledger: Leave -> backlog -> find or read the record -> copy it with its history (`record_meta.rs`)
 //!               -> route it through the dead-letter topic -> one frame { appends, settled }
 //! ```
+//! `build_dead_letter` chooses the destinations. The dead-letter topic is a routed topic (`routing/`), not a log.
+//! Delayed records (`delays.rs`) leave their internal queues through the same backlog.
+//!
 //! A dead letter is dropped if the topic is missing, no binding matches, or the target queue is full. It is also
 //! dropped if it cycles without a consumer rejecting it.
 //!

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// The table forgets all subjects when a further subject arrives.
+/// Maximum subjects with a stored sample. One more subject clears the table.
 const SUBJECTS_MAX: usize = 100_000;
-/// Requests that follow each other more closely show the same rate.
+/// Requests less than this far apart show the same rate.
 const APART_MIN: Duration = Duration::from_secs(1);
 const COUNTERS: usize = 8;
 
