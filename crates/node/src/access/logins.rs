@@ -98,10 +98,7 @@ pub async fn check(node: &Arc<Node>, name: &str, password: &[u8]) -> bool {
                     (is_right && passwords::is_old(&account.credentials)).then(|| passwords::credentials(&secret));
                 (is_right, better)
             }
-            None => {
-                drop(passwords::credentials(&secret));
-                (false, None)
-            }
+            None => (passwords::check(&[], &secret), None),
         }
     });
     let (Ok((true, better)), Some(account)) = (checking.await, account) else { return false };

@@ -31,14 +31,17 @@ const ARGON2: &str = "$argon2";
 
 /// Derives all credentials for a new password.
 pub fn credentials(password: &[u8]) -> Vec<Arc<str>> {
-    let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, Params::default());
-    let salt: [u8; SALT_BYTES] = random::bytes();
-    let hash = argon2.hash_password_with_salt(password, &salt).map(|hash| hash.to_string());
-    // Hashing fails only for passwords of 4 GiB or more.
-    let mut credentials: Vec<Arc<str>> = hash.into_iter().map(Arc::from).collect();
+    let mut credentials: Vec<Arc<str>> = argon2_hash(password).into_iter().map(Arc::from).collect();
     credentials.push(scram_sha256(password).into());
     credentials.push(scram_sha512(password).into());
     credentials
+}
+
+/// Hashing fails only for passwords of 4 GiB or more.
+fn argon2_hash(password: &[u8]) -> Option<String> {
+    let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, Params::default());
+    let salt: [u8; SALT_BYTES] = random::bytes();
+    argon2.hash_password_with_salt(password, &salt).map(|hash| hash.to_string()).ok()
 }
 
 /// Converts a hash exported by RabbitMQ. Returns `None` for a malformed hash or an untrusted algorithm (MD5).
@@ -70,8 +73,16 @@ pub fn is_old(credentials: &[Arc<str>]) -> bool {
     !credentials.iter().any(|credential| credential.starts_with(ARGON2))
 }
 
-/// Verifies `password` against the credentials. Slow by design.
+/// Verifies `password` against the credentials. Every failure costs one Argon2 hash, so timing reveals no user names.
 pub fn check(credentials: &[Arc<str>], password: &[u8]) -> bool {
+    let is_right = matches_any(credentials, password);
+    if !is_right && is_old(credentials) {
+        std::hint::black_box(argon2_hash(password));
+    }
+    is_right
+}
+
+fn matches_any(credentials: &[Arc<str>], password: &[u8]) -> bool {
     credentials.iter().any(|credential| {
         if credential.starts_with(ARGON2) {
             Argon2::default().verify_password(password, &**credential).is_ok()
@@ -121,6 +132,22 @@ scram!(scram_sha512, Sha512, 64, "SCRAM-SHA-512");
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_is_slow_for_imported_and_unknown_users_too() {
+        let fastest = |stored: &[Arc<str>]| {
+            let times = (0..3).map(|_| {
+                let start = std::time::Instant::now();
+                assert!(!check(stored, b"wrong"));
+                start.elapsed()
+            });
+            times.min().unwrap()
+        };
+        // A cheap hash is about 1,000 times faster. The margin allows for a busy machine.
+        let floor = fastest(&credentials(b"right")) / 20;
+        assert!(fastest(&[quick(b"right")]) > floor);
+        assert!(fastest(&[]) > floor);
+    }
 
     #[test]
     fn a_new_password_gets_three_credentials_and_verifies() {
