@@ -6,13 +6,14 @@
 //! ```
 //! The listener opens before recovery, so that `/readyz` can report the node's progress.
 //!
-//! Owns: the router, the login, and the bounds on connections, bodies and concurrent operations.
+//! Owns: the router, the login, and the bounds on requests, bodies and concurrent operations.
 //! Must not know: rights, or how an operation works.
 
 mod about;
 mod answer;
 mod guard;
 mod lag;
+mod listener;
 mod management;
 pub mod query;
 mod v1;
@@ -27,39 +28,33 @@ use crate::shards::disk_usage::DiskUsage;
 use answer::Refused;
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{Request, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{any, get};
-use axum::serve::Listener;
 use bytes::Bytes;
 use lag::Lag;
+use listener::{BoundedListener, CONNECTIONS_MAX, Client};
 use model::base64;
 use ops::admin::host::Host;
 use ops::admin::{Admin, AdminError, ErrorKind};
 use ops::api::shapes::ListenerShape;
 use ops::health::Phase;
-use ops::metrics::{self, DiskLevels, Levels, ProtocolMetrics};
+use ops::metrics::{self, DiskLevels, Levels};
 use ops::{Health, Metrics};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
-use tokio::time::Sleep;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Maximum open connections. Further connections wait in the listener's backlog.
-const CONNECTIONS_MAX: usize = 256;
-/// A connection ends after this time, so peers that send half a request cannot hold their places.
-const LIFE_MAX: Duration = Duration::from_secs(30);
-const ERROR_BACKOFF: Duration = Duration::from_millis(20);
+/// Further requests get 503, except health checks, which therefore always find a connection.
+const REQUESTS_MAX: usize = CONNECTIONS_MAX - 32;
+/// A body must arrive within this time.
+const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// A larger body is refused. Definitions are the largest bodies.
 const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// This many administrative operations run at once. A further request waits up to `TURN_WAIT_MAX` and then gets 503.
@@ -78,6 +73,7 @@ pub struct Pages {
     /// Set once recovery is over.
     node: OnceLock<Arc<Node>>,
     host: OnceLock<Arc<dyn Host>>,
+    requests: Semaphore,
     turns: Semaphore,
     rates: management::Rates,
 }
@@ -93,6 +89,7 @@ impl Pages {
             listeners: OnceLock::new(),
             node: OnceLock::new(),
             host: OnceLock::new(),
+            requests: Semaphore::new(REQUESTS_MAX),
             turns: Semaphore::new(TURNS_MAX),
             rates: management::Rates::default(),
         }
@@ -149,12 +146,10 @@ pub fn start(address: SocketAddr, pages: Arc<Pages>) -> Result<SocketAddr, Strin
             "HTTP is not bound to a loopback address: any peer can read topic names, groups and metrics"
         );
     }
-    let metrics = pages.metrics.clone();
-    let router = router(pages, is_loopback);
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let listener = BoundedListener { listener, permits, metrics };
+    let listener = BoundedListener::new(listener, pages.metrics.clone());
+    let service = router(pages, is_loopback).into_make_service_with_connect_info::<Client>();
     tokio::spawn(async move {
-        if let Err(error) = axum::serve(listener, router).await {
+        if let Err(error) = axum::serve(listener, service).await {
             tracing::error!(%error, "the HTTP server stopped");
         }
     });
@@ -178,12 +173,36 @@ fn router(pages: Arc<Pages>, is_loopback: bool) -> Router {
         .route("/api/{*path}", any(management))
         .fallback(|| async { Refused::new(StatusCode::NOT_FOUND, "unknown path; /v1/openapi.json lists all paths") })
         .layer(middleware::from_fn(guard))
+        .layer(middleware::from_fn_with_state(pages.clone(), admit))
         .with_state(pages)
 }
 
+/// Runs one request within the bounds on requests and connections.
+async fn admit(
+    State(pages): Shared,
+    ConnectInfo(client): ConnectInfo<Client>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let permit = pages.requests.try_acquire();
+    let is_admitted = permit.is_ok() || matches!(request.uri().path(), "/healthz" | "/readyz");
+    let mut response = if is_admitted {
+        client.serve(next.run(request)).await
+    } else {
+        Refused::new(StatusCode::SERVICE_UNAVAILABLE, "too many requests are waiting; try again later").into_response()
+    };
+    if client.is_listener_full() {
+        // A client that keeps sending requests is never idle long enough for eviction.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
 async fn read_body(body: Body) -> Result<Bytes, AdminError> {
-    let read = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
-    read.map_err(|_| AdminError::invalid(format!("the body is incomplete or exceeds {BODY_BYTES_MAX} bytes")))
+    match tokio::time::timeout(BODY_WAIT_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
+        Ok(Ok(bytes)) => Ok(bytes),
+        _ => Err(AdminError::invalid(format!("the body is incomplete or exceeds {BODY_BYTES_MAX} bytes"))),
+    }
 }
 
 /// An empty body stands for `{}`.
@@ -244,79 +263,5 @@ async fn levels(pages: &Pages) -> Levels {
             free_bytes: disk.disk_free_bytes,
         }),
         groups,
-    }
-}
-
-struct BoundedListener {
-    listener: TcpListener,
-    permits: Arc<Semaphore>,
-    metrics: Arc<Metrics>,
-}
-
-impl Listener for BoundedListener {
-    type Io = BoundedStream;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (BoundedStream, SocketAddr) {
-        loop {
-            let Ok(permit) = self.permits.clone().acquire_owned().await else { std::future::pending().await };
-            match self.listener.accept().await {
-                Ok((stream, peer)) => {
-                    let life = Box::pin(tokio::time::sleep(LIFE_MAX));
-                    let metrics = self.metrics.protocol("http");
-                    return (BoundedStream { stream, life, metrics, _permit: permit }, peer);
-                }
-                Err(_) => tokio::time::sleep(ERROR_BACKOFF).await,
-            }
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
-    }
-}
-
-/// A TCP stream with a maximum lifetime.
-struct BoundedStream {
-    stream: TcpStream,
-    life: Pin<Box<Sleep>>,
-    metrics: Arc<ProtocolMetrics>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AsyncRead for BoundedStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.life.as_mut().poll(context).is_ready() {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
-        let before = buffer.filled().len();
-        let outcome = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.metrics.received.add((buffer.filled().len() - before) as u64);
-        outcome
-    }
-}
-
-impl AsyncWrite for BoundedStream {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        if self.life.as_mut().poll(context).is_ready() {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
-        let outcome = Pin::new(&mut self.stream).poll_write(context, bytes);
-        if let Poll::Ready(Ok(count)) = outcome {
-            self.metrics.sent.add(count as u64);
-        }
-        outcome
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

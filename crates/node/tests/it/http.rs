@@ -326,3 +326,17 @@ fn a_public_http_address_logs_a_warning() {
         assert_eq!(log.contains("HTTP is not bound to a loopback address"), is_warned_of, "{log}");
     }
 }
+
+#[test]
+fn half_sent_requests_do_not_block_a_health_check() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    let mut stalled: Vec<TcpStream> = (0..300).map(|_| TcpStream::connect(node.http).unwrap()).collect();
+    for peer in &mut stalled {
+        // The node may have evicted this peer already.
+        let _ = peer.write_all(b"GET /readyz HT");
+    }
+    let start = std::time::Instant::now();
+    assert_eq!(node.get("/readyz").0, 200);
+    assert!(start.elapsed().as_secs() < 4, "the container's health check waits for 4 seconds");
+}

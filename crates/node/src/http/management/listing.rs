@@ -209,7 +209,7 @@ mod tests {
 
     fn list(rows: Vec<Value>, query: &str) -> Result<Value> {
         let named: Vec<_> = rows.into_iter().map(|row| (row["name"].as_str().unwrap().to_owned(), row)).collect();
-        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+        tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
             let response = Listing::new(query)?.list_named(&named, Value::clone).await?;
             crate::http::parse_body(&crate::http::read_body(response.into_body()).await?)
         })

@@ -1,0 +1,234 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Bounds the connections of one HTTP listener.
+//!
+//! A connection is idle while no handler runs for it. An idle connection has a deadline, and a full listener evicts the
+//! connection that has been idle longest. Stalled peers therefore cannot block a health check.
+//!
+//! Must not know: paths, users.
+//! Invariant: no deadline and no eviction interrupts a handler, because its answer may carry settled messages.
+
+use axum::extract::connect_info::Connected;
+use axum::serve::{IncomingStream, Listener};
+use ops::Metrics;
+use ops::metrics::ProtocolMetrics;
+use parking_lot::Mutex;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, Sleep};
+
+pub const CONNECTIONS_MAX: usize = 256;
+/// A new connection has this long to send the head of its first request.
+const FIRST_HEAD_MAX: Duration = Duration::from_secs(5);
+/// A connection has this long to read an answer and to send the head of its next request.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+/// Eviction spares a connection for this long, so that the clients of one burst do not evict each other.
+const IDLE_MIN: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The state of an idle connection.
+struct Idle {
+    since: Instant,
+    deadline: Instant,
+    /// An answer is on its way out. Eviction takes such a connection last.
+    is_sending: bool,
+    waker: Option<Waker>,
+}
+
+/// `None` while a handler runs.
+type IdleCell = Mutex<Option<Idle>>;
+
+impl Idle {
+    fn new(timeout: Duration) -> Idle {
+        let since = Instant::now();
+        Idle { since, deadline: since + timeout, is_sending: false, waker: None }
+    }
+}
+
+/// A handler's view of its connection.
+#[derive(Clone)]
+pub struct Client {
+    idle: Arc<IdleCell>,
+    permits: Arc<Semaphore>,
+}
+
+impl Client {
+    /// Keeps the connection open while `handler` runs.
+    pub async fn serve<T>(&self, handler: impl Future<Output = T>) -> T {
+        *self.idle.lock() = None;
+        let answer = handler.await;
+        *self.idle.lock() = Some(Idle::new(IDLE_MAX));
+        answer
+    }
+
+    pub fn is_listener_full(&self) -> bool {
+        self.permits.available_permits() == 0
+    }
+}
+
+impl Connected<IncomingStream<'_, BoundedListener>> for Client {
+    fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> Client {
+        stream.io().client.clone()
+    }
+}
+
+pub struct BoundedListener {
+    listener: TcpListener,
+    permits: Arc<Semaphore>,
+    connections: Vec<Weak<IdleCell>>,
+    metrics: Arc<Metrics>,
+}
+
+impl BoundedListener {
+    pub fn new(listener: TcpListener, metrics: Arc<Metrics>) -> BoundedListener {
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        BoundedListener { listener, permits, connections: Vec::new(), metrics }
+    }
+
+    async fn make_room(&self) -> OwnedSemaphorePermit {
+        loop {
+            if self.permits.available_permits() == 0 {
+                self.evict();
+            }
+            if let Ok(Ok(permit)) = tokio::time::timeout(RETRY_INTERVAL, self.permits.clone().acquire_owned()).await {
+                return permit;
+            }
+        }
+    }
+
+    fn evict(&self) {
+        let ranked = self.connections.iter().filter_map(|cell| {
+            let cell = cell.upgrade()?;
+            let rank = cell.lock().as_ref().map(|idle| (idle.is_sending, idle.since))?;
+            Some((rank, cell))
+        });
+        let Some((_, cell)) = ranked.min_by_key(|(rank, _)| *rank) else { return };
+        let mut state = cell.lock();
+        if let Some(idle) = state.as_mut().filter(|idle| idle.since.elapsed() >= IDLE_MIN) {
+            idle.deadline = idle.since;
+            if let Some(waker) = idle.waker.take() {
+                waker.wake();
+            }
+        }
+    }
+}
+
+impl Listener for BoundedListener {
+    type Io = BoundedStream;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (BoundedStream, SocketAddr) {
+        let (stream, peer) = loop {
+            match self.listener.accept().await {
+                Ok(accepted) => break accepted,
+                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            }
+        };
+        let permit = self.make_room().await;
+        let idle = Arc::new(Mutex::new(Some(Idle::new(FIRST_HEAD_MAX))));
+        self.connections.retain(|cell| cell.strong_count() > 0);
+        self.connections.push(Arc::downgrade(&idle));
+        let client = Client { idle, permits: self.permits.clone() };
+        let timer = Box::pin(tokio::time::sleep(FIRST_HEAD_MAX));
+        (BoundedStream { stream, client, timer, metrics: self.metrics.protocol("http"), _permit: permit }, peer)
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+}
+
+/// A TCP stream that fails once its idle deadline has passed.
+pub struct BoundedStream {
+    stream: TcpStream,
+    client: Client,
+    timer: Pin<Box<Sleep>>,
+    metrics: Arc<ProtocolMetrics>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl BoundedStream {
+    fn is_expired(&mut self, context: &mut Context<'_>) -> bool {
+        let mut state = self.client.idle.lock();
+        let Some(idle) = state.as_mut() else { return false };
+        idle.waker = Some(context.waker().clone());
+        if self.timer.deadline() != idle.deadline {
+            self.timer.as_mut().reset(idle.deadline);
+        }
+        self.timer.as_mut().poll(context).is_ready()
+    }
+}
+
+impl AsyncRead for BoundedStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.is_expired(context) {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        let before = buffer.filled().len();
+        let outcome = Pin::new(&mut self.stream).poll_read(context, buffer);
+        self.metrics.received.add((buffer.filled().len() - before) as u64);
+        outcome
+    }
+}
+
+impl AsyncWrite for BoundedStream {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if self.is_expired(context) {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        let outcome = Pin::new(&mut self.stream).poll_write(context, bytes);
+        if let Some(idle) = self.client.idle.lock().as_mut() {
+            idle.is_sending = !matches!(outcome, Poll::Ready(Ok(count)) if count == bytes.len());
+        }
+        if let Poll::Ready(Ok(count)) = outcome {
+            self.metrics.sent.add(count as u64);
+        }
+        outcome
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::poll_fn;
+    use tokio::io::AsyncReadExt;
+
+    #[tokio::test]
+    async fn eviction_ends_an_idle_connection_and_spares_an_older_one_with_a_handler() {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let mut listener = BoundedListener::new(socket, Arc::new(Metrics::default()));
+        let _peers = [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
+        let (mut busy, _) = listener.accept().await;
+        let (mut silent, _) = listener.accept().await;
+        for stream in [&busy, &silent] {
+            stream.client.idle.lock().as_mut().unwrap().since -= IDLE_MIN;
+        }
+        let client = busy.client.clone();
+        let handler = async {
+            listener.evict();
+            assert!(silent.client.idle.lock().as_ref().unwrap().deadline <= Instant::now());
+            assert_eq!(silent.read_u8().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+            assert!(!poll_fn(|context| Poll::Ready(busy.is_expired(context))).await);
+        };
+        client.serve(handler).await;
+    }
+}
