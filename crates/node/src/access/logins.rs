@@ -4,11 +4,11 @@
 //! Owns: the verification threads, the cache of successful logins, the upgrade of weak credentials.
 //! Must not know: credential formats (`passwords.rs`), permissions.
 //!
-//! Verification is slow by design, so it runs on blocking threads, `CONCURRENT_CHECKS_MAX` at a time. Further logins
-//! wait, within their protocol's timeout. A successful login is cached as a keyed hash of user, credentials and
-//! password; the key never leaves this process. Clients that reconnect therefore skip the slow hash. The cache holds
-//! `CACHED_USERS_MAX` users and is cleared when full.
+//! Verification is slow by design, so it runs on blocking threads, in the order that `login_queue.rs` sets. A
+//! successful login is cached as a keyed hash of user, credentials and password; the key never leaves this process.
+//! Clients that reconnect therefore skip the slow hash. The cache is bounded and is cleared when full.
 
+use crate::access::login_queue::{LoginQueue, Overloaded};
 use crate::access::passwords;
 use crate::net::outbox::Delivery;
 use crate::node::Node;
@@ -24,28 +24,26 @@ use ops::admin::AdminError;
 use parking_lot::Mutex;
 use sha2::Sha256;
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
-/// Concurrent password verifications. Each uses 19 MiB.
-const CONCURRENT_CHECKS_MAX: usize = 2;
 const CACHED_USERS_MAX: usize = 10_000;
 /// Name and password of the initial user.
 pub const GUEST: &str = "guest";
 /// Timeout for a change to users or permissions.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The cache of successful logins and the permits for slow verifications.
+/// The cache of successful logins and the queue of slow verifications.
 pub struct Logins {
     key: [u8; 32],
     right: Mutex<HashMap<Arc<str>, [u8; 32]>>,
-    turns: Arc<Semaphore>,
+    queue: LoginQueue,
 }
 
 impl Default for Logins {
     fn default() -> Logins {
-        Logins { key: random::bytes(), right: Mutex::default(), turns: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)) }
+        Logins { key: random::bytes(), right: Mutex::default(), queue: LoginQueue::default() }
     }
 }
 
@@ -81,13 +79,18 @@ impl Logins {
 }
 
 /// Verifies a user's password. An unknown user takes as long as a wrong password, so timing reveals no names.
-pub async fn check(node: &Arc<Node>, name: &str, password: &[u8]) -> bool {
-    let account = node.catalog.load().access.user(name).cloned();
+///
+/// # Errors
+/// Too many checks are waiting, from `peer` or in total.
+pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) -> Result<bool, Overloaded> {
     let logins = &node.logins;
+    // An equal login ahead of this login fills the cache.
+    let _member = logins.queue.behind_equals(logins.seal(name, &Account::default(), password)).await?;
+    let account = node.catalog.load().access.user(name).cloned();
     if account.as_ref().is_some_and(|account| logins.is_known(name, account, password)) {
-        return true;
+        return Ok(true);
     }
-    let Ok(turn) = logins.turns.clone().acquire_owned().await else { return false };
+    let turn = logins.queue.thread(peer).await?;
     let (checked, secret) = (account.clone(), password.to_vec());
     let checking = node.runtime.spawn_blocking(move || {
         let _turn = turn;
@@ -101,7 +104,7 @@ pub async fn check(node: &Arc<Node>, name: &str, password: &[u8]) -> bool {
             None => (passwords::check(&[], &secret), None),
         }
     });
-    let (Ok((true, better)), Some(account)) = (checking.await, account) else { return false };
+    let (Ok((true, better)), Some(account)) = (checking.await, account) else { return Ok(false) };
     logins.remember(name, logins.seal(name, &account, password));
     if let Some(credentials) = better {
         let seen = Account::clone(&account);
@@ -109,7 +112,7 @@ pub async fn check(node: &Arc<Node>, name: &str, password: &[u8]) -> bool {
         logins.remember(name, logins.seal(name, &account, password));
         upgrade(node.clone(), name.into(), seen, account);
     }
-    true
+    Ok(true)
 }
 
 /// Stores stronger credentials in the background. After a failure, a later uncached login retries.

@@ -5,6 +5,7 @@
 
 pub mod connection_limits;
 pub mod gate;
+pub mod login_queue;
 pub mod logins;
 pub mod passwords;
 mod sasl;

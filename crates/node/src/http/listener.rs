@@ -54,6 +54,7 @@ impl Idle {
 /// A handler's view of its connection.
 #[derive(Clone)]
 pub struct Client {
+    pub peer: SocketAddr,
     idle: Arc<IdleCell>,
     permits: Arc<Semaphore>,
 }
@@ -134,7 +135,7 @@ impl Listener for BoundedListener {
         let idle = Arc::new(Mutex::new(Some(Idle::new(FIRST_HEAD_MAX))));
         self.connections.retain(|cell| cell.strong_count() > 0);
         self.connections.push(Arc::downgrade(&idle));
-        let client = Client { idle, permits: self.permits.clone() };
+        let client = Client { peer, idle, permits: self.permits.clone() };
         let timer = Box::pin(tokio::time::sleep(FIRST_HEAD_MAX));
         (BoundedStream { stream, client, timer, metrics: self.metrics.protocol("http"), _permit: permit }, peer)
     }

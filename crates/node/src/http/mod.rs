@@ -29,7 +29,8 @@ use answer::Refused;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{any, get};
@@ -108,15 +109,19 @@ impl Pages {
     }
 
     /// Verifies the request's credentials. A request without credentials gets an anonymous handle.
-    async fn log_in(&self, headers: &HeaderMap) -> Result<Admin, AdminError> {
+    async fn log_in(&self, head: &Parts) -> Result<Admin, AdminError> {
         let Some((node, host)) = self.node.get().zip(self.host.get()) else {
             return Err(AdminError::unavailable(self.health.phase().to_string()));
         };
-        let Some(header) = headers.get(header::AUTHORIZATION) else { return Ok(Admin::new(host.clone(), None)) };
+        let Some(header) = head.headers.get(header::AUTHORIZATION) else { return Ok(Admin::new(host.clone(), None)) };
         let encoded = header.to_str().ok().and_then(|header| header.strip_prefix("Basic "));
         let login = encoded.and_then(|encoded| String::from_utf8(base64::read(encoded.trim())?).ok());
+        let peer = head.extensions.get::<ConnectInfo<Client>>().map(|client| client.0.peer.ip());
         if let Some((user, password)) = login.as_deref().and_then(|login| login.split_once(':'))
-            && logins::check(node, user, password.as_bytes()).await
+            && let Some(peer) = peer
+            && logins::check(node, peer, user, password.as_bytes())
+                .await
+                .map_err(|_| AdminError::unavailable("too many logins are waiting; try again later"))?
         {
             return Ok(Admin::new(host.clone(), Some(user.into())));
         }

@@ -18,6 +18,7 @@ use model::{Now, ShardId, Ticket};
 use ops::metrics::ProtocolMetrics;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::task::JoinHandle;
 
 /// Where and when a client connected.
 pub struct Arrival {
@@ -35,6 +36,8 @@ pub struct Driver<S: Session> {
     node: Arc<Node>,
     arrival: Arrival,
     gate: Gate,
+    /// The running password check, which ends with the connection.
+    check: Option<JoinHandle<()>>,
     /// The shards that received commands since the last flush.
     mailed: Vec<ShardId>,
     has_submitted: bool,
@@ -55,6 +58,7 @@ impl<S: Session> Driver<S> {
             node,
             arrival,
             gate,
+            check: None,
             mailed: Vec::new(),
             has_submitted: false,
             channel_count: 0,
@@ -76,7 +80,10 @@ impl<S: Session> Driver<S> {
             Delivery::Wake(watch) => Event::Wake(watch),
             Delivery::Records(records) => Event::Records(records),
             Delivery::Notice(notice) => Event::Notice(notice),
-            Delivery::Checked(is_right) => Event::Verdict(self.gate.checked(&catalog.access, is_right)),
+            Delivery::Checked(is_right) => {
+                self.check = None;
+                Event::Verdict(self.gate.checked(&catalog.access, is_right))
+            }
             Delivery::Close(reason) => Event::Disconnect(reason),
             Delivery::Access => return,
             // The operator's request may have timed out.
@@ -100,10 +107,11 @@ impl<S: Session> Driver<S> {
             match self.gate.ask(&self.node, &catalog.access, question) {
                 Step::Done(verdict) => self.session.handle_event(now, &catalog, Event::Verdict(verdict)),
                 Step::Check { user, password } => {
-                    let (node, outbox) = (self.node.clone(), self.outbox.clone());
-                    self.node.runtime.spawn(async move {
-                        outbox.tell(Delivery::Checked(logins::check(&node, &user, &password.0).await));
-                    });
+                    let (node, outbox, peer) = (self.node.clone(), self.outbox.clone(), self.arrival.peer.ip());
+                    self.check = Some(self.node.runtime.spawn(async move {
+                        let outcome = logins::check(&node, peer, &user, &password.0).await;
+                        outbox.tell(Delivery::Checked(outcome == Ok(true)));
+                    }));
                 }
             }
         }
@@ -166,6 +174,9 @@ impl<S: Session> Drop for Driver<S> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.node.metrics.connection_panics.add(1);
+        }
+        if let Some(check) = &self.check {
+            check.abort();
         }
         self.metrics.channels.sub(self.channel_count);
         self.metrics.ended.add(1);

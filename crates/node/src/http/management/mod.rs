@@ -52,7 +52,7 @@ pub async fn serve(pages: &Pages, request: axum::extract::Request) -> Response {
 
 async fn run(pages: &Pages, request: axum::extract::Request) -> Answer {
     let (head, body) = request.into_parts();
-    let admin = pages.log_in(&head.headers).await?;
+    let admin = pages.log_in(&head).await?;
     admin.require(Right::Manage)?;
     let body = read_body(body).await?;
     let _turn = pages.turn().await?;

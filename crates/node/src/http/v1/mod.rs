@@ -73,7 +73,7 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
         return (endpoint.run)(&Call::bare(pages)).await;
     }
     let (head, body) = request.into_parts();
-    let admin = pages.log_in(&head.headers).await?;
+    let admin = pages.log_in(&head).await?;
     let body = match operation.request {
         Content::Empty => Default::default(),
         Content::Text | Content::Json { .. } => {
