@@ -3,6 +3,7 @@
 # The guest's init: sets up the network, disk and broker, then takes commands and reports on the second serial line.
 # Broker settings arrive as NAME=VALUE words on the kernel command line, which become this script's environment.
 export PATH=/bin
+export POLYLOG_INSECURE_ALLOW_REMOTE_GUEST=true
 /bin/busybox --install -s /bin
 mount -t devtmpfs dev /dev
 mount -t proc proc /proc

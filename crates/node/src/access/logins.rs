@@ -132,7 +132,7 @@ fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
 }
 
 /// Seeds a new data directory as RabbitMQ does: one namespace, and the administrator `guest` with password `guest`.
-/// `gate.rs` keeps protocol logins of `guest` local by default. HTTP accepts `guest` from any address.
+/// By default, `guest` can log in only from a loopback address.
 pub async fn set_up(node: &Arc<Node>) {
     if !node.catalog.load().access.is_empty() {
         return;

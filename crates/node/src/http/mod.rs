@@ -119,6 +119,7 @@ impl Pages {
         let peer = head.extensions.get::<ConnectInfo<Client>>().map(|client| client.0.peer.ip());
         if let Some((user, password)) = login.as_deref().and_then(|login| login.split_once(':'))
             && let Some(peer) = peer
+            && (user != logins::GUEST || self.about.admits_remote_guest || peer.to_canonical().is_loopback())
             && logins::check(node, peer, user, password.as_bytes())
                 .await
                 .map_err(|_| AdminError::unavailable("too many logins are waiting; try again later"))?

@@ -82,7 +82,7 @@ pub fn share(
         fetch_memory: FetchMemory::new(limits.fetch_bytes_max, node.metrics.clone()),
         info,
         write_stall_us: settings.connections_write_stall_ms * 1000,
-        admits_remote_guest: settings.insecure_allow_anonymous,
+        admits_remote_guest: settings.insecure_allow_remote_guest,
         stop: watch::Sender::new(false),
     })
 }

@@ -65,6 +65,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         data_dir: (storage.mode() == "local").then(|| settings.data_dir.clone()),
         tail_bytes_max: storage.shard_tail_bytes_max(),
         limits,
+        admits_remote_guest: settings.insecure_allow_remote_guest,
     };
     let (pages, http) = start_http(settings, &parts, about)?;
 

@@ -33,6 +33,8 @@ contract::declare_settings! {
     insecure_allow_anonymous: bool = "insecure_allow_anonymous",
         Kind::Switch, "false", Some(("insecure-allow-anonymous", "")),
         "Allow unauthenticated clients from other machines.";
+    insecure_allow_remote_guest: bool = "insecure_allow_remote_guest", Kind::Switch, "false", None,
+        "Allow the user guest, whose initial password is public, to log in from other machines.";
 
     connections_max: u64 = "connections.max", Kind::Count { min: 1, max: 10_000_000 }, "10000", None,
         "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts the oldest \

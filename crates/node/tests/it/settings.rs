@@ -114,3 +114,29 @@ fn an_ipv4_address_may_be_written_as_an_ipv6_one() {
     let answer = crate::client::Client::connect(node.kafka).make_topic("t");
     assert_eq!(answer.brokers[0].host.as_str(), "127.0.0.1");
 }
+
+#[test]
+fn guest_stays_on_loopback_unless_its_own_switch_is_set() {
+    use crate::amqp_client::{AmqpClient, Received};
+    use head_amqp::wire::Method;
+    use std::net::{SocketAddr, UdpSocket};
+
+    // Connecting a UDP socket sends nothing and reveals this machine's outward address.
+    let probe = UdpSocket::bind("0.0.0.0:0").unwrap();
+    if probe.connect("192.0.2.1:9").is_err() {
+        eprintln!("skipped: this machine has no route beyond loopback");
+        return;
+    }
+    let outward = |bound: SocketAddr| SocketAddr::new(probe.local_addr().unwrap().ip(), bound.port());
+    for is_allowed in [false, true] {
+        let dir = TestDir::new();
+        let mut command = serve(&dir.data());
+        command.args(["--amqp", "0.0.0.0:0", "--http", "0.0.0.0:0", "--insecure-allow-anonymous"]);
+        command.env("POLYLOG_INSECURE_ALLOW_REMOTE_GUEST", is_allowed.to_string());
+        let node = Node::from(command);
+        let (_, answer) = AmqpClient::log_in(outward(node.amqp()), "guest", "guest");
+        assert_eq!(matches!(answer, Received::Method(Method::ConnectionTune(_))), is_allowed, "{answer:?}");
+        let listed = crate::process::run(&["user", "list", "--api", &outward(node.http).to_string()]);
+        assert_eq!(listed.status.success(), is_allowed, "{listed:?}");
+    }
+}
