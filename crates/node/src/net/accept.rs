@@ -12,6 +12,7 @@ use crate::net::connection::{Bounds, Connection, End, Outcome};
 use crate::net::driver::{Arrival, Driver};
 use crate::net::fetch_memory::FetchMemory;
 use crate::net::listener::{Advertiser, Bound, Endpoint};
+use crate::net::log_limit::LogLimit;
 use crate::net::request_memory::RequestMemory;
 use crate::net::tls::Tls;
 use crate::node::Node;
@@ -41,6 +42,7 @@ pub struct Shared {
     pub info: NodeInfo,
     pub write_stall_us: u64,
     pub admits_remote_guest: bool,
+    pub fault_log: LogLimit,
     /// Turns true when the listeners must close.
     pub stop: watch::Sender<bool>,
 }
@@ -213,7 +215,12 @@ impl AdmissionGuard {
             }
             End::Fault(reason) => {
                 metrics.closed(CloseReason::Fault);
-                tracing::debug!(%peer, %reason, "connection closed");
+                // The reason can quote the client, so the log escapes the text.
+                if self.shared.fault_log.admits(self.shared.node.clock.mono_us()) {
+                    tracing::info!(%peer, reason = reason.as_str(), "closed a connection");
+                } else {
+                    tracing::debug!(%peer, reason = reason.as_str(), "closed a connection");
+                }
             }
         }
     }

@@ -304,6 +304,7 @@ mod tests {
             info: NodeInfo::default(),
             write_stall_us: u64::MAX,
             admits_remote_guest: false,
+            fault_log: Default::default(),
             stop: watch::Sender::new(false),
         };
         accept::spawn(&Kafka(Arc::default()), vec![listener], &Arc::new(shared));

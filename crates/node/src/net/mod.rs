@@ -12,6 +12,7 @@ pub mod driver;
 pub mod fetch_memory;
 pub mod holders;
 pub mod listener;
+pub mod log_limit;
 pub mod loops;
 pub mod outbox;
 pub mod request_memory;

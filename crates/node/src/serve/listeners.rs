@@ -83,6 +83,7 @@ pub fn share(
         info,
         write_stall_us: settings.connections_write_stall_ms * 1000,
         admits_remote_guest: settings.insecure_allow_remote_guest,
+        fault_log: Default::default(),
         stop: watch::Sender::new(false),
     })
 }

@@ -279,3 +279,24 @@ fn raise_open_files() -> u64 {
     let system = fs::read_to_string("/proc/sys/fs/file-max").ok().and_then(|text| text.trim().parse().ok());
     limit.maximum.unwrap_or(u64::MAX).min(system.unwrap_or(u64::MAX))
 }
+
+#[test]
+fn the_log_names_the_address_request_and_version_of_a_client_that_is_too_old() {
+    use std::io::{BufRead, BufReader};
+    use std::process::Stdio;
+
+    let dir = TestDir::new();
+    let mut child = crate::process::serve(&dir.data()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let ready = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    let ready: serde_json::Value = serde_json::from_str(&ready).unwrap();
+    let mut peer = TcpStream::connect(ready["kafka"][0]["address"].as_str().unwrap()).unwrap();
+    // Fetch v0 with a null client id.
+    peer.write_all(&[0, 0, 0, 10, 0, 1, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).unwrap();
+    let mut log = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(log.find(|line| line.contains("Fetch version 0"))));
+    let line = receiver.recv_timeout(LONG);
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(line.unwrap().unwrap().contains("127.0.0.1"));
+}
