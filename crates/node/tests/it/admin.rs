@@ -310,3 +310,16 @@ fn definitions_carry_limits_and_passwords_and_name_the_skipped_parts() {
     assert_eq!(target.ok("GET /api/vhost-limits"), json!([{ "vhost": "shop", "value": { "max-connections": 7 } }]));
     assert_eq!(target.send("ann", JSON, "GET /v1/whoami").1["limits"]["connections_max"], 2);
 }
+
+#[test]
+fn definitions_cover_a_namespace_in_which_the_administrator_has_no_permission() {
+    let broker = Broker::start();
+    broker.add_user("ann", "management", EVERYTHING);
+    broker.ok("PUT /v1/namespaces/shop");
+    broker.ok("DELETE /v1/permissions/guest?namespace=shop");
+    let document = json!({ "queues": [{ "vhost": "shop", "name": "orders", "durable": true }] });
+    broker.ok(&format!("POST /v1/definitions {document}"));
+    assert!(contains(&broker.ok("GET /v1/definitions"), &document));
+    assert_eq!(broker.status("guest", "GET /v1/queues?namespace=shop"), 403);
+    assert_eq!(broker.status("ann", "GET /v1/definitions?namespace=shop"), 403);
+}

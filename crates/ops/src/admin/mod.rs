@@ -51,12 +51,14 @@ pub type Fields = serde_json::Map<String, serde_json::Value>;
 pub struct Admin {
     host: Arc<dyn Host>,
     user: Option<Arc<str>>,
+    /// Only [`Admin::unrestricted`] sets this flag.
+    skips_permissions: bool,
 }
 
 impl Admin {
     /// Acts as `user`, whose credentials the HTTP layer has verified. `None` is a caller without credentials.
     pub fn new(host: Arc<dyn Host>, user: Option<Arc<str>>) -> Admin {
-        Admin { host, user }
+        Admin { host, user, skips_permissions: false }
     }
 }
 

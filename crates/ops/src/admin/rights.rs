@@ -54,6 +54,17 @@ impl Admin {
         }
     }
 
+    /// Returns a handle that needs no permission in any namespace, so that a backup or a restore is complete.
+    ///
+    /// The handle adds no power, because an administrator can grant any permission.
+    ///
+    /// # Errors
+    /// The caller is not an administrator.
+    pub fn unrestricted(&self) -> Result<Admin> {
+        self.require(Right::Administer)?;
+        Ok(Admin { host: self.host.clone(), user: self.user.clone(), skips_permissions: true })
+    }
+
     pub(super) fn has(&self, right: Right) -> bool {
         self.require(right).is_ok()
     }
@@ -62,6 +73,9 @@ impl Admin {
     pub(super) fn enter(&self, namespace: &str) -> Result<Scope> {
         let user = self.require(Right::Manage)?;
         let scope = Scope::system(&self.host, namespace)?;
+        if self.skips_permissions {
+            return Ok(scope);
+        }
         match self.host.catalog().access.principal(scope.ctx.namespace, user) {
             Some(principal) => Ok(scope.acting_as(principal)),
             None => Err(AdminError::forbidden(format!("user {user:?} has no permission in namespace {namespace:?}"))),

@@ -14,7 +14,7 @@ use crate::http::answer;
 use ops::admin::bindings::{DestinationKind, Ends};
 use ops::admin::limits::Limited;
 use ops::admin::policies::PolicyKind;
-use ops::admin::{Admin, AdminError, Query, Result, Right};
+use ops::admin::{Admin, AdminError, Query, Result};
 use ops::api::shapes::Imported;
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -38,6 +38,9 @@ pub(super) async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
 
 /// Returns the durable objects of one vhost, or of the whole broker together with its users.
 pub async fn export(admin: &Admin, vhost: Option<&str>) -> Result<Value> {
+    // Other users can export only the objects that they may see in one vhost.
+    let unrestricted = admin.unrestricted().ok();
+    let admin = unrestricted.as_ref().unwrap_or(admin);
     let all = &Query::all();
     let access = if vhost.is_none() { export_access(admin)? } else { json!({}) };
     let mut queues = admin.queues(vhost, all).await?.rows;
@@ -108,7 +111,7 @@ fn export_parameters(admin: &Admin, only: Option<&str>) -> Result<Vec<Value>> {
 
 /// Creates the objects of a document, either in their own vhosts or all in `vhost`.
 pub async fn import(admin: &Admin, vhost: Option<&str>, document: &Value) -> Result<Imported> {
-    admin.require(Right::Administer)?;
+    let admin = &admin.unrestricted()?;
     vhost.map(|name| admin.namespace(name)).transpose()?;
     let parts = document.as_object().ok_or_else(|| AdminError::invalid("the definitions are not a JSON object"))?;
     let mut import = Import { admin, vhost, skipped: Vec::new() };
