@@ -535,8 +535,13 @@ impl Connection {
             },
             PendingReply::Commit { channel, publishes, leases } => match reply {
                 Reply::Committed(Ok(routed)) => {
+                    let is_partial = routed.iter().any(|routed| routed.refused > 0);
                     for (publish, routed) in publishes.iter().zip(routed) {
                         self.return_if_unroutable(channel, routed, Some(publish));
+                    }
+                    if is_partial {
+                        // The kernel has settled the leases, so no delivery is requeued.
+                        return self.refuse(now, channel, TxCommit::ID, Refusal::PartialCommit);
                     }
                     self.say(now, channel, TxCommit::ID, false, &TxCommitOk {}.into());
                 }

@@ -461,6 +461,8 @@ pub enum Refusal {
     TxToConfirm,
     ConfirmToTx,
     NotTransactional,
+    /// A full queue rejected a publish of the transaction. The rest of the transaction is committed.
+    PartialCommit,
     StreamWithoutPrefetch {
         queue: Box<Object>,
     },
@@ -520,6 +522,7 @@ impl Refusal {
             | Refusal::TxToConfirm
             | Refusal::ConfirmToTx
             | Refusal::NotTransactional
+            | Refusal::PartialCommit
             | Refusal::StreamWithoutPrefetch { .. } => ReplyCode::PreconditionFailed,
             Refusal::FrameTooLarge { .. }
             | Refusal::FrameEnd { .. }
@@ -732,6 +735,7 @@ impl fmt::Display for Refusal {
             Refusal::TxToConfirm => f.write_str("cannot switch from tx to confirm mode"),
             Refusal::ConfirmToTx => f.write_str("cannot switch from confirm to tx mode"),
             Refusal::NotTransactional => f.write_str("channel is not transactional"),
+            Refusal::PartialCommit => f.write_str("partial tx completion"),
             Refusal::StreamWithoutPrefetch { queue } => {
                 write!(f, "consumer prefetch count is not set for stream {queue}")
             }

@@ -521,3 +521,17 @@ fn a_failed_commit_requeues_the_deliveries_that_it_acknowledged() {
         assert_eq!(bodies(&broker.send("b 1 basic.get queue=q")), ["one"], "{publish}");
     }
 }
+
+#[test]
+fn a_commit_that_overflows_a_rejecting_queue_closes_the_channel() {
+    let mut broker = Broker::new();
+    broker.send("a 1 queue.declare queue=q arguments={x-max-length=I:1 x-overflow=S:reject-publish}");
+    broker.send("a 1 tx.select");
+    for body in ["one", "two"] {
+        broker.send("a 1 basic.publish routing_key=q");
+        broker.send(&format!("a 1 message {body}"));
+    }
+    let why = "406 PRECONDITION_FAILED - partial tx completion".to_string();
+    assert_eq!(closed(&broker.send("a 1 tx.commit")), Some((false, why)));
+    assert_eq!(bodies(&broker.send("b 1 basic.get queue=q")), ["one"]);
+}
