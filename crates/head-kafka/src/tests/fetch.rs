@@ -295,6 +295,20 @@ fn a_watch_that_fires_while_its_read_is_under_way_is_not_lost() {
 }
 
 #[test]
+fn a_fetch_woken_during_a_read_below_min_bytes_reads_again() {
+    let mut client = Client::with_topic("t", 1);
+    append(&mut client, 0, "a");
+    let batch_bytes = batch_of(&["a"]).len() as i32;
+    client.kernel.holding = true;
+    client.send(7, &fetch(&[(0, 0)]).with_max_wait_ms(500).with_min_bytes(2 * batch_bytes));
+    append(&mut client, 0, "b");
+    client.kernel.release();
+    client.run();
+    let (_, answer) = client.receive::<FetchRequest>(7).unwrap();
+    assert_eq!(rows(&answer), [row(0, &["a", "b"])]);
+}
+
+#[test]
 fn a_long_poll_blocks_later_requests() {
     let mut client = Client::with_topic("t", 1);
     let first = client.send(7, &fetch(&[(0, 0)]).with_max_wait_ms(500));

@@ -264,7 +264,9 @@ impl Running {
         let found = map::found(u64::try_from(from).unwrap_or(0), self.isolation, reply);
         if reading.woken {
             // The watch may have fired before or after this read, so the partition cannot count as caught up.
-            if found.bytes == 0 {
+            // The watch may also be spent, so a fetch that keeps waiting must read again.
+            let keeps_waiting = !self.expired && self.bytes + found.bytes < self.min_bytes;
+            if found.bytes == 0 || keeps_waiting {
                 self.turns.push_back(reading.slot);
             }
         } else if let Some(at) = found.caught_up_at {
