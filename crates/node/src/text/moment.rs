@@ -41,7 +41,11 @@ pub fn read_position(text: &str, now_ms: i64) -> Result<PositionArg, String> {
         _ => {}
     }
     if let Ok(number) = text.parse::<i64>() {
-        return Ok(if number < 0 { PositionArg::BeforeEnd(-number) } else { PositionArg::Offset(number) });
+        return Ok(if number < 0 {
+            PositionArg::BeforeEnd(number.saturating_neg())
+        } else {
+            PositionArg::Offset(number)
+        });
     }
     match read_time(text, now_ms) {
         Ok(time) => Ok(PositionArg::Time(time)),
@@ -226,6 +230,7 @@ mod tests {
         assert_eq!(read("end"), PositionArg::Latest);
         assert_eq!(read("17"), PositionArg::Offset(17));
         assert_eq!(read("-3"), PositionArg::BeforeEnd(3));
+        assert_eq!(read("-9223372036854775808"), PositionArg::BeforeEnd(i64::MAX));
         assert_eq!(read("1h"), PositionArg::Time(NOW_MS - 3_600_000));
         assert_eq!(read("2026-11-25T08:00:00Z"), PositionArg::Time(NOW_MS));
         assert!(read_position("first", NOW_MS).unwrap_err().contains("earliest, latest"));
