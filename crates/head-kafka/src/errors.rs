@@ -247,7 +247,7 @@ mod tests {
             (PublishError::DuplicateForgotten, 46),
             (PublishError::ProducerFenced, 47),
             (PublishError::KeysUnknown, 6),
-            (PublishError::KeyMissing { record: 1 }, 87),
+            (PublishError::KeyMissing { records: Box::new([1]) }, 87),
             (PublishError::Malformed, 87),
             (PublishError::NotStored, 87),
             (PublishError::NotInTransaction, 48),

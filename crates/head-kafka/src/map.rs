@@ -45,13 +45,13 @@ pub struct PartitionRef {
 pub struct Refusal {
     pub code: ErrorCode,
     pub message: String,
-    /// The index of the offending record in its batch, if known.
-    pub record: Option<i32>,
+    /// The indexes of the offending records in their batch, if known.
+    pub records: Box<[i32]>,
 }
 
 impl Refusal {
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Refusal {
-        Refusal { code, message: message.into(), record: None }
+        Refusal { code, message: message.into(), records: Box::default() }
     }
 }
 
@@ -164,7 +164,7 @@ pub fn publish(
     if config.is_compacted() && condition.is_none() {
         match batch::look_for_keys(batch.bytes(), batch.header(), inflated_left) {
             Some(Keys::All) => has_keys = true,
-            Some(Keys::Missing { offset_delta }) => return Err(without_key(offset_delta)),
+            Some(Keys::Missing { offset_deltas }) => return Err(without_key(offset_deltas)),
             Some(Keys::Malformed) => return Err(malformed()),
             None => condition = Some(Condition::Keyed),
         }
@@ -188,9 +188,9 @@ fn malformed() -> Refusal {
     Refusal::new(ErrorCode::InvalidRecord, "the records are not well formed")
 }
 
-fn without_key(record: i32) -> Refusal {
+fn without_key(records: Box<[i32]>) -> Refusal {
     let refusal = Refusal::new(ErrorCode::InvalidRecord, "a compacted topic requires a key on every record");
-    Refusal { record: Some(record), ..refusal }
+    Refusal { records, ..refusal }
 }
 
 /// Copies the batch with LogAppendTime set, which overrides every record's timestamp.
@@ -246,7 +246,7 @@ pub fn published(
             };
             (response, 0)
         }
-        Err(PublishError::KeyMissing { record }) => (unpublished(index, without_key(record)), 0),
+        Err(PublishError::KeyMissing { records }) => (unpublished(index, without_key(records)), 0),
         Err(PublishError::Malformed) => (unpublished(index, malformed()), 0),
         Err(error) => {
             let retry_after_ms = match error {
@@ -271,7 +271,7 @@ pub fn published(
 
 /// The error response for one partition.
 pub fn unpublished(index: i32, refusal: Refusal) -> PartitionProduceResponse {
-    let Refusal { code, message, record } = refusal;
+    let Refusal { code, message, records } = refusal;
     let message = (!message.is_empty()).then(|| Text::from(message));
     let record_error =
         |batch_index| BatchIndexAndErrorMessage { batch_index, batch_index_error_message: message.clone() };
@@ -281,7 +281,7 @@ pub fn unpublished(index: i32, refusal: Refusal) -> PartitionProduceResponse {
         base_offset: -1,
         log_append_time_ms: -1,
         log_start_offset: -1,
-        record_errors: record.into_iter().map(record_error).collect(),
+        record_errors: records.iter().copied().map(record_error).collect(),
         error_message: message,
     }
 }

@@ -33,9 +33,9 @@ pub enum PublishError {
     ProducerFenced,
     /// The topic is compacted. The head must check that every record has a key and then retry.
     KeysUnknown,
-    /// The topic is compacted, and this record has no key.
+    /// The topic is compacted, and these records have no key.
     KeyMissing {
-        record: i32,
+        records: Box<[i32]>,
     },
     /// The key check found malformed records.
     Malformed,

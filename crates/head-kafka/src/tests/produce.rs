@@ -281,6 +281,26 @@ fn a_compacted_topic_takes_only_records_with_keys() {
 }
 
 #[test]
+fn keyless_records_are_listed_up_to_a_limit() {
+    use model::batch::{self, NewRecord, Numbering};
+    let mut client = Client::new();
+    client.make_topic_with("t", 1, &[("cleanup.policy", "compact")]);
+    let mut listed = |count: usize| -> Vec<i32> {
+        let record = |index: usize| NewRecord {
+            timestamp_ms: WALL_MS as i64,
+            key: (index == 1).then(|| Bytes::from_static(b"k")),
+            ..NewRecord::default()
+        };
+        let records: Vec<NewRecord> = (0..count).map(record).collect();
+        let bytes = batch::build(&records, Numbering::NONE).bytes().clone();
+        let answer = only(client.call(9, &produce_request("t", 0, -1, Some(bytes))));
+        answer.record_errors.iter().map(|error| error.batch_index).collect()
+    };
+    assert_eq!(listed(4), [0, 2, 3]);
+    assert_eq!(listed(5_000).len(), 4_096);
+}
+
+#[test]
 fn a_topic_that_was_not_a_compacted_one_a_moment_ago_is_tried_again() {
     let mut client = Client::with_topic("t", 1);
     client.kernel.instead.push_back(Reply::Published(Err(PublishError::KeysUnknown)));

@@ -216,7 +216,7 @@ impl ProducerOps<'_> {
         self.producers.scanning_bytes -= publish.batch.bytes().len();
         let error = match keys {
             Keys::All => return Some((ctx, ticket, Publish { has_keys: true, ..publish })),
-            Keys::Missing { offset_delta } => PublishError::KeyMissing { record: offset_delta },
+            Keys::Missing { offset_deltas } => PublishError::KeyMissing { records: offset_deltas },
             Keys::Malformed => PublishError::Malformed,
         };
         self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));

@@ -20,6 +20,10 @@ use std::ops::ControlFlow;
 const WINDOW_BYTES: usize = 16 * 1024;
 /// The longest field read at once: a 64-bit varint.
 const PIECE_BYTES_MAX: usize = 10;
+/// Maximum keyless records listed for one batch.
+const KEYLESS_MAX: usize = 4_096;
+/// The size of the smallest uncompressed record.
+const RECORD_BYTES_MIN: usize = 7;
 
 /// The fields that a scan extracts from a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,12 +65,12 @@ pub fn scan(
 }
 
 /// Whether every record of a batch has a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Keys {
     All,
-    /// The first record without a key.
+    /// The records without a key, in order. The list is never empty, and a long list is truncated.
     Missing {
-        offset_delta: i32,
+        offset_deltas: Box<[i32]>,
     },
     /// The records are malformed or exceed the global decompression limit.
     Malformed,
@@ -78,18 +82,20 @@ pub fn look_for_keys(batch: &[u8], header: &Header, inflated_left: &mut usize) -
     if left == 0 && header.compression() != Some(Compression::None) {
         return None;
     }
-    let mut keys = Keys::All;
+    // A small compressed batch must not cause a large error response.
+    let keyless_max = (batch.len() / RECORD_BYTES_MIN).min(KEYLESS_MAX);
+    let mut keyless = Vec::new();
     let looked = scan(batch, header, left, |record| {
         if record.has_key {
             return ControlFlow::Continue(());
         }
-        keys = Keys::Missing { offset_delta: record.offset_delta };
-        ControlFlow::Break(())
+        keyless.push(record.offset_delta);
+        if keyless.len() < keyless_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     match looked {
         Ok(count) => {
             *inflated_left = left.saturating_sub(count);
-            Some(keys)
+            Some(if keyless.is_empty() { Keys::All } else { Keys::Missing { offset_deltas: keyless.into() } })
         }
         Err(InflateError::TooLarge) if left < INFLATED_BYTES_MAX => None,
         Err(_) => Some(Keys::Malformed),
@@ -256,7 +262,7 @@ mod tests {
             (0..4u32 << 10).flat_map(|number| [(number.wrapping_mul(0x9e37_79b9) >> 24) as u8; 1 << 10]).collect();
         let bomb = NewRecord { value: Some(value.into()), ..NewRecord::default() };
         let with_key = NewRecord { key: Some(Bytes::from_static(b"k")), ..bomb.clone() };
-        for (record, keys) in [(bomb, Keys::Missing { offset_delta: 0 }), (with_key, Keys::All)] {
+        for (record, keys) in [(bomb, Keys::Missing { offset_deltas: Box::new([0]) }), (with_key, Keys::All)] {
             let plain = build(&[record], Numbering::NONE);
             for number in 1..5 {
                 let batch = compressed(&plain, Compression::from_number(number).unwrap()).unwrap();
@@ -264,7 +270,7 @@ mod tests {
                 // Skipping a value still decompresses it, so the budget runs out before the result is known.
                 assert_eq!(look(&mut (1 << 20)), None, "{number}");
                 let mut left = usize::MAX;
-                assert_eq!(look(&mut left), Some(keys), "{number}");
+                assert_eq!(look(&mut left), Some(keys.clone()), "{number}");
                 assert!(usize::MAX - left > 4 << 20);
             }
             let mut left = 0;
