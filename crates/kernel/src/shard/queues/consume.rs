@@ -149,6 +149,9 @@ impl QueueOps<'_> {
         if self.journal.has_failed() {
             return;
         }
+        // Resume the pools first. Otherwise the settling consumer lines up first and takes the freed credit again.
+        let pauses = self.queues.consumer_table.ended(ctx.holder, &settle.leases);
+        self.pause(&pauses);
         for leases in settle.leases.chunk_by(|one, next| one.queue == next.queue) {
             let Some(live) = leases.first().and_then(|lease| self.queue_with_turn(lease.queue)) else { continue };
             let (ledger, decided) = (&mut live.ledger, &mut live.decided);
@@ -165,8 +168,6 @@ impl QueueOps<'_> {
                 self.count_flow(lease.queue, Flow { acked: ended, ..Flow::default() });
             }
         }
-        let pauses = self.queues.consumer_table.ended(ctx.holder, &settle.leases);
-        self.pause(&pauses);
     }
 
     /// Handles a disconnect: removes the holder's consumers and exclusive queues, and requeues its leases.

@@ -42,7 +42,9 @@ pub(super) struct Holder {
 struct CreditPool {
     records_max: u32,
     leases: BTreeSet<Lease>,
-    members: BTreeSet<ConsumerId>,
+    /// Maps each member to the value of `deliveries` after the member's latest delivery.
+    members: BTreeMap<ConsumerId, u64>,
+    deliveries: u64,
 }
 
 impl CreditPool {
@@ -143,7 +145,7 @@ impl ConsumerTable {
             before.members.remove(&number);
         }
         let shared = pools.entry(pool).or_default();
-        shared.members.insert(number);
+        shared.members.entry(number).or_default();
         shared.leases.extend(held);
         self.pauses(holder, pool)
     }
@@ -155,6 +157,8 @@ impl ConsumerTable {
         };
         let shared = self.holder(holder).pools.entry(pool).or_default();
         shared.leases.insert(lease);
+        shared.deliveries += 1;
+        shared.members.insert(number, shared.deliveries);
         if shared.is_full() { self.pauses(holder, pool) } else { Vec::new() }
     }
 
@@ -176,13 +180,16 @@ impl ConsumerTable {
         freed.into_iter().flat_map(|pool| self.pauses(holder, pool)).collect()
     }
 
+    /// The pause state of a pool's members, least recently served first. Resuming in this order rotates the credit.
     fn pauses(&self, holder: HolderId, pool: u64) -> Vec<Pause> {
         let Some(shared) = self.holders.get(&holder).and_then(|holder| holder.pools.get(&pool)) else {
             return Vec::new();
         };
         let paused = shared.is_full();
-        let consumer_table =
-            shared.members.iter().filter_map(|number| Some((*number, self.by_number.get(number)?.queue)));
-        consumer_table.map(|(consumer_entry, queue)| Pause { queue, consumer_entry, paused }).collect()
+        let mut members: Vec<(u64, ConsumerId)> =
+            shared.members.iter().map(|(number, last)| (*last, *number)).collect();
+        members.sort_unstable();
+        let members = members.into_iter().filter_map(|(_, number)| Some((number, self.by_number.get(&number)?.queue)));
+        members.map(|(consumer_entry, queue)| Pause { queue, consumer_entry, paused }).collect()
     }
 }
