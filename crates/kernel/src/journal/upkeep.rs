@@ -13,6 +13,7 @@ use crate::format::v1::entry::Record;
 use crate::journal::Journal;
 use crate::log::trim::{self, Removal};
 use model::media::WalOp;
+use model::time::JumpGuard;
 use model::{Now, PartitionId};
 
 /// Partitions checked per retention slice.
@@ -49,6 +50,7 @@ pub(crate) enum Alarm {
 pub(super) struct Upkeep {
     /// Where the next slice of retention begins.
     retention_from: Option<PartitionId>,
+    jump_guard: JumpGuard,
     settle_set: bool,
     /// When the last frame was closed.
     last_frame_us: u64,
@@ -57,6 +59,7 @@ pub(super) struct Upkeep {
 
 impl Journal {
     pub(super) fn start_upkeep(&mut self, now: Now) {
+        self.upkeep.jump_guard.read(now);
         self.upkeep.frames_seen = self.tail.next().0;
         self.timers.set(now.mono_us_after_ms(self.config.retention_check_ms), Timer::Retention);
     }
@@ -82,6 +85,7 @@ impl Journal {
     }
 
     fn retention_slice(&mut self, now: Now) {
+        let now = self.upkeep.jump_guard.read(now);
         let from = self.upkeep.retention_from.take().unwrap_or(PartitionId(0));
         let ids: Vec<PartitionId> = self.state.partitions.ids_from(from).take(PARTITIONS_A_SLICE).collect();
         let mut pieces = PIECES_A_SLICE;

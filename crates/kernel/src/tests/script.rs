@@ -479,6 +479,7 @@ scripts!(
     watches,
     locate,
     trim_and_retention,
+    clock_jumps,
     topics,
     two_shards,
     spill_and_cold_reads,

@@ -187,6 +187,7 @@ fn start_http(settings: &Settings, parts: &Parts, about: About) -> Result<(Arc<P
 fn start_tasks(node: &Arc<Node>) {
     timers::start(node);
     spare_memory::start(node);
+    node.runtime.spawn(node.clock.log_jumps());
     let balanced = node.clone();
     node.runtime.spawn(async move { balanced.loops.balance().await });
     for cell in &node.shards {
