@@ -21,7 +21,7 @@ use crate::process::notify::Notify;
 use crate::process::{machine, spare_memory};
 use crate::settings::{Loaded, Settings};
 use crate::shards::storage::{Storage, StorageSettings};
-use crate::shards::{timers, volume};
+use crate::shards::{directory_watch, timers, volume};
 use contract::NodeInfo;
 use contract::settings::MIB;
 use listeners::Listening;
@@ -73,6 +73,9 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let node = Node::new(parts, recovered.shards);
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
     start_tasks(&node);
+    if storage.mode() == "local" {
+        directory_watch::start(&node, &settings.data_dir);
+    }
     runtime.block_on(logins::set_up(&node));
     pages.attach(&node, loaded.values.get::<u64>("kafka.default_partitions") as u32);
 

@@ -44,6 +44,15 @@ fn acknowledged_records_survive_a_kill_and_a_clean_stop() {
 }
 
 #[test]
+fn a_node_exits_when_its_data_directory_disappears() {
+    let dir = TestDir::new();
+    let mut node = Node::start(&dir.data());
+    // Unlike a recursive removal, a rename cannot race with the creation of WAL slots.
+    fs::rename(dir.data(), dir.path().join("moved")).unwrap();
+    assert_eq!(node.exit_code(), 70);
+}
+
+#[test]
 fn a_second_process_on_one_directory_is_refused() {
     let dir = TestDir::new();
     let node = Node::start(&dir.data());

@@ -137,6 +137,18 @@ impl Node {
         self.child.wait().unwrap().code().unwrap_or(-1)
     }
 
+    /// Waits for the node to exit without a signal, and returns the exit code.
+    pub fn exit_code(&mut self) -> i32 {
+        let started = std::time::Instant::now();
+        loop {
+            if let Some(status) = self.child.try_wait().unwrap() {
+                return status.code().unwrap_or(-1);
+            }
+            assert!(started.elapsed() < LONG, "the node is still running");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
     pub fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
