@@ -412,12 +412,12 @@ impl Connection {
 
     fn published(&mut self, now: Now, ticket: PublishTicket, outcome: Outcome) {
         self.count(now, BasicPublish::ID, ticket.count, if outcome == Outcome::Accepted { 0 } else { NACKED });
-        self.session.handle_published(ticket, outcome);
+        self.session.handle_published(now, ticket, outcome);
     }
 
     fn refuse_publish(&mut self, now: Now, ticket: PublishTicket, refusal: Refusal) {
         self.refuse(now, ticket.channel, BasicPublish::ID, refusal);
-        self.session.handle_published(ticket, Outcome::Rejected);
+        self.session.handle_published(now, ticket, Outcome::Rejected);
     }
 
     fn settle(&mut self, mut leases: Vec<Lease>, how: SettleAction) {

@@ -565,11 +565,14 @@ impl Session {
         self.with_key(channel, |channel, cx| channel.returned(cx, method, content));
     }
 
-    /// Reports the outcome of a publish. Call for failed publishes too, in addition to `handle_refusal`.
-    pub fn handle_published(&mut self, ticket: PublishTicket, outcome: Outcome) {
+    /// Reports the outcome of a publish. Call for failed publishes too, after `handle_refusal`.
+    pub fn handle_published(&mut self, now: Now, ticket: PublishTicket, outcome: Outcome) {
         self.inflight_bytes = self.inflight_bytes.saturating_sub(ticket.bytes);
         if self.with_key(ticket.channel, |channel, _| channel.published(ticket, outcome)) == Some(true) {
             self.confirms_due.insert(ticket.channel.number);
+        }
+        if self.held_bytes > 0 {
+            self.advance(now, ticket.channel);
         }
     }
 

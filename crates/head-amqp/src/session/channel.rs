@@ -3,7 +3,8 @@
 //!
 //! Methods take effect in arrival order. A synchronous method queues everything behind it on the channel until its
 //! answer is sent. Publishes, acknowledgements and `nowait` methods block nothing. A channel therefore has at most one
-//! answer outstanding, and answers stay in order.
+//! answer outstanding, and answers stay in order. `basic.qos`, `basic.cancel`, `confirm.select` and `tx.select` also
+//! wait for the channel's publishes in flight, so their answers cannot overtake a refusal.
 //!
 //! ```text
 //! open --channel.close--> releasing --released--> (close-ok sent, gone)
@@ -149,6 +150,8 @@ pub struct Channel {
     cancelled_meanwhile: Vec<ShortString>,
     /// Number of `nowait` methods in flight.
     nowait_count: usize,
+    /// Number of publishes in flight.
+    publish_count: u32,
     held: VecDeque<Work>,
     held_bytes: usize,
 }
@@ -168,6 +171,7 @@ impl Channel {
             pending: None,
             cancelled_meanwhile: Vec::new(),
             nowait_count: 0,
+            publish_count: 0,
             held: VecDeque::new(),
             held_bytes: 0,
         }
@@ -221,7 +225,7 @@ impl Channel {
     /// # Errors
     /// [`Failure`]: the caller must close the channel or the connection.
     pub fn take(&mut self, cx: &mut Cx<'_>, work: Work) -> Result<(), Failure> {
-        if self.pending.is_some() {
+        if self.pending.is_some() || !self.held.is_empty() || self.waits_for_publishes(&work) {
             self.held_bytes += work.bytes();
             self.held.push_back(work);
             return Ok(());
@@ -235,11 +239,24 @@ impl Channel {
     /// As [`Channel::take`].
     pub fn advance(&mut self, cx: &mut Cx<'_>) -> Result<(), Failure> {
         while self.is_open() && self.pending.is_none() {
+            if self.held.front().is_some_and(|work| self.waits_for_publishes(work)) {
+                break;
+            }
             let Some(work) = self.held.pop_front() else { break };
             self.held_bytes -= work.bytes();
             self.act(cx, work)?;
         }
         Ok(())
+    }
+
+    fn waits_for_publishes(&self, work: &Work) -> bool {
+        let could_overtake = match work {
+            Work::Method(Method::BasicQos(_) | Method::TxSelect(_)) => true,
+            Work::Method(Method::ConfirmSelect(select)) => !select.nowait,
+            Work::Method(Method::BasicCancel(cancel)) => !cancel.nowait,
+            _ => false,
+        };
+        could_overtake && self.publish_count > 0
     }
 
     fn act(&mut self, cx: &mut Cx<'_>, work: Work) -> Result<(), Failure> {
@@ -355,6 +372,7 @@ impl Channel {
             return bounded(*cx.transaction_bytes, cx.settings);
         }
         *cx.inflight_bytes += ticket.bytes;
+        self.publish_count += 1;
         cx.requests.push_back(Request::Publish(Box::new(publish)));
         Ok(())
     }
@@ -489,6 +507,7 @@ impl Channel {
 
     /// Records the outcome of publishes. Returns whether confirms are due.
     pub fn published(&mut self, ticket: PublishTicket, outcome: Outcome) -> bool {
+        self.publish_count = self.publish_count.saturating_sub(ticket.count);
         match (&mut self.mode, ticket.confirm) {
             (Mode::Confirm(confirms), Some(first)) => {
                 (first..first + u64::from(ticket.count)).for_each(|number| confirms.decide(number, outcome));

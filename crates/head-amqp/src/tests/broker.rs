@@ -535,3 +535,16 @@ fn a_commit_that_overflows_a_rejecting_queue_closes_the_channel() {
     assert_eq!(closed(&broker.send("a 1 tx.commit")), Some((false, why)));
     assert_eq!(bodies(&broker.send("b 1 basic.get queue=q")), ["one"]);
 }
+
+#[test]
+fn no_answer_overtakes_the_refusal_of_an_earlier_publish() {
+    for method in ["basic.qos", "tx.select", "confirm.select", "basic.cancel consumer_tag=none"] {
+        for (exchange, expected) in [("missing", "channel.close reply_code=404"), ("amq.fanout", "-ok")] {
+            let mut broker = Broker::new();
+            broker.send(&format!("a 1 basic.publish exchange={exchange}"));
+            lines::write(&mut broker.clients.get_mut("a").expect("a client").input, "1 message x");
+            let heard = broker.send(&format!("a 1 {method}"));
+            assert!(heard.len() == 1 && heard[0].contains(expected), "{method}: {heard:?}");
+        }
+    }
+}

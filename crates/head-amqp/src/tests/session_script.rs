@@ -252,7 +252,7 @@ impl Script {
             "published" => {
                 let outcome = if words[3] == "ok" { Outcome::Accepted } else { Outcome::Rejected };
                 let ticket = publish(words[2]).ticket;
-                self.session.handle_published(ticket, outcome);
+                self.session.handle_published(now, ticket, outcome);
             }
             "returned" => {
                 let publish = publish(words[2]);
