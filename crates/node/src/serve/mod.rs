@@ -194,6 +194,6 @@ fn start_tasks(node: &Arc<Node>) {
     let balanced = node.clone();
     node.runtime.spawn(async move { balanced.loops.balance().await });
     for cell in &node.shards {
-        cell.drain(node);
+        cell.start(node);
     }
 }

@@ -218,6 +218,15 @@ impl ShardCell {
         self.with(node, Shard::figures)
     }
 
+    /// Completes the shard's first drain. On return, the catalog holds the shard's recovered topics.
+    pub fn start(&self, node: &Arc<Node>) {
+        self.drain(node);
+        // `drain` returns at once while another thread drains, so wait for that thread.
+        drop(self.token.lock());
+        // Senders that found the token taken rely on this drain.
+        self.drain(node);
+    }
+
     fn drain_held(&self, node: &Arc<Node>, mut shard: MutexGuard<'_, Shard>, after: &mut DeferredWakeups) -> Stopped {
         let panic_is_fatal = PanicIsFatal { node, cell: self };
         let started = node.clock.mono_us();
@@ -446,6 +455,22 @@ pub mod tests {
         let mut deliveries = Vec::new();
         outbox.take(&mut deliveries);
         deliveries
+    }
+
+    #[test]
+    fn a_start_waits_for_a_busy_shard_to_publish_its_catalog() {
+        let Rig { node, runtime: _runtime } = rig();
+        let (sender, started) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            let token = node.shards[0].token.lock();
+            scope.spawn(|| {
+                node.shards[0].start(&node);
+                sender.send(node.catalog.load().shard_count()).unwrap();
+            });
+            assert!(started.recv_timeout(std::time::Duration::from_millis(50)).is_err(), "the start did not wait");
+            drop(token);
+        });
+        assert_eq!(started.recv(), Ok(1));
     }
 
     #[test]
