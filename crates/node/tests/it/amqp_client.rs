@@ -69,7 +69,7 @@ impl AmqpClient {
         AmqpClient::open_vhost(address, "/", user, password)
     }
 
-    fn open_vhost(address: SocketAddr, vhost: &str, user: &str, password: &str) -> (AmqpClient, Method) {
+    pub fn open_vhost(address: SocketAddr, vhost: &str, user: &str, password: &str) -> (AmqpClient, Method) {
         let (mut client, tune) = AmqpClient::log_in(address, user, password);
         let Received::Method(Method::ConnectionTune(tune)) = tune else { panic!("{tune:?}") };
         client.say(0, ConnectionTuneOk { channel_max: tune.channel_max, frame_max: tune.frame_max, heartbeat: 0 });

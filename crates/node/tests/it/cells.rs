@@ -5,7 +5,7 @@ use crate::amqp_client::{AmqpClient, Received};
 use crate::client::Client;
 use crate::management::{GUEST, ask};
 use crate::process::{Node, TestDir};
-use head_amqp::wire::methods::{BasicConsume, BasicQos, QueueBind, QueueDeclare};
+use head_amqp::wire::methods::{BasicConsume, BasicQos, ChannelOpen, QueueBind, QueueDeclare};
 use head_amqp::wire::{Method, TableWriter, Value};
 use serde_json::json;
 
@@ -118,4 +118,27 @@ fn a_binding_to_a_topic_on_another_shard_is_refused_at_once() {
     let Method::ChannelClose(close) = answer else { panic!("{answer:?}") };
     assert_eq!(close.reply_code, 406);
     assert!(close.reply_text.to_string().contains("partitions on other shards"), "{close:?}");
+}
+
+#[test]
+fn a_client_that_reconnects_during_the_deletion_of_its_vhost_leaves_no_queue() {
+    let dir = TestDir::new();
+    let node = start(&dir);
+    fill(&node);
+    let address = node.amqp();
+    let mut client = AmqpClient::connect_to(address, "one");
+    let application = std::thread::spawn(move || {
+        loop {
+            client.say(1, QueueDeclare { queue: "q".into(), durable: true, ..QueueDeclare::default() });
+            while !matches!(client.hear(), Received::Method(Method::QueueDeclareOk(_) | Method::ChannelOpenOk(_))) {
+                let (next, opened) = AmqpClient::open_vhost(address, "one", "guest", "guest");
+                let Method::ConnectionOpenOk(_) = opened else { return };
+                client = next;
+                client.say(1, ChannelOpen::default());
+            }
+        }
+    });
+    must(&node, "DELETE vhosts/one");
+    application.join().unwrap();
+    assert_eq!(queues_and_topics(&node), [[1, 1], [0, 0], [1, 1]]);
 }

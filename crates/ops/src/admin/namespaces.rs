@@ -110,11 +110,10 @@ impl Admin {
             return Err(AdminError::invalid("the default namespace \"/\" cannot be deleted"));
         }
         let scope = Scope::system(&self.host, name)?;
-        for connection in self.host.connections().await {
-            if connection.namespace == scope.ctx.namespace {
-                self.host.close_connection(connection.holder, &format!("vhost '{name}' is deleted"));
-            }
-        }
+        close_connections(&scope).await;
+        // Clients reconnect at once and declare their queues again. No command reaches a queue after the row is gone.
+        registry::remove_grants(&*self.host, scope.ctx.namespace).await?;
+        close_connections(&scope).await;
         delete_contents(&scope).await?;
         let edit = |namespace: &mut Option<facts::Namespace>| Ok(namespace.take());
         registry::update(&*self.host, FactKey::Namespace(name.into()), edit).await.map(drop)
@@ -123,6 +122,14 @@ impl Admin {
     /// A monitoring user sees a namespace's own row without a permission in that namespace.
     fn observe(&self, name: &str) -> Result<Scope> {
         if self.has(Right::Monitor) { Scope::system(&self.host, name) } else { self.enter(name) }
+    }
+}
+
+async fn close_connections(scope: &Scope) {
+    for connection in scope.host.connections().await {
+        if connection.namespace == scope.ctx.namespace {
+            scope.host.close_connection(connection.holder, &format!("vhost '{}' is deleted", scope.name));
+        }
     }
 }
 

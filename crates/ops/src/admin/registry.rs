@@ -10,6 +10,7 @@
 use super::host::{Host, Lock};
 use super::{AdminError, Result};
 use kernel::auth::facts::{Account, Fact, FactKey, Grant, Namespace, Settings};
+use model::NamespaceId;
 
 /// The lock excludes other operators. Only a login that upgrades a password hash can still interfere, and only once.
 const ATTEMPTS_MAX: usize = 3;
@@ -68,4 +69,16 @@ pub(super) async fn update_namespace<T>(
         None => Err(AdminError::not_found("namespace", name)),
     };
     update(host, FactKey::Namespace(name.into()), edit).await
+}
+
+/// Removes every user's grant in a namespace, so that no client can enter the namespace.
+pub(super) async fn remove_grants(host: &dyn Host, namespace: NamespaceId) -> Result<()> {
+    let _guard = host.lock(Lock::Registry).await;
+    let mut removals = Vec::new();
+    for (granted_in, user, _) in host.catalog().access.grants() {
+        if granted_in == namespace {
+            removals.push((FactKey::Grant(namespace, user.clone()), None));
+        }
+    }
+    host.change_registry(Vec::new(), removals).await.map(drop)
 }
