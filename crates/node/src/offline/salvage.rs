@@ -262,7 +262,7 @@ impl ShardSalvage {
                     self.keep_note(which, &Note { key: key.into(), value: Some(value.into()) });
                     Ok(())
                 }
-                Ok(Object::Partition(object)) => {
+                Ok(Object::Partition(object)) if object.topic != TopicId::NONE => {
                     self.host_unnamed(object.topic, report)?;
                     self.state.load(Object::Partition(object))
                 }

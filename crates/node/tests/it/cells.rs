@@ -4,10 +4,11 @@
 use crate::amqp_client::{AmqpClient, Received};
 use crate::client::Client;
 use crate::management::{GUEST, ask};
-use crate::process::{Node, TestDir};
+use crate::process::{Node, TestDir, polylog};
 use head_amqp::wire::methods::{BasicConsume, BasicQos, ChannelOpen, QueueBind, QueueDeclare};
 use head_amqp::wire::{Method, TableWriter, Value};
 use serde_json::json;
+use std::path::Path;
 
 /// The vhosts of shards 0, 1 and 2: each name, and its form in a path.
 const VHOSTS: [(&str, &str); 3] = [("/", "%2F"), ("one", "one"), ("two", "two")];
@@ -141,4 +142,22 @@ fn a_client_that_reconnects_during_the_deletion_of_its_vhost_leaves_no_queue() {
     must(&node, "DELETE vhosts/one");
     application.join().unwrap();
     assert_eq!(queues_and_topics(&node), [[1, 1], [0, 0], [1, 1]]);
+}
+
+/// Fills a directory, lets `damage` change it, and puts the salvaged copy in its place. Returns salvage's exit code.
+fn fill_and_salvage(dir: &TestDir, damage: impl FnOnce(&Path)) -> Option<i32> {
+    let mut node = start(dir);
+    fill(&node);
+    assert_eq!(node.terminate(), 0);
+    let old = dir.path().join("old");
+    std::fs::rename(dir.data(), &old).unwrap();
+    damage(&old);
+    polylog().arg("salvage").arg(&old).arg("--out").arg(dir.data()).output().unwrap().status.code()
+}
+
+#[test]
+fn salvage_finds_no_damage_in_intact_queues() {
+    let dir = TestDir::new();
+    assert_eq!(fill_and_salvage(&dir, |_| ()), Some(0));
+    check(&start(&dir));
 }
