@@ -66,6 +66,11 @@ number!(
 impl NamespaceId {
     /// The namespace of clients that specify no namespace.
     pub const DEFAULT: NamespaceId = NamespaceId(0);
+
+    /// True for the complement of a client's namespace, where the kernel keeps that namespace's delayed records.
+    pub fn is_hidden(self) -> bool {
+        self.0 > !self.0
+    }
 }
 
 impl ShardId {

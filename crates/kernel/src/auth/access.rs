@@ -117,7 +117,7 @@ impl Access {
     }
 
     /// The lowest namespace id that was never assigned.
-    pub(super) fn namespace_next(&self) -> u64 {
+    pub fn namespace_next(&self) -> u64 {
         self.namespace_next.max(NamespaceId::DEFAULT.0 + 1)
     }
 

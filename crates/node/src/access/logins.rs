@@ -134,7 +134,12 @@ fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
 /// Seeds a new data directory as RabbitMQ does: one namespace, and the administrator `guest` with password `guest`.
 /// By default, `guest` can log in only from a loopback address.
 pub async fn set_up(node: &Arc<Node>) {
-    if !node.catalog.load().access.is_empty() {
+    // A salvaged directory can hold other namespaces although its users are lost.
+    let needs_seed = || {
+        let catalog = node.catalog.load();
+        catalog.access.namespace(DEFAULT_NAMESPACE).is_none() && catalog.access.users().next().is_none()
+    };
+    if !needs_seed() {
         return;
     }
     let account = Account {
@@ -159,7 +164,7 @@ pub async fn set_up(node: &Arc<Node>) {
     ];
     let nothing = changes.each_ref().map(|(key, _)| (key.clone(), None));
     if let Err(why) = change_access(node, &nothing, &changes).await
-        && node.catalog.load().access.is_empty()
+        && needs_seed()
     {
         tracing::warn!(%why, "cannot create the initial user; logins will fail until the next start");
     }

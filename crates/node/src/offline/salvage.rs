@@ -27,6 +27,8 @@ use super::fsck::partition_name;
 use super::{CannotRun, Finding, bytes, count, thousands};
 use crate::{heads, settings};
 use bytes::Bytes;
+use kernel::auth::facts::{Fact, FactKey, Namespace};
+use kernel::auth::registry::{ACCESS, Registry};
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{Origin, TopicSettings};
 use kernel::coordinator::{Coordinator, Decision, Note};
@@ -55,6 +57,9 @@ use model::{Lsn, NamespaceId, Now, Offset, PartitionId, ShardEpoch, ShardId, Tic
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+
+/// Skip this many ids, because some assigned ids may have left no trace.
+const IDS_LEFT_OUT: u64 = 1_000_000;
 
 /// The saved and lost data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,6 +109,7 @@ pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
         shards.push(ShardSalvage::read(&directory, shard, &mut report)?);
     }
     mend_catalog(&mut shards, &directory, &mut report)?;
+    mend_namespaces(&mut shards, &mut report);
 
     let lock = DirLock::take(target).map_err(|error| CannotRun(error.to_string()))?;
     let open = || RealDisk::open(target).map_err(|error| CannotRun(error.to_string()));
@@ -836,8 +842,6 @@ fn mend_catalog(
         .map(|(producer, _)| producer.0.unsigned_abs() + 1)
         .max()
         .unwrap_or(0);
-    /// Skip this many ids, because some assigned ids may have left no trace.
-    const IDS_LEFT_OUT: u64 = 1_000_000;
     for one in shards.iter_mut().filter(|one| one.state_is_damaged) {
         let issued = partitions.iter().filter(|id| id.issuer() == one.shard);
         let partition_next = issued.map(|id| id.0 + 1).max().unwrap_or(PartitionId::first_of(one.shard).0);
@@ -845,6 +849,44 @@ fn mend_catalog(
         one.state.producer_next = one.state.producer_next.max(producer_next + IDS_LEFT_OUT);
     }
     Ok(())
+}
+
+/// Gives a row to each namespace whose queues or topics outlived its row, and prevents the reuse of namespace ids.
+///
+/// A new namespace with a reused id would inherit another tenant's messages.
+fn mend_namespaces(shards: &mut [ShardSalvage], report: &mut SalvageReport) {
+    let mut lost: BTreeMap<NamespaceId, ShardId> = BTreeMap::new();
+    for one in shards.iter() {
+        let partitions = one.state.partitions.ids_from(PartitionId(0)).filter_map(|id| one.state.partitions.get(id));
+        let of_queues = partitions.filter_map(|partition| partition.queue.as_ref()).map(|queue| queue.namespace);
+        let of_topics = one.state.topics.all().map(|topic| topic.namespace);
+        lost.extend(of_queues.chain(of_topics).filter(|id| !id.is_hidden()).map(|id| (id, one.shard)));
+    }
+    let Some(meta) = shards.first_mut() else { return };
+    let mut registry = Registry::new(meta.shard_count);
+    if let Some(hosted) = meta.state.coordinators.get(&ACCESS) {
+        hosted.machine.snapshot(&mut |note: Note| registry.apply(&note));
+    }
+    let access = registry.access().unwrap_or_default();
+    let mut next = access.namespace_next();
+    // An intact registry has deleted each namespace that has an issued id and no row.
+    lost.retain(|id, _| access.cells().get(*id).is_none() && (meta.state_is_damaged || id.0 >= next));
+    if lost.is_empty() && !meta.state_is_damaged {
+        return;
+    }
+    let mut keep = |key: FactKey, fact: Fact| {
+        meta.keep_note(ACCESS, &Note { key: key.encode(), value: Some(fact.encode()) });
+    };
+    for (id, shard) in lost {
+        let name = format!("salvaged-namespace-{id}");
+        let what = format!("the name and the settings of namespace {id} are lost");
+        let consequence = format!("the namespace's queues and topics are saved in {name}");
+        report.findings.push(Finding::damage("ckpt/00", None, what, consequence));
+        keep(FactKey::Namespace(name.into()), Fact::Namespace(Namespace { id, shard, ..Namespace::default() }));
+        next = next.max(id.0 + 1);
+    }
+    next = access.namespaces().map(|(_, row)| row.id.0 + 1).fold(next, u64::max);
+    keep(FactKey::NamespaceNext, Fact::NamespaceNext(next + IDS_LEFT_OUT));
 }
 
 /// A placeholder for a topic whose name is lost. Retention is off, so an operator can inspect the records.

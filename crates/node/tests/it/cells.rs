@@ -161,3 +161,19 @@ fn salvage_finds_no_damage_in_intact_queues() {
     assert_eq!(fill_and_salvage(&dir, |_| ()), Some(0));
     check(&start(&dir));
 }
+
+#[test]
+fn a_new_vhost_inherits_no_queue_after_the_meta_shard_is_lost() {
+    let dir = TestDir::new();
+    let code = fill_and_salvage(&dir, |data| {
+        let files = |folder: &str| std::fs::read_dir(data.join(folder)).unwrap().map(|entry| entry.unwrap().path());
+        files("ckpt/00").for_each(|file| std::fs::write(file, b"damaged").unwrap());
+        files("wal/00").for_each(|file| std::fs::remove_file(file).unwrap());
+    });
+    assert_eq!(code, Some(1));
+    let node = start(&dir);
+    must(&node, "PUT vhosts/stranger {}");
+    assert_eq!(must(&node, "GET queues/stranger"), json!([]));
+    must(&node, r#"PUT permissions/salvaged-namespace-1/guest {"configure":"","write":"","read":".*"}"#);
+    assert_eq!(AmqpClient::connect_to(node.amqp(), "salvaged-namespace-1").get("q").unwrap().1, body("one"));
+}

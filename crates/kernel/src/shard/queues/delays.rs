@@ -52,11 +52,6 @@ pub(super) fn twin_namespace(namespace: NamespaceId) -> NamespaceId {
     NamespaceId(!namespace.0)
 }
 
-/// True for a hidden namespace.
-fn is_internal(namespace: NamespaceId) -> bool {
-    namespace.0 > !namespace.0
-}
-
 /// True if this internal queue is a bucket.
 pub(super) fn is_bucket(queue: &Queue) -> bool {
     queue.settings.auto_delete
@@ -64,7 +59,7 @@ pub(super) fn is_bucket(queue: &Queue) -> bool {
 
 /// True for an empty bucket, which can be deleted.
 pub(super) fn is_spent(live: &LiveQueue) -> bool {
-    is_internal(live.namespace) && is_bucket(&live.queue) && live.ledger.is_empty()
+    live.namespace.is_hidden() && is_bucket(&live.queue) && live.ledger.is_empty()
 }
 
 /// All readable buckets, sorted by namespace, width and start time.
@@ -210,7 +205,7 @@ impl QueueOps<'_> {
 
     /// The queue's namespace and interval, if the queue is a bucket.
     fn place_of(&self, id: PartitionId) -> Option<(NamespaceId, Bucket)> {
-        let live = self.queue(id).filter(|live| is_internal(live.namespace))?;
+        let live = self.queue(id).filter(|live| live.namespace.is_hidden())?;
         Some((live.namespace, Bucket::named(&live.queue.name)?))
     }
 
