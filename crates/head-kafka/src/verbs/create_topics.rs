@@ -101,7 +101,7 @@ fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refus
     if !is_replication_factor(cx, topic.replication_factor) {
         return Err(Refusal::new(
             ErrorCode::InvalidReplicationFactor,
-            format!("Replication factor {} is invalid for a cluster of one broker.", topic.replication_factor),
+            format!("A replication factor of {} is invalid for a cluster of one broker.", topic.replication_factor),
         ));
     }
     match topic.num_partitions {
