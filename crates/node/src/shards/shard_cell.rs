@@ -528,9 +528,11 @@ pub mod tests {
                 scope.spawn(move || {
                     for number in 0..EACH {
                         // An invalid name is rejected immediately, without the WAL.
-                        let (outbox, mail) = declare(node, &format!("no/such name {thread} {number}"));
+                        let (outbox, mail) = declare(node, &format!("invalid\n{thread} {number}"));
                         node.shards[0].send(node, mail);
+                        let sent = std::time::Instant::now();
                         while replies(&outbox).is_empty() {
+                            assert!(sent.elapsed().as_secs() < 30, "the mail got no reply");
                             std::thread::yield_now();
                         }
                     }
