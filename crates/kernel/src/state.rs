@@ -54,6 +54,7 @@ impl Partitions {
         Partitions { by_id: HashMap::with_hasher(FixedState::with_seed(0)), ids: BTreeSet::new() }
     }
 
+    #[inline]
     pub fn get(&self, id: PartitionId) -> Option<&Partition> {
         self.by_id.get(&id).map(|partition| &**partition)
     }

@@ -158,7 +158,7 @@ impl QueueIndex {
         self.entries.push((start..self.names.len(), figure));
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, u64)> {
         self.entries.iter().map(|(name, figure)| (&self.names[name.clone()], *figure))
     }
 }

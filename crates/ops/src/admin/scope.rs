@@ -99,7 +99,14 @@ impl Scope {
         let mut next = Some(PartitionId(0));
         while let Some(from) = next {
             let piece = self.survey(Survey::QueueIndex { from, measure }).await?;
-            piece.index.iter().for_each(|(name, value)| visit(name, value));
+            // Generated names ascend with age. Starting at both ends gives a selector a tight cutoff in either order.
+            let mut entries = piece.index.iter();
+            while let Some((name, value)) = entries.next() {
+                visit(name, value);
+                if let Some((name, value)) = entries.next_back() {
+                    visit(name, value);
+                }
+            }
             next = piece.next;
         }
         Ok(())

@@ -13,6 +13,7 @@ use crate::reply::Reply;
 use crate::routing::{Binding, BindingPosition, Destination};
 use crate::shard::queues::{QueueOps, Queues};
 use crate::state::State;
+use crate::subscription::Ledger;
 use crate::survey::{BindingFigures, ConsumerFigures, Flow, QueueFigures, QueueMeasure, Survey, Surveyed};
 use model::batch::Batch;
 use model::{Now, PartitionId, Ticket};
@@ -132,14 +133,24 @@ impl QueueOps<'_> {
 
     fn piece_of_index(&self, ctx: &Ctx, from: PartitionId, measure: Option<QueueMeasure>) -> Surveyed {
         let mut ids = self.queue_ids_from(from);
-        // Each pass follows few pointers in a short loop, so the processor overlaps the cache misses of many queues.
-        let queues: Vec<&LiveQueue> = ids.by_ref().take(SCANNED_MAX).filter_map(|id| self.queue(id)).collect();
-        let local = queues.into_iter().filter(|live| live.namespace == ctx.namespace);
-        let named: Vec<(&str, &LiveQueue)> = local.map(|live| (&*live.queue.name, live)).collect();
+        let scanned: Vec<PartitionId> = ids.by_ref().take(SCANNED_MAX).collect();
+        let (durable, volatile) = scanned.split_at(scanned.partition_point(|id| id.0 < VOLATILE_FROM));
+        // Five pointers lead from an id to its name. One short loop for each pointer lets the cache misses overlap.
+        let partitions = &self.journal.state().partitions;
+        let partitions: Vec<_> = durable.iter().filter_map(|id| partitions.get(*id)).collect();
+        let mut queues: Vec<&LiveQueue> =
+            partitions.iter().filter_map(|partition| partition.queue.as_deref()).collect();
+        queues.extend(volatile.iter().filter_map(|id| self.queue(*id)));
+        queues.retain(|live| live.namespace == ctx.namespace);
+        let names: Vec<&str> = queues.iter().map(|live| &*live.queue.name).collect();
+        // Safe Rust has no prefetch instruction, so this loop reads the last byte of each name.
+        std::hint::black_box(names.iter().fold(0, |sum, name| sum ^ name.as_bytes().last().unwrap_or(&0)));
+        let figure = |ledger: &Ledger| measure.map_or(0, |by| by.of(&ledger.depth(), ledger.consumer_count() as u64));
+        let figures: Vec<u64> = queues.iter().map(|live| figure(&live.ledger)).collect();
         let mut piece = Surveyed { next: ids.next(), ..Surveyed::default() };
-        for (name, LiveQueue { ledger, .. }) in named {
+        for (name, figure) in names.into_iter().zip(figures) {
             if may_see(ctx, Resource::Queue { namespace: ctx.namespace, name }) {
-                piece.index.push(name, measure.map_or(0, |by| by.of(&ledger.depth(), ledger.consumer_count() as u64)));
+                piece.index.push(name, figure);
             }
         }
         piece
