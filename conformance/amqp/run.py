@@ -104,11 +104,11 @@ def feature_case(shared, kind, feature):
         name = f"{kind.name}.{feature.name}" + (f".{number}" if number > 1 else "")
         if feature.own_broker:
             with shared.fresh() as broker, Borrowed(shared, kind, broker.address) as borrowed:
-                feature.run(features.Place(broker, borrowed.fresh, name))
+                feature.run(features.Fixture(broker, borrowed.fresh, name))
             return
         broker = shared.broker()
         with Borrowed(shared, kind, broker.address) as borrowed:
-            feature.run(features.Place(broker, borrowed.fresh, name))
+            feature.run(features.Fixture(broker, borrowed.fresh, name))
         expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")
 
     return Case(f"amqp/{kind.name}/{feature.name}", kind.name, kind.version, feature.name, shared.listed(run, FEATURES.get(feature.name)))

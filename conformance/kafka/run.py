@@ -103,7 +103,7 @@ def feature_case(shared, kind, feature):
             with shared.fresh() as broker, GroupWire(broker.host_port) as wire:
                 client = kind(broker.address)
                 try:
-                    feature.run(features.Place(broker, client, topic, wire))
+                    feature.run(features.Fixture(broker, client, topic, wire))
                 finally:
                     client.close()
             return
@@ -112,7 +112,7 @@ def feature_case(shared, kind, feature):
             shared.forget(kind)
         client = shared.client(kind)
         with GroupWire(broker.host_port) as wire:
-            feature.run(features.Place(broker, client, topic, wire))
+            feature.run(features.Fixture(broker, client, topic, wire))
         expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")
 
     return Case(name, kind.name, kind.version, feature.name, run)

@@ -132,7 +132,7 @@ class KafkaTools(LineProgram):
         return ended
 
 
-class Place(NamedTuple):
+class Fixture(NamedTuple):
     """The context of a case."""
 
     broker: object
@@ -189,7 +189,7 @@ def cases(shared):
                 raise Skip(missing)
             broker = shared.broker()
             with GroupWire(broker.host_port) as wire:
-                run(Place(broker, shared.client(KafkaTools), wire, f"tools.{run.__name__}"))
+                run(Fixture(broker, shared.client(KafkaTools), wire, f"tools.{run.__name__}"))
             expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")
 
         version = "" if missing else KafkaTools.version

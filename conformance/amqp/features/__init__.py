@@ -11,8 +11,8 @@ from features import dead_letters  # isort: skip
 from features import calls  # isort: skip
 from features import connections  # isort: skip
 from features import power_cut  # isort: skip
-from features.listing import ALL, Place
+from features.listing import ALL, Fixture
 
 __all__ = [
-    "ALL", "Place", "calls", "connections", "consuming", "dead_letters", "messages", "power_cut", "publishing", "queues", "routing",
+    "ALL", "Fixture", "calls", "connections", "consuming", "dead_letters", "messages", "power_cut", "publishing", "queues", "routing",
 ]

@@ -13,7 +13,7 @@ class Feature:
     name: str
     # The row's title on the page.
     title: str
-    # Called with a `Place`.
+    # Called with a `Fixture`.
     run: Callable
     # The case kills its broker, so it needs a private one.
     own_broker: bool = False
@@ -21,7 +21,7 @@ class Feature:
     long: bool = False
 
 
-class Place:
+class Fixture:
     """A case's context: a connected client, a source of more clients, and a unique name for queues and exchanges."""
 
     def __init__(self, broker, fresh, name):

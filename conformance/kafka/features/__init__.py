@@ -7,6 +7,6 @@ from features import places_found  # isort: skip
 from features import groups  # isort: skip
 from features import administration  # isort: skip
 from features import power_cut  # isort: skip
-from features.listing import ALL, Place
+from features.listing import ALL, Fixture
 
-__all__ = ["ALL", "Place", "administration", "groups", "places_found", "power_cut", "records_kept"]
+__all__ = ["ALL", "Fixture", "administration", "groups", "places_found", "power_cut", "records_kept"]

@@ -11,14 +11,14 @@ class Feature:
     name: str
     # The row's title on the page.
     title: str
-    # Called with a `Place`.
+    # Called with a `Fixture`.
     run: Callable
     # The case kills its broker, so it needs a private one.
     own_broker: bool = False
 
 
 @dataclass
-class Place:
+class Fixture:
     """The context of a case."""
 
     broker: object

@@ -21,7 +21,7 @@ type member struct {
 	done       chan struct{}
 	mutex      sync.Mutex
 	generation *kafka.Generation
-	readers    map[lines.Place]*kafka.Reader
+	readers    map[lines.Fixture]*kafka.Reader
 	changes    int
 }
 
@@ -59,7 +59,7 @@ func (m *member) begin(generation *kafka.Generation) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
 	m.generation = generation
-	m.readers = map[lines.Place]*kafka.Reader{}
+	m.readers = map[lines.Fixture]*kafka.Reader{}
 	m.changes++
 	for topic, partitions := range generation.Assignments {
 		for _, partition := range partitions {
@@ -68,7 +68,7 @@ func (m *member) begin(generation *kafka.Generation) {
 				MaxWait: lines.Heartbeat,
 			})
 			reader.SetOffset(partition.Offset)
-			m.readers[lines.Place{Topic: topic, Partition: int32(partition.ID)}] = reader
+			m.readers[lines.Fixture{Topic: topic, Partition: int32(partition.ID)}] = reader
 			generation.Start(func(ctx context.Context) { listen(ctx, reader, m.queue) })
 		}
 	}
@@ -80,17 +80,17 @@ func (m *member) begin(generation *kafka.Generation) {
 	})
 }
 
-func (m *member) Assigned() ([]lines.Place, int) {
+func (m *member) Assigned() ([]lines.Fixture, int) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	places := []lines.Place{}
+	places := []lines.Fixture{}
 	for place := range m.readers {
 		places = append(places, place)
 	}
 	return places, m.changes
 }
 
-func (m *member) Commit(_ context.Context, offsets []lines.Place) error {
+func (m *member) Commit(_ context.Context, offsets []lines.Fixture) error {
 	m.mutex.Lock()
 	generation := m.generation
 	m.mutex.Unlock()
@@ -107,21 +107,21 @@ func (m *member) Commit(_ context.Context, offsets []lines.Place) error {
 	return generation.CommitOffsets(wanted)
 }
 
-func (m *member) Seek(place lines.Place) error {
+func (m *member) Seek(place lines.Fixture) error {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	reader := m.readers[lines.Place{Topic: place.Topic, Partition: place.Partition}]
+	reader := m.readers[lines.Fixture{Topic: place.Topic, Partition: place.Partition}]
 	if reader == nil {
 		return errors.New("the partition is another member's")
 	}
 	return reader.SetOffset(place.Offset)
 }
 
-func (m *member) Pause(lines.Place) error {
+func (m *member) Pause(lines.Fixture) error {
 	return errors.New("a member of this client pauses nothing")
 }
 
-func (m *member) Resume(lines.Place) error {
+func (m *member) Resume(lines.Fixture) error {
 	return errors.New("a member of this client pauses nothing")
 }
 
