@@ -21,13 +21,13 @@ type member struct {
 	queue   *lines.Queue
 	cancel  context.CancelFunc
 	mutex   sync.Mutex
-	places  map[lines.Fixture]bool
+	places  map[lines.PartitionOffset]bool
 	changes int
 }
 
 func (p *program) join(asked *lines.Request) (*member, error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	m := &member{queue: lines.NewQueue(), cancel: cancel, places: map[lines.Fixture]bool{}}
+	m := &member{queue: lines.NewQueue(), cancel: cancel, places: map[lines.PartitionOffset]bool{}}
 	balancers := map[string]kgo.GroupBalancer{
 		"range": kgo.RangeBalancer(), "roundrobin": kgo.RoundRobinBalancer(), "sticky": kgo.StickyBalancer(),
 		"cooperative-sticky": kgo.CooperativeStickyBalancer(),
@@ -69,7 +69,7 @@ func (m *member) assigned(_ context.Context, _ *kgo.Client, some map[string][]in
 	m.changes++
 	for topic, partitions := range some {
 		for _, partition := range partitions {
-			m.places[lines.Fixture{Topic: topic, Partition: partition}] = true
+			m.places[lines.PartitionOffset{Topic: topic, Partition: partition}] = true
 		}
 	}
 }
@@ -79,22 +79,22 @@ func (m *member) gone(_ context.Context, _ *kgo.Client, some map[string][]int32)
 	defer m.mutex.Unlock()
 	for topic, partitions := range some {
 		for _, partition := range partitions {
-			delete(m.places, lines.Fixture{Topic: topic, Partition: partition})
+			delete(m.places, lines.PartitionOffset{Topic: topic, Partition: partition})
 		}
 	}
 }
 
-func (m *member) Assigned() ([]lines.Fixture, int) {
+func (m *member) Assigned() ([]lines.PartitionOffset, int) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	places := []lines.Fixture{}
+	places := []lines.PartitionOffset{}
 	for place := range m.places {
 		places = append(places, place)
 	}
 	return places, m.changes
 }
 
-func (m *member) Commit(ctx context.Context, offsets []lines.Fixture) error {
+func (m *member) Commit(ctx context.Context, offsets []lines.PartitionOffset) error {
 	wanted := map[string]map[int32]kgo.EpochOffset{}
 	for _, each := range offsets {
 		if wanted[each.Topic] == nil {
@@ -119,17 +119,17 @@ func (m *member) Commit(ctx context.Context, offsets []lines.Fixture) error {
 	return failed
 }
 
-func (m *member) Seek(place lines.Fixture) error {
+func (m *member) Seek(place lines.PartitionOffset) error {
 	m.inner.SetOffsets(map[string]map[int32]kgo.EpochOffset{place.Topic: {place.Partition: {Epoch: -1, Offset: place.Offset}}})
 	return nil
 }
 
-func (m *member) Pause(place lines.Fixture) error {
+func (m *member) Pause(place lines.PartitionOffset) error {
 	m.inner.PauseFetchPartitions(map[string][]int32{place.Topic: {place.Partition}})
 	return nil
 }
 
-func (m *member) Resume(place lines.Fixture) error {
+func (m *member) Resume(place lines.PartitionOffset) error {
 	m.inner.ResumeFetchPartitions(map[string][]int32{place.Topic: {place.Partition}})
 	return nil
 }

@@ -48,15 +48,15 @@ type Record struct {
 	Offset      int64    `json:"offset"`
 }
 
-// Fixture is a topic partition with an optional offset.
-type Fixture struct {
+// PartitionOffset is a topic partition with an optional offset.
+type PartitionOffset struct {
 	Topic     string
 	Partition int32
 	Offset    int64
 }
 
 // UnmarshalJSON reads [topic, partition, offset].
-func (p *Fixture) UnmarshalJSON(text []byte) error {
+func (p *PartitionOffset) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, &[]any{&p.Topic, &p.Partition, &p.Offset})
 }
 
@@ -91,7 +91,7 @@ type Request struct {
 	Assignor       string             `json:"assignor"`
 	Instance       string             `json:"instance"`
 	SessionMs      int                `json:"session_ms"`
-	Offsets        []Fixture            `json:"offsets"`
+	Offsets        []PartitionOffset  `json:"offsets"`
 }
 
 // Deadline returns the request's timeout.
@@ -260,17 +260,17 @@ func (q *Queue) Take(least, most int, deadline time.Duration) ([]Record, error) 
 // Member is one client's implementation of a group member. Its records go into a Queue.
 type Member interface {
 	// Assigned returns the partitions and the number of assignments so far.
-	Assigned() ([]Fixture, int)
-	Commit(ctx context.Context, offsets []Fixture) error
-	Seek(place Fixture) error
-	Pause(place Fixture) error
-	Resume(place Fixture) error
+	Assigned() ([]PartitionOffset, int)
+	Commit(ctx context.Context, offsets []PartitionOffset) error
+	Seek(place PartitionOffset) error
+	Pause(place PartitionOffset) error
+	Resume(place PartitionOffset) error
 	Leave() error
 }
 
 // AnswerMember handles a member request, and returns false for any other request.
 func AnswerMember(ctx context.Context, member Member, queue *Queue, asked *Request, told Answer) (bool, error) {
-	place := Fixture{asked.Topic, asked.Partition, asked.Number}
+	place := PartitionOffset{asked.Topic, asked.Partition, asked.Number}
 	var err error
 	switch asked.Do {
 	case "member_take":

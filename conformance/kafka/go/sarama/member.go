@@ -110,21 +110,21 @@ func (m *member) current() sarama.ConsumerGroupSession {
 	return m.session
 }
 
-func (m *member) Assigned() ([]lines.Fixture, int) {
+func (m *member) Assigned() ([]lines.PartitionOffset, int) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	places := []lines.Fixture{}
+	places := []lines.PartitionOffset{}
 	if m.session != nil {
 		for topic, partitions := range m.session.Claims() {
 			for _, partition := range partitions {
-				places = append(places, lines.Fixture{Topic: topic, Partition: partition})
+				places = append(places, lines.PartitionOffset{Topic: topic, Partition: partition})
 			}
 		}
 	}
 	return places, m.changes
 }
 
-func (m *member) Commit(_ context.Context, offsets []lines.Fixture) error {
+func (m *member) Commit(_ context.Context, offsets []lines.PartitionOffset) error {
 	session := m.current()
 	if session == nil {
 		return sarama.ErrRebalanceInProgress
@@ -141,16 +141,16 @@ func (m *member) Commit(_ context.Context, offsets []lines.Fixture) error {
 	return m.failure
 }
 
-func (m *member) Seek(lines.Fixture) error {
+func (m *member) Seek(lines.PartitionOffset) error {
 	return errors.New("a member of this client does not seek")
 }
 
-func (m *member) Pause(place lines.Fixture) error {
+func (m *member) Pause(place lines.PartitionOffset) error {
 	m.inner.Pause(map[string][]int32{place.Topic: {place.Partition}})
 	return nil
 }
 
-func (m *member) Resume(place lines.Fixture) error {
+func (m *member) Resume(place lines.PartitionOffset) error {
 	m.inner.Resume(map[string][]int32{place.Topic: {place.Partition}})
 	return nil
 }

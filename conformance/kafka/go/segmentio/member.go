@@ -21,7 +21,7 @@ type member struct {
 	done       chan struct{}
 	mutex      sync.Mutex
 	generation *kafka.Generation
-	readers    map[lines.Fixture]*kafka.Reader
+	readers    map[lines.PartitionOffset]*kafka.Reader
 	changes    int
 }
 
@@ -59,7 +59,7 @@ func (m *member) begin(generation *kafka.Generation) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
 	m.generation = generation
-	m.readers = map[lines.Fixture]*kafka.Reader{}
+	m.readers = map[lines.PartitionOffset]*kafka.Reader{}
 	m.changes++
 	for topic, partitions := range generation.Assignments {
 		for _, partition := range partitions {
@@ -68,7 +68,7 @@ func (m *member) begin(generation *kafka.Generation) {
 				MaxWait: lines.Heartbeat,
 			})
 			reader.SetOffset(partition.Offset)
-			m.readers[lines.Fixture{Topic: topic, Partition: int32(partition.ID)}] = reader
+			m.readers[lines.PartitionOffset{Topic: topic, Partition: int32(partition.ID)}] = reader
 			generation.Start(func(ctx context.Context) { listen(ctx, reader, m.queue) })
 		}
 	}
@@ -80,17 +80,17 @@ func (m *member) begin(generation *kafka.Generation) {
 	})
 }
 
-func (m *member) Assigned() ([]lines.Fixture, int) {
+func (m *member) Assigned() ([]lines.PartitionOffset, int) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	places := []lines.Fixture{}
+	places := []lines.PartitionOffset{}
 	for place := range m.readers {
 		places = append(places, place)
 	}
 	return places, m.changes
 }
 
-func (m *member) Commit(_ context.Context, offsets []lines.Fixture) error {
+func (m *member) Commit(_ context.Context, offsets []lines.PartitionOffset) error {
 	m.mutex.Lock()
 	generation := m.generation
 	m.mutex.Unlock()
@@ -107,21 +107,21 @@ func (m *member) Commit(_ context.Context, offsets []lines.Fixture) error {
 	return generation.CommitOffsets(wanted)
 }
 
-func (m *member) Seek(place lines.Fixture) error {
+func (m *member) Seek(place lines.PartitionOffset) error {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	reader := m.readers[lines.Fixture{Topic: place.Topic, Partition: place.Partition}]
+	reader := m.readers[lines.PartitionOffset{Topic: place.Topic, Partition: place.Partition}]
 	if reader == nil {
 		return errors.New("the partition is another member's")
 	}
 	return reader.SetOffset(place.Offset)
 }
 
-func (m *member) Pause(lines.Fixture) error {
+func (m *member) Pause(lines.PartitionOffset) error {
 	return errors.New("a member of this client pauses nothing")
 }
 
-func (m *member) Resume(lines.Fixture) error {
+func (m *member) Resume(lines.PartitionOffset) error {
 	return errors.New("a member of this client pauses nothing")
 }
 
