@@ -402,7 +402,8 @@ fn cells(caught: Option<(u64, String)>) -> String {
     let text = text.lines().collect::<Vec<_>>().join(" ");
     // Strip the path of cargo's registry, which differs between machines.
     let from = text.find("panicked at ").map_or(0, |at| at + "panicked at ".len());
-    let to = text.find("/src/index.crates.io-").map_or(from, |at| at + "/src/".len());
+    let registry = text.find("/registry/src/").map(|at| at + "/registry/src/".len());
+    let to = registry.and_then(|at| Some(at + text[at..].find('/')? + 1)).unwrap_or(from);
     let text: String = text[..from].chars().chain(text[to..].chars()).take(100).collect();
     format!("{seed} | {}", text.replace('|', "/"))
 }
