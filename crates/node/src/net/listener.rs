@@ -40,7 +40,7 @@ impl Bound {
         let (title, bind) = (protocol.title, listener.bind);
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::AddrInUse => {
-                format!("{bind} is taken, perhaps by another {title} broker")
+                format!("{bind} is in use, perhaps by another {title} broker")
             }
             _ => format!("cannot listen on {bind} for {title} clients: {error}"),
         };

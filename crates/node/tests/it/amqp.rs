@@ -184,5 +184,5 @@ fn a_busy_amqp_port_is_fatal_only_if_configured() {
     let refused = start(&["--amqp", "127.0.0.1:5672"]).output().unwrap();
     assert_eq!(refused.status.code(), Some(1));
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(error.contains("127.0.0.1:5672 is taken"), "{error}");
+    assert!(error.contains("127.0.0.1:5672 is in use"), "{error}");
 }

@@ -79,7 +79,9 @@ fn an_address_in_use_is_named() {
     for flag in ["--kafka", "--http"] {
         let (code, error) = refused(&serve(&second.data()).args([flag, &node.kafka.to_string()]).output().unwrap());
         assert_eq!(code, 1);
-        assert!(error.contains(&node.kafka.to_string()) && error.contains("in use"), "{error}");
+        // Earlier lines may warn about other ports, so only the last line counts.
+        let reason = error.lines().last().unwrap();
+        assert!(reason.contains(&node.kafka.to_string()) && reason.contains("in use"), "{error}");
     }
 }
 
