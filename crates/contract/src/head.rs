@@ -3,6 +3,7 @@
 //!
 //! Must not know: how the node binds sockets, loads certificates or prints its start lines.
 
+use crate::memory::Budget;
 use crate::session::{Machine, Stream};
 use crate::settings::{Declaration, Values};
 use core::net::{IpAddr, Ipv4Addr};
@@ -107,7 +108,7 @@ impl Peer {
     }
 }
 
-/// Facts about the node that protocols report to their clients.
+/// Facts about the node that protocols report to their clients, and the memory that their sessions share.
 #[derive(Clone, Debug, Default)]
 pub struct NodeInfo {
     pub cluster_id: Arc<str>,
@@ -115,6 +116,8 @@ pub struct NodeInfo {
     /// The absolute data directory, or the storage mode if the node keeps no files.
     pub location: Arc<str>,
     pub volume: Arc<Volume>,
+    /// The part of the node's memory that holds the state of sessions.
+    pub memory: Budget,
 }
 
 /// The size of the data volume, which the driver updates. Negative means unknown.

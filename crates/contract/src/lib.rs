@@ -12,6 +12,7 @@
 
 mod head;
 pub mod login;
+pub mod memory;
 pub mod numbers;
 mod session;
 pub mod settings;

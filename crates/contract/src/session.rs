@@ -65,6 +65,11 @@ pub trait Session: Send + 'static {
         ClientView::default()
     }
 
+    /// The name that the client gave itself, which selects its quotas. Must be cheap: the driver asks after every step.
+    fn client_id(&self) -> &str {
+        ""
+    }
+
     /// The number of [`ClientView::channels`]. Must be cheap: the driver asks after every step.
     fn channel_count(&self) -> usize {
         0

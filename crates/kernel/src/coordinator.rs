@@ -38,6 +38,13 @@ pub trait Coordinator: Send {
     fn handle_gone(&mut self, _now: Now, _holder: HolderId) -> Decision {
         Decision::default()
     }
+    /// The memory of all durable and volatile state, which counts as declared memory. Must be cheap.
+    fn held_bytes(&self) -> u64 {
+        0
+    }
+    /// Tells how far `held_bytes` may grow in the next call of `handle`. The coordinator refuses a request that needs
+    /// more, and still serves requests that free memory. `apply` never refuses.
+    fn set_room(&mut self, _bytes: u64) {}
     /// Folds one note. Must not fail, read a clock or use randomness.
     fn apply(&mut self, note: &Note);
     /// Drops all state about a deleted topic and returns the keys of the removed notes. Like `apply`, this must not
