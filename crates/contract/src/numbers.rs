@@ -10,4 +10,5 @@ pub enum CoordinatorNumber {
     KafkaGroups = 1,
     KafkaConfigs = 2,
     Access = kernel::auth::registry::ACCESS,
+    Recalls = kernel::recalls::RECALLS,
 }

@@ -5,8 +5,8 @@
 
 use crate::auth::Principal;
 use crate::queue::{
-    Alter, Atomic, Bind, Consume, Credit, DeclareQueue, DeclareRoutedTopic, QueueSettings, Route, RoutedTopicSettings,
-    Settle,
+    Alter, Atomic, Bind, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Handshake, QueueSettings, Recall, Route,
+    RoutedTopicSettings, Settle,
 };
 use crate::subscription::ConsumerId;
 use crate::survey::Survey;
@@ -52,6 +52,9 @@ pub enum Command {
     InitProducer,
     /// An opaque request to a head's coordinator. Replies once the coordinator's decision is durable.
     Coordinator { which: u8, input: Bytes },
+    /// Like `Coordinator`, for a request that carries records. The request waits for room in line with publishes, so
+    /// the coordinator may get the request after the holder's `Gone`.
+    PublishVia { which: u8, input: Bytes },
     /// The holder has disconnected: ends its watches, releases its leases and deletes its exclusive queues. No reply.
     Gone,
 
@@ -76,6 +79,10 @@ pub enum Command {
     Unbind(Bind),
     /// Publishes a batch through a routed topic. Replies with [`crate::Reply::Routed`].
     Route(Box<Route>),
+    /// Cancels delayed records. Replies with [`crate::Reply::Done`].
+    Recall(Recall),
+    /// Advances two-step acknowledgements. Replies with [`crate::Reply::Received`] once the steps are durable.
+    Handshake(Box<Handshake>),
     /// Publishes and settles atomically. Replies with [`crate::Reply::Committed`].
     Atomic(Box<Atomic>),
     /// Starts a consumer. Replies with [`crate::Reply::Done`] before the first delivery.
@@ -116,7 +123,9 @@ impl Command {
             | Command::Cancel { .. }
             | Command::Credit(_)
             | Command::Settle(_) => Owner::Addressee,
-            Command::InitProducer | Command::Coordinator { which: crate::auth::ACCESS, .. } => Owner::Meta,
+            Command::InitProducer
+            | Command::Coordinator { which: crate::auth::ACCESS, .. }
+            | Command::PublishVia { which: crate::auth::ACCESS, .. } => Owner::Meta,
             Command::DeclareTopic(_)
             | Command::AlterTopic(_)
             | Command::DeleteTopic { .. }
@@ -132,6 +141,9 @@ impl Command {
             | Command::Unbind(_)
             | Command::Consume(_)
             | Command::Route(_)
+            | Command::PublishVia { .. }
+            | Command::Recall(_)
+            | Command::Handshake(_)
             | Command::Atomic(_)
             | Command::Take { .. }
             | Command::Survey(_) => Owner::Cell,

@@ -7,15 +7,19 @@
 //!
 //! A coordinator is deterministic and does no IO. It persists its state as *notes*: opaque records that share a frame
 //! with the shard's other decisions. `apply` folds notes, both live and during replay.
+//!
+//! A decision may also *act*: publish, bind or delete in the frame of its notes. A crash then keeps both or neither.
 
 use crate::auth::Access;
-use crate::command::Ctx;
+use crate::command::{Command, Ctx};
+use crate::reply::Reply;
 use bytes::Bytes;
 use model::{HolderId, Now, Ticket, TopicId};
+use std::any::Any;
 use std::sync::Arc;
 
 /// A deterministic state machine whose durable state lives in a shard's WAL.
-pub trait Coordinator: Send {
+pub trait Coordinator: Any + Send {
     /// The coordinator's number within its shard. The number is stored on disk and must never change.
     fn which(&self) -> u8;
     /// Handles one request and changes only volatile state. Durable changes are returned as notes. The shard passes the
@@ -45,6 +49,13 @@ pub trait Coordinator: Send {
     /// Tells how far `held_bytes` may grow in the next call of `handle`. The coordinator refuses a request that needs
     /// more, and still serves requests that free memory. `apply` never refuses.
     fn set_room(&mut self, _bytes: u64) {}
+    /// Takes the result of every act of the previous decision, in order, before any other call but `apply`.
+    ///
+    /// The returned decision joins the same frame, so a coordinator can act first and note only a success.
+    /// A chain has at most [`DECISION_CHAIN_MAX`] decisions; the last decision must not act.
+    fn acted(&mut self, _now: Now, _results: Vec<Acted>) -> Decision {
+        Decision::default()
+    }
     /// Folds one note. Must not fail, read a clock or use randomness.
     fn apply(&mut self, note: &Note);
     /// Drops all state about a deleted topic and returns the keys of the removed notes. Like `apply`, this must not
@@ -69,8 +80,8 @@ pub struct Note {
     pub value: Option<Bytes>,
 }
 
-/// Maximum encoded size of one decision's notes. The shard neither logs nor applies a larger decision, and replies with
-/// [`crate::error::CoordinatorError::TooLarge`].
+/// Maximum encoded size of one decision's notes, together with the earlier decisions and acts of the same frame.
+/// The shard neither logs nor applies a larger decision, and replies with [`crate::error::CoordinatorError::TooLarge`].
 ///
 /// This is a safety net: a coordinator must bound its state so that it never reaches the limit. The only other
 /// rejection is a failed WAL, after which no coordinator is called again.
@@ -78,10 +89,37 @@ pub const DECISION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const _: () = assert!(DECISION_BYTES_MAX < model::limits::FRAME_BODY_BYTES_MAX);
 
-/// A coordinator's decision. The notes go into one frame, and the replies leave once that frame is durable.
+/// Maximum decisions in one frame: the first decision, and the decisions that [`Coordinator::acted`] returns.
+pub const DECISION_CHAIN_MAX: usize = 8;
+
+/// A command that the shard carries out for a coordinator. A refused act does not undo the decision's notes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Act {
+    /// The identity whose permissions apply. The namespace must belong to the coordinator's shard.
+    pub ctx: Ctx,
+    /// The coordinator's own number for the act, returned in [`Acted`].
+    pub ticket: Ticket,
+    /// `Route`, `Recall`, `Settle`, `Bind`, `Unbind`, `Purge`, or a declare, alter or delete of a queue or routed
+    /// topic. Other commands fail with [`crate::queue::QueueError::Unsupported`].
+    pub command: Command,
+}
+
+/// The result of an [`Act`]. The result is not durable yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acted {
+    /// The holder in the act's `ctx`.
+    pub holder: HolderId,
+    pub ticket: Ticket,
+    /// The command's usual reply; `Done` for a `Settle`. An act never waits: a full shard answers `Overloaded`.
+    pub reply: Reply,
+}
+
+/// A coordinator's decision. Notes and acts go into one frame, and the replies leave once that frame is durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     pub notes: Vec<Note>,
+    /// Carried out in order, after the notes are applied.
+    pub acts: Vec<Act>,
     /// Replies to any holder. A later decision may answer an earlier request.
     pub replies: Vec<(HolderId, Ticket, Bytes)>,
 }

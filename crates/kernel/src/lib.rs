@@ -20,6 +20,7 @@ pub mod log;
 pub mod origin;
 pub mod queue;
 pub mod quota;
+pub mod recalls;
 pub mod record_meta;
 pub mod reply;
 pub mod routing;

@@ -183,13 +183,44 @@ pub struct Route {
     pub ttl_ms: Option<u64>,
     /// Delay before routing, if the topic supports delays.
     pub delay_ms: Option<u64>,
+    /// `delay_ms` applies to any topic, whatever [`RoutedTopicSettings::delays`] says.
+    pub insists_on_delay: bool,
+    /// The index of the partition of `topic` that stores the records, on any shard. `None` chooses by record key.
+    /// An index that the topic lacks fails with [`QueueError::NoTopic`].
+    pub partition: Option<u32>,
+    /// Names delayed records for a [`Recall`].
+    pub id: Option<Bytes>,
 }
 
 impl Route {
     /// A publish with routing keys and no other options.
     pub fn plain(topic: Arc<str>, keys: Vec<Bytes>, batch: Batch, origin: Origin) -> Route {
-        Route { topic, keys, attributes: None, batch, origin, priority: 0, ttl_ms: None, delay_ms: None }
+        Route {
+            topic,
+            keys,
+            attributes: None,
+            batch,
+            origin,
+            priority: 0,
+            ttl_ms: None,
+            delay_ms: None,
+            insists_on_delay: false,
+            partition: None,
+            id: None,
+        }
     }
+}
+
+/// Cancels the delayed records that were routed to `topic` under `id`. Needs write permission on the topic.
+///
+/// The shard keeps no index of delayed records, so a recall also succeeds if no such record waits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recall {
+    pub topic: Arc<str>,
+    /// At most 255 bytes.
+    pub id: Bytes,
+    /// The wall-clock time at which the records are due. The shard remembers the recall beyond that time.
+    pub due_ms: u64,
 }
 
 /// Routing inputs other than keys.
@@ -285,6 +316,18 @@ pub enum SettleAction {
     Reject,
 }
 
+/// Advances two-step acknowledgements. Between the steps a record is *received*: never delivered again, but unsettled.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Handshake {
+    pub queue: Arc<str>,
+    /// The first step: ends these leases and returns their prefetch credit. Ended leases are ignored.
+    pub received: Vec<Lease>,
+    /// The second step: settles the received records with these keys ([`Handle::key`]). Other keys are ignored.
+    pub completed: Vec<u64>,
+    /// The reply lists the keys of all received records, for a consumer that resumes.
+    pub lists: bool,
+}
+
 /// A record delivered to a consumer or returned by a take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
@@ -301,6 +344,9 @@ pub struct Delivery {
     /// Byte credit used. The head returns it with [`Credit::Room`] after sending the record.
     pub room_bytes: u32,
     pub origin: Origin,
+    /// The topic that the record was published to. Set for a record that was written to a topic's partition, or to a
+    /// topic with a binding of another head ([`routing::Arguments::reader`]).
+    pub topic: Option<Arc<str>>,
     /// Set if the record has been dead-lettered.
     pub deaths: Option<Arc<Deaths>>,
 }

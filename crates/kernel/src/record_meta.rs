@@ -4,7 +4,7 @@
 //! Owns: its encoding, and attaching it to and stripping it from records.
 //! Must not know: when a record needs metadata (`shard/queues/`).
 //!
-//! Few records have metadata: those with their own TTL, several routing keys, a delay or a dead-letter history. The
+//! Few records have metadata: those with a TTL, several keys, a delay, a source topic or a dead-letter history. The
 //! metadata is the record's first header, so it travels with the record. No head puts a client's header in that
 //! position, and queue consumers never see it.
 //!
@@ -12,7 +12,8 @@
 //! 0):
 //! ```text
 //! arrival ms varint, optional | expires ms varint, optional | priority u8 | keys varint, each { bytes }
-//! | delayed u8: 0, or 1 and { due ms varint | topic text | ttl ms varint, optional }
+//! | flags u8 | [1: due ms varint | topic text | ttl ms varint, optional | [2: partition u32] | [4: id bytes]]
+//! | [8: source topic text]
 //! | [sent | rows varint, each { why u8 | count varint | first ms varint | queue text
 //!                               | u8 0, or 1 and the route to that queue: sent }]
 //! sent: topic text | keys varint, each { bytes }
@@ -30,6 +31,11 @@ use std::sync::Arc;
 
 const NAME: &[u8] = b"polylog";
 
+const IS_DELAYED: u8 = 1;
+const HAS_PARTITION: u8 = 2;
+const HAS_ID: u8 = 4;
+const HAS_TOPIC: u8 = 8;
+
 /// Maximum rows in a dead-letter history. The oldest row is dropped first.
 const ROWS_MAX: usize = 64;
 
@@ -43,6 +49,8 @@ pub struct RecordMeta {
     pub priority: u8,
     /// All routing keys, unless the record's own key is the only one.
     pub keys: Vec<Bytes>,
+    /// The topic that the record was published to, if a reader needs the name.
+    pub topic: Option<Arc<str>>,
     pub deaths: Option<Arc<Deaths>>,
     /// Set while the record is delayed.
     pub later: Option<DelayedRoute>,
@@ -56,6 +64,36 @@ pub struct DelayedRoute {
     pub topic: Arc<str>,
     /// The TTL, which starts when the delay ends.
     pub ttl_ms: Option<u64>,
+    pub partition: Option<u32>,
+    pub id: Option<Bytes>,
+}
+
+impl DelayedRoute {
+    fn flags(&self) -> u8 {
+        IS_DELAYED | self.partition.map_or(0, |_| HAS_PARTITION) | self.id.as_ref().map_or(0, |_| HAS_ID)
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        write_u64(out, self.due_ms);
+        put_text(out, &self.topic);
+        write_u64(out, self.ttl_ms.map_or(0, |ms| ms.saturating_add(1)));
+        if let Some(partition) = self.partition {
+            out.extend_from_slice(&partition.to_le_bytes());
+        }
+        if let Some(id) = &self.id {
+            put_key(out, id);
+        }
+    }
+
+    fn read(fields: &mut Fields<'_>, flags: u8) -> DelayedRoute {
+        DelayedRoute {
+            due_ms: fields.varint(),
+            topic: fields.text(),
+            ttl_ms: fields.varint().checked_sub(1),
+            partition: (flags & HAS_PARTITION != 0).then(|| fields.u32()),
+            id: (flags & HAS_ID != 0).then(|| read_key(fields)),
+        }
+    }
 }
 
 /// The two metadata fields that are read whenever a record reaches the front of its queue.
@@ -92,13 +130,12 @@ impl RecordMeta {
         let mut fields = Fields::of(stored);
         let Times { arrival_ms, expires_ms } = read_times(&mut fields);
         let (priority, keys) = (fields.u8(), read_keys(&mut fields));
-        let later = (fields.u8() != 0).then(|| {
-            let (due_ms, topic) = (fields.varint(), fields.text());
-            DelayedRoute { due_ms, topic, ttl_ms: fields.varint().checked_sub(1) }
-        });
+        let flags = fields.u8();
+        let later = (flags & IS_DELAYED != 0).then(|| DelayedRoute::read(&mut fields, flags));
+        let topic = (flags & HAS_TOPIC != 0).then(|| fields.text());
         let deaths = (!fields.failed() && !fields.is_empty()).then(|| Arc::new(read_deaths(&mut fields)));
         if fields.end().is_ok() {
-            RecordMeta { arrival_ms, expires_ms, priority, keys, deaths, later }
+            RecordMeta { arrival_ms, expires_ms, priority, keys, topic, deaths, later }
         } else {
             RecordMeta::default()
         }
@@ -112,11 +149,12 @@ impl RecordMeta {
         }
         out.push(self.priority);
         put_keys(&mut out, &self.keys);
-        out.push(u8::from(self.later.is_some()));
-        if let Some(DelayedRoute { due_ms, topic, ttl_ms }) = &self.later {
-            write_u64(&mut out, *due_ms);
+        out.push(self.later.as_ref().map_or(0, DelayedRoute::flags) | self.topic.as_ref().map_or(0, |_| HAS_TOPIC));
+        if let Some(later) = &self.later {
+            later.put(&mut out);
+        }
+        if let Some(topic) = &self.topic {
             put_text(&mut out, topic);
-            write_u64(&mut out, ttl_ms.map_or(0, |ms| ms.saturating_add(1)));
         }
         if let Some(deaths) = &self.deaths {
             put_deaths(&mut out, deaths);
@@ -166,12 +204,11 @@ fn with_header(batch: &Batch, stored: &[u8]) -> Option<Batch> {
     Some(builder.finish(Origin::of_stored(batch.header()).numbering()))
 }
 
-/// Strips a record's metadata and returns the dead-letter history and the remaining fields. `None` if there is no
-/// metadata.
-pub fn strip(fields: &Bytes) -> Option<(Option<Arc<Deaths>>, Bytes)> {
+/// Splits a record into its metadata and its remaining fields. `None` if there is no metadata.
+pub fn strip(fields: &Bytes) -> Option<(RecordMeta, Bytes)> {
     let record = Record::of(fields, 0)?;
     of(&record)?;
-    Some((RecordMeta::read(&record).deaths, record.without_first_header().into()))
+    Some((RecordMeta::read(&record), record.without_first_header().into()))
 }
 
 /// Strips the metadata from a batch. Either all of its records have metadata or none has.
@@ -190,21 +227,23 @@ pub fn strip_all(batch: &Batch) -> Cow<'_, Batch> {
     Cow::Owned(builder.finish(Origin::of_stored(batch.header()).numbering()))
 }
 
+fn put_key(out: &mut Vec<u8>, key: &[u8]) {
+    write_u64(out, key.len() as u64);
+    out.extend_from_slice(key);
+}
+
+fn read_key(fields: &mut Fields<'_>) -> Bytes {
+    let length = fields.count(1);
+    Bytes::copy_from_slice(fields.bytes(length))
+}
+
 fn put_keys(out: &mut Vec<u8>, keys: &[Bytes]) {
     write_u64(out, keys.len() as u64);
-    for key in keys {
-        write_u64(out, key.len() as u64);
-        out.extend_from_slice(key);
-    }
+    keys.iter().for_each(|key| put_key(out, key));
 }
 
 fn read_keys(fields: &mut Fields<'_>) -> Vec<Bytes> {
-    let mut keys = Vec::new();
-    for _ in 0..fields.count(1) {
-        let length = fields.count(1);
-        keys.push(Bytes::copy_from_slice(fields.bytes(length)));
-    }
-    keys
+    (0..fields.count(1)).map(|_| read_key(fields)).collect()
 }
 
 fn put_sent(out: &mut Vec<u8>, sent: &DeadLetterRoute) {
@@ -267,11 +306,18 @@ mod tests {
         let record_meta = RecordMeta {
             arrival_ms: Some(3),
             priority: 7,
+            topic: Some("source".into()),
             keys: vec!["k".into(), "l".into()],
             ..RecordMeta::default()
         };
         let record_meta = record_meta.dead_lettered(death("q", SettleReason::Expired, 9), sent("dead"));
-        let later = Some(DelayedRoute { due_ms: 1 << 40, topic: "later".into(), ttl_ms: Some(0) });
+        let later = Some(DelayedRoute {
+            due_ms: 1 << 40,
+            topic: "later".into(),
+            ttl_ms: Some(0),
+            partition: Some(3),
+            id: Some("id".into()),
+        });
         for record_meta in [RecordMeta { expires_ms: Some(5), later, ..RecordMeta::default() }, record_meta] {
             let with = record_meta.attach_to(&batch).expect("records");
             assert_eq!(Batch::check(with.bytes().clone(), usize::MAX), Ok(with.clone()));
@@ -287,7 +333,7 @@ mod tests {
                 assert_eq!(RecordMeta::read(&record), record_meta);
                 let times = Times { arrival_ms: record_meta.arrival_ms, expires_ms: record_meta.expires_ms };
                 assert_eq!(Times::of(&record), Some(times));
-                assert_eq!((*with_ms, strip(with)), (ms, Some((record_meta.deaths.clone(), fields.clone()))));
+                assert_eq!((*with_ms, strip(with)), (ms, Some((record_meta.clone(), fields.clone()))));
                 assert_eq!(strip(&fields), None);
             }
         }

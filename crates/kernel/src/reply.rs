@@ -29,6 +29,8 @@ pub enum Reply {
     /// The number of records settled or removed, where that applies.
     Done(Result<u64, QueueError>),
     Routed(Result<Routed, QueueError>),
+    /// The sorted keys of a queue's received records. Empty unless [`queue::Handshake::lists`] is set.
+    Received(Result<Vec<u64>, QueueError>),
     /// One result per route, in order.
     Committed(Result<Vec<Routed>, QueueError>),
     /// `None`: nothing is ready.
@@ -52,7 +54,9 @@ impl Reply {
             Command::DeleteTopic { .. } => Reply::Deleted(Err(DeleteError::NotOwner)),
             Command::Describe(_) => Reply::Described(Err(DescribeError::NotOwner)),
             Command::InitProducer => Reply::Producer(Err(ProducerError::NotOwner)),
-            Command::Coordinator { .. } => Reply::Coordinated(Err(CoordinatorError::NotOwner)),
+            Command::Coordinator { .. } | Command::PublishVia { .. } => {
+                Reply::Coordinated(Err(CoordinatorError::NotOwner))
+            }
             Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(QueueError::NotOwner)),
             Command::DeclareQueue(_) => Reply::Queue(Err(QueueError::NotOwner)),
             Command::AlterRoutedTopic(_)
@@ -60,11 +64,13 @@ impl Reply {
             | Command::AlterQueue(_)
             | Command::DeleteQueue { .. }
             | Command::Purge { .. }
+            | Command::Recall(_)
             | Command::Bind(_)
             | Command::Unbind(_)
             | Command::Consume(_)
             | Command::Cancel { .. } => Reply::Done(Err(QueueError::NotOwner)),
             Command::Route(_) => Reply::Routed(Err(QueueError::NotOwner)),
+            Command::Handshake(_) => Reply::Received(Err(QueueError::NotOwner)),
             Command::Atomic(_) => Reply::Committed(Err(QueueError::NotOwner)),
             Command::Take { .. } => Reply::Taken(Err(QueueError::NotOwner)),
             Command::Survey(_) => Reply::Surveyed(Err(QueueError::NotOwner)),
@@ -170,6 +176,7 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Queue(_) => Reply::Queue(Err(QueueError::LogFailed)),
         Reply::Done(_) => Reply::Done(Err(QueueError::LogFailed)),
         Reply::Routed(_) => Reply::Routed(Err(QueueError::LogFailed)),
+        Reply::Received(_) => Reply::Received(Err(QueueError::LogFailed)),
         Reply::Committed(_) => Reply::Committed(Err(QueueError::LogFailed)),
         Reply::Taken(_) => Reply::Taken(Err(QueueError::LogFailed)),
         Reply::Surveyed(_) => Reply::Surveyed(Err(QueueError::LogFailed)),

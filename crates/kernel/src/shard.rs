@@ -127,7 +127,9 @@ impl Shard {
             Command::DeclareTopic(declare) => self.peers().declare_topic(ctx, ticket, &declare),
             Command::AlterTopic(alter) => self.peers().alter_topic(ctx, ticket, &alter),
             Command::DeleteTopic { topic } => self.peers().delete_topic(ctx, ticket, topic),
-            Command::Coordinator { which, input } => self.coordinators().coordinate(now, ctx, ticket, which, &input),
+            Command::Coordinator { which, input } | Command::PublishVia { which, input } => {
+                self.coordinators().coordinate(now, ctx, ticket, which, &input)
+            }
             Command::Gone => self.gone(now, ctx.holder),
             command => self.queues().handle(now, ctx, ticket, command),
         }
@@ -317,6 +319,6 @@ impl Shard {
     }
 
     fn coordinators(&mut self) -> CoordinatorOps<'_> {
-        CoordinatorOps { journal: &mut self.journal, peers: &mut self.peers }
+        CoordinatorOps { journal: &mut self.journal, peers: &mut self.peers, queues: &mut self.queues }
     }
 }

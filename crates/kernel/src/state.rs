@@ -263,6 +263,12 @@ impl State {
         }
     }
 
+    /// One of the kernel's own coordinators. `None` in offline tools, which load notes without their machines.
+    pub(crate) fn machine<T: Coordinator>(&self, which: u8) -> Option<&T> {
+        let machine: &dyn std::any::Any = &*self.coordinators.get(&which)?.machine;
+        machine.downcast_ref()
+    }
+
     /// Applies a routing change. Volatile changes have no record and call this directly.
     pub fn change_routes(&mut self, change: &RouteChange) {
         self.routes.apply(change, &mut self.changes.routes);

@@ -272,6 +272,7 @@ impl Connection {
                 record: fields,
                 room_bytes: 0,
                 origin,
+                topic: None,
                 deaths: None,
             };
             let Some(message) = map::record::of_log(&delivery, offset, &mut self.properties) else { continue };

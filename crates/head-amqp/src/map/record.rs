@@ -164,7 +164,7 @@ impl Writer {
         let Routing { topic, keys, attributes, priority, ttl_ms, delay_ms } = routing;
         let batch = records.finish(crate::ORIGIN.numbering());
         self.batch_bytes = batch.bytes().len();
-        Some(Route { topic, keys, attributes, batch, origin: crate::ORIGIN, priority, ttl_ms, delay_ms })
+        Some(Route { attributes, priority, ttl_ms, delay_ms, ..Route::plain(topic, keys, batch, crate::ORIGIN) })
     }
 
     fn exchange(&mut self, exchange: &ShortString) -> Result<Arc<str>, Refusal> {
@@ -450,7 +450,8 @@ fn foreign(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut
     properties.headers = (!headers.is_empty()).then_some(headers);
     properties.timestamp = u64::try_from(record.timestamp_ms).ok().map(|ms| ms / 1000);
     out.extend_from_slice(&frame::properties_bytes(&properties));
-    (ShortString::EMPTY, routing_key)
+    let exchange = additions.delivery.topic.as_ref().and_then(|topic| short(topic.as_bytes()));
+    (exchange.unwrap_or_default(), routing_key)
 }
 
 /// The headers that the broker adds: delivery count, stream offset and death history.

@@ -667,6 +667,7 @@ fn delivery(
         record: kept.record.clone(),
         room_bytes: kept.record.len() as u32,
         origin: kept.origin,
+        topic: None,
         deaths: kept.deaths.clone(),
     }
 }

@@ -38,6 +38,7 @@ fn delivery(record: Bytes, timestamp_ms: i64, origin: Origin) -> Delivery {
         room_bytes: record.len() as u32,
         record,
         origin,
+        topic: None,
         deaths: None,
     }
 }

@@ -233,9 +233,9 @@ impl Coordinator for Configs {
             }
             Ok(Ask::List(list)) => Answer::Listed(self.list(namespace, list.resource_type)),
             // Only a bug in a verb gets here. The verb detects the empty answer.
-            Err(_) => return Decision { notes, replies: vec![(ctx.holder, ticket, Bytes::new())] },
+            Err(_) => return Decision { notes, acts: Vec::new(), replies: vec![(ctx.holder, ticket, Bytes::new())] },
         };
-        Decision { notes, replies: vec![(ctx.holder, ticket, answer.encode())] }
+        Decision { notes, acts: Vec::new(), replies: vec![(ctx.holder, ticket, answer.encode())] }
     }
 
     fn apply(&mut self, note: &Note) {

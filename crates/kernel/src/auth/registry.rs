@@ -273,7 +273,7 @@ impl Coordinator for Registry {
                 Vec::new()
             }
         };
-        Decision { notes, replies: vec![(ctx.holder, ticket, answer.into())] }
+        Decision { notes, acts: Vec::new(), replies: vec![(ctx.holder, ticket, answer.into())] }
     }
 
     fn apply(&mut self, note: &Note) {

@@ -66,6 +66,13 @@ impl Journal {
         Some(&mut *self.state.coordinators.get_mut(&which)?.machine)
     }
 
+    /// Notes that a coordinator has seen the results of frame `lsn`. Returns the frame that its replies wait for.
+    pub(crate) fn coordinator_depends_on(&mut self, which: u8, lsn: Lsn) -> Lsn {
+        let Some(hosted) = self.state.coordinators.get_mut(&which) else { return lsn };
+        hosted.last_lsn = hosted.last_lsn.max(lsn);
+        hosted.last_lsn
+    }
+
     pub(crate) fn set_shard_epochs(&mut self, epochs: Arc<[ShardEpoch]>) {
         self.state.topics.catalog.set_shard_epochs(epochs);
     }

@@ -63,8 +63,8 @@ impl PendingDelivery {
         let PendingDelivery { holder, take, mut deliveries, with_meta, .. } = self;
         for at in with_meta {
             let delivery = &mut deliveries[at];
-            if let Some((deaths, record)) = record_meta::strip(&delivery.record) {
-                (delivery.deaths, delivery.record) = (deaths, record);
+            if let Some((meta, record)) = record_meta::strip(&delivery.record) {
+                (delivery.topic, delivery.deaths, delivery.record) = (meta.topic, meta.deaths, record);
             }
         }
         match take {

@@ -35,8 +35,8 @@ pub(super) struct OpenFrame {
     batches: u64,
     /// Length of the last closed body, used to size the next buffer.
     last_bytes: usize,
-    /// An atomic group is being logged, so the frame must stay open.
-    is_group: bool,
+    /// Number of nested atomic groups that keep the frame open.
+    group_depth: u32,
 }
 
 impl OpenFrame {
@@ -79,7 +79,7 @@ impl Journal {
 
     /// Closes the open frame if `bytes` more would exceed the size target.
     fn make_room(&mut self, bytes: usize) {
-        if self.frame.is_group {
+        if self.is_in_group() {
             return;
         }
         if !self.frame.is_empty() && self.frame.body.len() + bytes > FRAME_BODY_BYTES_TARGET {
@@ -91,18 +91,27 @@ impl Journal {
         }
     }
 
-    /// Keeps every record logged until `end_group`, at most `bytes` together, in one frame.
+    /// Keeps every record logged until `end_group`, at most `bytes` together, in one frame. Groups may nest.
     ///
     /// # Panics
     /// When `bytes` is more than a frame holds. The caller checks that first.
     pub(crate) fn begin_group(&mut self, bytes: usize) {
         assert!(bytes <= FRAME_BODY_BYTES_MAX, "a group is bounded before it is logged");
         self.make_room(bytes);
-        self.frame.is_group = true;
+        self.frame.group_depth += 1;
     }
 
     pub(crate) fn end_group(&mut self) {
-        self.frame.is_group = false;
+        self.frame.group_depth -= 1;
+    }
+
+    pub(crate) fn is_in_group(&self) -> bool {
+        self.frame.group_depth > 0
+    }
+
+    /// The bytes that the open frame can still take.
+    pub(crate) fn frame_room_bytes(&self) -> usize {
+        FRAME_BODY_BYTES_MAX.saturating_sub(self.frame.body.len())
     }
 
     /// The body of the frame being filled.

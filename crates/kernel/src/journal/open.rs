@@ -32,6 +32,7 @@ use crate::journal::spill::Spill;
 use crate::journal::spill::compaction::Compaction;
 use crate::log::partition::RunRef;
 use crate::log::tail::Tail;
+use crate::recalls::Recalls;
 use crate::spill::checkpoint::{self, LoadedCheckpoints};
 use crate::spill::segments::Segments;
 use crate::spill::{read_blob, segment_index};
@@ -138,8 +139,8 @@ pub(crate) fn open(
     check_reach(&config, &loaded, &wal)?;
     let Loaded { checkpoints, segments: indexes, missing, leftovers, mut segment_next } = loaded;
 
-    let coordinators =
-        coordinators.into_iter().chain([Box::new(Registry::new(config.shard_count)) as Box<dyn Coordinator>]);
+    let own: [Box<dyn Coordinator>; _] = [Box::new(Registry::new(config.shard_count)), Box::<Recalls>::default()];
+    let coordinators = coordinators.into_iter().chain(own);
     let mut state = State::new(Catalog::of_cell(config.shard), coordinators.collect());
     let mut compacted = BTreeMap::new();
     let name = checkpoints.number.map_or(String::new(), |number| {

@@ -71,6 +71,7 @@ fn a_delivery_that_does_not_wait_for_its_record_panics() {
             record: Bytes::new(),
             room_bytes: 0,
             origin: Origin::VERBATIM,
+            topic: None,
             deaths: None,
         };
         let place = RecordPlace { fields: RecordBytes::Open(0..1), lsn, has_record_meta: false };

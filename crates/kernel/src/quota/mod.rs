@@ -15,7 +15,7 @@
 //! change.
 
 use crate::command::{Command, Ctx};
-use crate::error::PublishError;
+use crate::error::{CoordinatorError, PublishError};
 use crate::queue::QueueError;
 use crate::reply::Reply;
 use model::{HolderId, Now, Ticket};
@@ -34,6 +34,7 @@ pub fn batch_bytes(command: &Command) -> Option<usize> {
         Command::Publish(publish) => Some(publish.batch.bytes().len()),
         Command::Route(route) => Some(route.batch.bytes().len()),
         Command::Atomic(atomic) => Some(atomic.batch_bytes()),
+        Command::PublishVia { input, .. } => Some(input.len()),
         _ => None,
     }
 }
@@ -59,6 +60,12 @@ impl Refusal {
         };
         match command {
             Command::Publish(_) => Reply::Published(Err(publish_error)),
+            Command::PublishVia { .. } => Reply::Coordinated(Err(match self {
+                Refusal::StorageFull => CoordinatorError::StorageFull,
+                Refusal::Overloaded { retry_after_ms } => CoordinatorError::Overloaded { retry_after_ms },
+                Refusal::LogFailed => CoordinatorError::LogFailed,
+            })),
+            Command::Handshake(_) => Reply::Received(Err(error)),
             Command::Route(_) => Reply::Routed(Err(error)),
             Command::Atomic(_) => Reply::Committed(Err(error)),
             Command::DeclareRoutedTopic(_) => Reply::RoutedTopic(Err(error)),

@@ -29,6 +29,7 @@ mod facet;
 mod hash;
 mod headers;
 mod members;
+mod readers;
 #[cfg(test)]
 mod tests;
 mod trie;
@@ -36,17 +37,21 @@ mod trie;
 pub use destinations::{Destinations, Set};
 pub use headers::{HeaderConditions, Matching, PAIRS_MAX, Value};
 
+use crate::origin::Origin;
 use bytes::Bytes;
 use facet::Facet;
 use foldhash::fast::FixedState;
 use model::{NamespaceId, PartitionId, TopicId};
+use readers::Readers;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use std::borrow::Cow;
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// Maximum length of a binding key. A message's key may be longer; each of its words costs steps.
-pub const KEY_BYTES_MAX: usize = 255;
+pub const KEY_BYTES_MAX: usize = 65_535;
+/// Maximum words in a pattern, because the trie recurses once per word. A key of 255 bytes never has more.
+pub const KEY_WORDS_MAX: usize = 256;
 /// Maximum bindings in one `Router`, at about 500 bytes each. Further bindings are rejected.
 pub const BINDINGS_MAX: usize = 4_000_000;
 /// Maximum bindings that differ only in their arguments, because they share one row. Further bindings are rejected.
@@ -121,6 +126,9 @@ pub struct Arguments {
     pub stored: Bytes,
     /// The conditions for header routing.
     pub asked: HeaderConditions,
+    /// The head that reads through this binding. The source then names itself in the records of every other origin
+    /// ([`crate::queue::Delivery::topic`]), at the cost of a copy for each delivery.
+    pub reader: Option<Origin>,
 }
 
 /// One binding.
@@ -144,6 +152,7 @@ pub type BindingPosition = (Destination, Arc<[u8]>);
 pub enum BindError {
     NoSource,
     NoDestination,
+    /// The key has too many bytes, or a pattern has more than [`KEY_WORDS_MAX`] words.
     KeyTooLong {
         bytes_max: usize,
     },
@@ -193,6 +202,7 @@ pub struct Router {
     by_name: HashTrieMapSync<(NamespaceId, Arc<str>), TopicId, FixedState>,
     /// Reverse index: the number of bindings per destination and source.
     into: RedBlackTreeMapSync<(Destination, TopicId), usize>,
+    readers: Readers,
     bindings: usize,
     number_next: u64,
     version: u64,
@@ -204,6 +214,7 @@ impl Default for Router {
             topics: HashTrieMapSync::new_with_hasher_and_ptr_kind(FixedState::with_seed(0)),
             by_name: HashTrieMapSync::new_with_hasher_and_ptr_kind(FixedState::with_seed(0)),
             into: RedBlackTreeMapSync::default(),
+            readers: Readers::default(),
             bindings: 0,
             number_next: 0,
             version: 0,
@@ -218,6 +229,11 @@ impl Router {
 
     pub fn binding_count(&self) -> usize {
         self.bindings
+    }
+
+    /// True if a head other than `writer` reads through a binding from this topic.
+    pub fn has_other_reader(&self, namespace: NamespaceId, topic: &Arc<str>, writer: Origin) -> bool {
+        self.readers.has_other(writer, || self.by_name.get(&(namespace, topic.clone())).copied())
     }
 
     /// Number of bindings from a topic.
@@ -326,6 +342,7 @@ impl Router {
 
     fn forget(&mut self, binding: &Binding) {
         self.bindings -= 1;
+        self.readers.count(binding, -1);
         let place = (binding.destination, binding.source);
         match self.into.get(&place).copied() {
             Some(count) if count > 1 => self.into.insert_mut(place, count - 1),
@@ -354,6 +371,9 @@ impl Router {
             return Err(BindError::KeyTooLong { bytes_max: KEY_BYTES_MAX });
         }
         match facet.kind {
+            Kind::Pattern if key.split(|byte| *byte == b'.').count() > KEY_WORDS_MAX => {
+                return Err(BindError::KeyTooLong { bytes_max: KEY_BYTES_MAX });
+            }
             Kind::Headers if arguments.asked.len() > PAIRS_MAX => {
                 return Err(BindError::TooManyHeaders { max: PAIRS_MAX });
             }
@@ -392,6 +412,7 @@ impl Router {
         Arc::make_mut(&mut facet).add(&binding);
         self.topics.insert_mut(*source, facet);
         self.bindings += 1;
+        self.readers.count(&binding, 1);
         let count = self.into.get(&(*destination, *source)).copied().unwrap_or(0);
         self.into.insert_mut((*destination, *source), count + 1);
         true

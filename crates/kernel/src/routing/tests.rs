@@ -65,7 +65,7 @@ impl Made {
     fn arguments(&self) -> Arguments {
         let pairs = self.pairs.iter().map(|(name, value)| (name.as_bytes(), value.lent()));
         let stored = format!("{:?}{:?}", self.matching, self.pairs).into();
-        Arguments { stored, asked: HeaderConditions::of(self.matching, pairs) }
+        Arguments { stored, asked: HeaderConditions::of(self.matching, pairs), reader: None }
     }
 
     /// The naive matching rule.
@@ -436,8 +436,11 @@ impl Script {
             Some(other) => panic!("match={other}"),
         };
         let asked = HeaderConditions::of(matching, headers.iter().copied());
-        let arguments =
-            Arguments { stored: line.split_once("match=").map_or("", |(_, rest)| rest).to_string().into(), asked };
+        let arguments = Arguments {
+            stored: line.split_once("match=").map_or("", |(_, rest)| rest).to_string().into(),
+            asked,
+            reader: None,
+        };
         match words[..] {
             ["topic", name, kind] => {
                 let kind = match kind {
@@ -530,7 +533,8 @@ fn routing_figures() {
                 let pairs = pairs
                     .iter()
                     .map(|(name, value)| (name.as_bytes(), Value::Int(if *value == 0 { at as i64 } else { *value })));
-                let arguments = Arguments { stored: Bytes::new(), asked: HeaderConditions::of(Matching::All, pairs) };
+                let arguments =
+                    Arguments { stored: Bytes::new(), asked: HeaderConditions::of(Matching::All, pairs), reader: None };
                 let destination = Destination::Queue(PartitionId(at as u64));
                 router.make(topic(0), destination, key.into_bytes().into(), arguments);
             }
@@ -628,8 +632,11 @@ fn only_routes_over_the_step_budget_are_rejected() {
     let names: Vec<String> = (0..40).map(|number| format!("n{number}")).collect();
     let pairs: Vec<_> = names.iter().map(|name| (name.as_bytes(), Value::Int(1))).collect();
     for at in 0..1_000 {
-        let arguments =
-            Arguments { stored: Bytes::new(), asked: HeaderConditions::of(Matching::Any, pairs.iter().copied()) };
+        let arguments = Arguments {
+            stored: Bytes::new(),
+            asked: HeaderConditions::of(Matching::Any, pairs.iter().copied()),
+            reader: None,
+        };
         let destination = Destination::Queue(PartitionId(at));
         router.make(topic(2), destination, Arc::default(), arguments);
     }

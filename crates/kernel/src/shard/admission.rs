@@ -101,7 +101,7 @@ impl Gate {
                 let is_logged = declare.settings.as_ref().is_some_and(|settings| settings.life == Lifetime::Durable);
                 is_logged && queues.id_of(state, ctx.namespace, &declare.name).is_none()
             }
-            Command::AlterRoutedTopic(_) | Command::AlterQueue(_) | Command::Bind(_) => true,
+            Command::AlterRoutedTopic(_) | Command::AlterQueue(_) | Command::Bind(_) | Command::Recall(_) => true,
             // The `Consume` that starts an unknown consumer may still be parked.
             Command::Cancel { consumer } if !queues.has_consumer(ctx.holder, *consumer) => false,
             Command::DeleteRoutedTopic { .. }
@@ -109,6 +109,7 @@ impl Gate {
             | Command::Purge { .. }
             | Command::Unbind(_)
             | Command::Consume(_)
+            | Command::Handshake(_)
             | Command::Take { .. }
             | Command::Survey(_) => false,
             // No other command can refer to a parked change.

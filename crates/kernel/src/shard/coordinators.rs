@@ -1,23 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Runs the heads' coordinators: hands them verbs and timeouts, logs their notes, and sends their replies.
+//! Runs the heads' coordinators: hands them verbs and timeouts, logs their notes and acts, and sends their replies.
 //!
 //! Owns: when a coordinator may decide, and which frame its replies wait for. Must not know: what a note means.
 //! The machines themselves live in the journal's state, because `State::apply` folds their notes.
 
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision};
+use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision};
 use crate::error::CoordinatorError;
 use crate::format::v1::entry::{self, Record};
 use crate::journal::Journal;
+use crate::quota::batch_bytes;
 use crate::reply::Reply;
 use crate::shard::peers::Peers;
+use crate::shard::queues::Queues;
+use model::limits::FRAME_BODY_BYTES_MAX;
 use model::{HolderId, Lsn, Now, Ticket};
 
 /// The coordinators with a borrowed journal, and with the peers, who publish the catalog when access rules change.
 pub(super) struct CoordinatorOps<'a> {
     pub journal: &'a mut Journal,
     pub peers: &'a mut Peers,
+    pub queues: &'a mut Queues,
+}
+
+/// The replies of a chain of decisions, and the state that the replies wait for.
+#[derive(Default)]
+struct Chain {
+    replies: Vec<(HolderId, Ticket, Reply)>,
+    has_notes: bool,
+    /// The last frame that an act depends on.
+    acted_lsn: Lsn,
 }
 
 impl CoordinatorOps<'_> {
@@ -36,54 +49,94 @@ impl CoordinatorOps<'_> {
             },
             Some(machine) => {
                 let decision = machine.handle(now, ctx, ticket, input);
-                return self.decided(which, decision);
+                return self.decided(now, which, decision);
             }
         };
         self.journal.reply_now(ctx.holder, ticket, Reply::Coordinated(Err(error)));
     }
 
-    /// Logs a coordinator's decision in a single frame.
-    fn decided(&mut self, which: u8, decision: Decision) {
-        let Decision { notes, replies } = decision;
+    /// Logs a decision, its acts and the decisions that follow from the acts in a single frame.
+    fn decided(&mut self, now: Now, which: u8, mut decision: Decision) {
+        if decision.notes.is_empty() && decision.acts.is_empty() && decision.replies.is_empty() {
+            return;
+        }
+        let mut chain = Chain::default();
+        self.journal.begin_group(payload_bytes(&decision).min(FRAME_BODY_BYTES_MAX));
+        for left in (0..DECISION_CHAIN_MAX).rev() {
+            let acts = self.log_notes(which, decision, &mut chain);
+            if acts.is_empty() {
+                break;
+            }
+            assert!(left > 0, "the last decision of a chain does not act");
+            let results = acts.into_iter().map(|act| self.act(now, act, &mut chain)).collect();
+            decision = self.journal.coordinator(which).map(|machine| machine.acted(now, results)).unwrap_or_default();
+        }
+        self.journal.end_group();
+        self.answer(which, chain);
+    }
+
+    /// Logs a decision's notes and returns its acts. A rejected decision gets error replies and no acts.
+    fn log_notes(&mut self, which: u8, decision: Decision, chain: &mut Chain) -> Vec<Act> {
+        let Decision { notes, acts, replies } = decision;
         let records: Vec<Record> = notes.into_iter().map(|note| Record::Note { which, note }).collect();
         let bytes: usize = records.iter().map(entry::put_bytes).sum();
-        if bytes > DECISION_BYTES_MAX || (self.journal.has_failed() && !records.is_empty()) {
+        let changes = !records.is_empty() || !acts.is_empty();
+        if bytes > DECISION_BYTES_MAX.min(self.journal.frame_room_bytes()) || (self.journal.has_failed() && changes) {
             let error =
                 if self.journal.has_failed() { CoordinatorError::LogFailed } else { CoordinatorError::TooLarge };
             for (holder, ticket, _) in replies {
                 self.journal.reply_now(holder, ticket, Reply::Coordinated(Err(error.clone())));
             }
-            return;
+            return Vec::new();
         }
-        let is_changed = !records.is_empty();
+        chain.has_notes |= !records.is_empty();
         self.journal.log_group(records);
+        let replies = replies.into_iter();
+        chain.replies.extend(replies.map(|(holder, ticket, reply)| (holder, ticket, Reply::Coordinated(Ok(reply)))));
+        acts
+    }
+
+    fn act(&mut self, now: Now, act: Act, chain: &mut Chain) -> Acted {
+        let Act { ctx, ticket, command } = act;
+        let (reply, lsn) = match Reply::not_owner(&command) {
+            Some(reply) if !self.peers.with(self.journal).owns(&ctx, &command) => (reply, Lsn(0)),
+            _ => self.queues.with(self.journal).act(now, &ctx, command),
+        };
+        chain.acted_lsn = chain.acted_lsn.max(lsn);
+        Acted { holder: ctx.holder, ticket, reply }
+    }
+
+    fn answer(&mut self, which: u8, chain: Chain) {
+        let after = self.journal.coordinator_depends_on(which, chain.acted_lsn);
         let hosted = self.journal.state().coordinators.get(&which);
-        let after = hosted.map_or(Lsn(0), |hosted| hosted.last_lsn);
-        let is_seen = is_changed && hosted.is_some_and(|hosted| hosted.machine.access().is_some());
-        let replies =
-            replies.into_iter().map(|(holder, ticket, reply)| (holder, ticket, Reply::Coordinated(Ok(reply))));
-        if is_seen {
-            return self.peers.with(self.journal).catalog_changed(replies.collect());
+        if chain.has_notes && hosted.is_some_and(|hosted| hosted.machine.access().is_some()) {
+            return self.peers.with(self.journal).catalog_changed(chain.replies);
         }
-        for (holder, ticket, reply) in replies {
+        for (holder, ticket, reply) in chain.replies {
             self.journal.reply_after(after, holder, ticket, reply);
         }
     }
 
     pub(super) fn holder_gone(&mut self, now: Now, holder: HolderId) {
-        self.ask_each(|machine| Some(machine.handle_gone(now, holder)));
+        self.ask_each(now, |machine| Some(machine.handle_gone(now, holder)));
     }
 
     pub(super) fn handle_timeout(&mut self, now: Now) {
-        self.ask_each(|machine| (machine.poll_timeout()? <= now.mono_us).then(|| machine.handle_timeout(now)));
+        self.ask_each(now, |machine| (machine.poll_timeout()? <= now.mono_us).then(|| machine.handle_timeout(now)));
     }
 
-    fn ask_each(&mut self, mut ask: impl FnMut(&mut dyn Coordinator) -> Option<Decision>) {
+    fn ask_each(&mut self, now: Now, mut ask: impl FnMut(&mut dyn Coordinator) -> Option<Decision>) {
         let numbers: Vec<u8> = self.journal.state().coordinators.keys().copied().collect();
         for which in numbers {
             if let Some(decision) = self.journal.coordinator(which).and_then(&mut ask) {
-                self.decided(which, decision);
+                self.decided(now, which, decision);
             }
         }
     }
+}
+
+/// The size of a decision without its framing. A large decision starts a new frame.
+fn payload_bytes(decision: &Decision) -> usize {
+    let notes = decision.notes.iter().map(|note| note.key.len() + note.value.as_ref().map_or(0, |value| value.len()));
+    notes.chain(decision.acts.iter().filter_map(|act| batch_bytes(&act.command))).sum()
 }

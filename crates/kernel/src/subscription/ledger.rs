@@ -835,6 +835,18 @@ impl Ledger {
         Ok(())
     }
 
+    /// Lane and key of every record that [`Ledger::half`] marked as received.
+    pub fn received(&self) -> impl Iterator<Item = (u8, u64)> {
+        let busy = self.lanes.iter().filter_map(|(priority, lane)| Some((*priority, lane.busy.as_ref()?)));
+        busy.flat_map(|(priority, busy)| busy.half.keys().map(move |key| (priority, *key)))
+    }
+
+    /// The lane in which this key is marked as received.
+    pub fn lane_of_received(&self, key: u64) -> Option<u8> {
+        let has_key = |lane: &Lane| lane.busy.as_ref().is_some_and(|busy| busy.half.contains_key(&key));
+        self.lanes.iter().find(|(_, lane)| has_key(lane)).map(|(priority, _)| *priority)
+    }
+
     /// Settles a record that [`Ledger::half`] marked as received.
     pub fn finish(&mut self, lane: u8, key: u64, why: SettleReason, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let busy = self.lane(lane).and_then(|lane| lane.busy.as_ref()).ok_or(SettleError::Unknown)?;

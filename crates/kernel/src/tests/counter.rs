@@ -2,7 +2,8 @@
 //! The smallest coordinator: named counters, each a note.
 
 use crate::command::Ctx;
-use crate::coordinator::{Coordinator, Decision, Note};
+use crate::coordinator::{Act, Acted, Coordinator, Decision, Note};
+use crate::reply::Reply;
 use bytes::Bytes;
 use model::{Now, Ticket};
 use std::collections::BTreeMap;
@@ -13,6 +14,9 @@ pub const COUNTER: u8 = 9;
 #[derive(Default)]
 pub struct Counter {
     counts: BTreeMap<Bytes, u64>,
+    /// The acts of the next decision, set by a test.
+    pub acts: Vec<Act>,
+    pub results: Vec<Reply>,
 }
 
 impl Counter {
@@ -36,7 +40,16 @@ impl Coordinator for Counter {
                 (Some(Note { key: input.clone(), value: Some(value.clone()) }), value)
             }
         };
-        Decision { notes: note.into_iter().collect(), replies: vec![(ctx.holder, ticket, answer)] }
+        Decision {
+            notes: note.into_iter().collect(),
+            acts: std::mem::take(&mut self.acts),
+            replies: vec![(ctx.holder, ticket, answer)],
+        }
+    }
+
+    fn acted(&mut self, _now: Now, results: Vec<Acted>) -> Decision {
+        self.results.extend(results.into_iter().map(|acted| acted.reply));
+        Decision { notes: vec![Note { key: "acted".into(), value: Some("1".into()) }], ..Decision::default() }
     }
 
     fn apply(&mut self, note: &Note) {

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Tests of whole shards through their public interface: text scripts, randomized model checks and measurements.
 
+mod acts;
 mod blob_names;
 mod cells;
+mod client;
 mod compaction;
 mod counter;
 mod fanout_check;

@@ -94,6 +94,9 @@ impl Script {
             priority: line.number("priority").unwrap_or(0),
             ttl_ms: line.number("ttl"),
             delay_ms: line.number("delay"),
+            insists_on_delay: false,
+            partition: None,
+            id: None,
         }
     }
 

@@ -13,9 +13,11 @@
 //!           | stored bytes
 //! binding:  number u64 | source 16 B | destination u8 (0 queue, 1 topic), then id u64 or 16 B | key bytes
 //!           | stored bytes | match u8 (0 all, 1 any), pairs varint, each { bytes } | user name text, or empty
+//!           | [reader's origin u8]
 //! ```
 
 use crate::format::v1::fields::{Fields, put_text};
+use crate::origin::Origin;
 use crate::queue::{Lifetime, RoutedTopic, RoutedTopicSettings};
 use crate::routing::{Arguments, Binding, Destination, HashOf, HeaderConditions, Kind};
 use bytes::Bytes;
@@ -129,6 +131,7 @@ pub(crate) fn put_binding(out: &mut Vec<u8>, binding: &Binding) {
     write_u64(out, pairs.len() as u64);
     pairs.iter().for_each(|pair| put_bytes(out, pair));
     put_text(out, user.as_deref().unwrap_or_default());
+    out.extend(arguments.reader.map(|reader| reader.0));
 }
 
 pub(crate) fn read_binding(fields: &mut Fields<'_>) -> Binding {
@@ -148,7 +151,8 @@ pub(crate) fn read_binding(fields: &mut Fields<'_>) -> Binding {
     let asked = HeaderConditions::of_parts(is_any == 1, pairs);
     fields.require(is_any <= 1 && asked.is_some());
     let user = Some(fields.text()).filter(|name| !name.is_empty());
-    let arguments = Arguments { stored, asked: asked.unwrap_or_default() };
+    let reader = (!fields.is_empty()).then(|| Origin(fields.u8()));
+    let arguments = Arguments { stored, asked: asked.unwrap_or_default(), reader };
     Binding { source, destination, key: Arc::from(&*key), arguments, user, number }
 }
 
@@ -206,7 +210,7 @@ pub(crate) mod tests {
             source: TopicId([1; 16]),
             destination: Destination::Queue(PartitionId(7)),
             key: Arc::from(&b"a.*"[..]),
-            arguments: Arguments { stored: "as written".into(), asked },
+            arguments: Arguments { stored: "as written".into(), asked, reader: None },
             user: Some("somebody".into()),
             number: 9,
         };

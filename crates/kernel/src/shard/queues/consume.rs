@@ -6,11 +6,11 @@
 
 use crate::auth::Action;
 use crate::command::Ctx;
-use crate::queue::{Consume, Credit, Lease, QueueError, Settle, SettleAction};
+use crate::queue::{Consume, Credit, Handshake, Lease, QueueError, Settle, SettleAction};
 use crate::reply::Reply;
 use crate::shard::queues::consumer_table::{ConsumerEntry, Pause};
 use crate::shard::queues::{Outcome, QueueOps};
-use crate::subscription::{Attach, AttachError, ConsumerId, Release};
+use crate::subscription::{Attach, AttachError, ConsumerId, Release, SettleReason};
 use crate::survey::Flow;
 use model::planted::{Bug, planted};
 use model::{HolderId, Now, PartitionId, Ticket};
@@ -168,6 +168,28 @@ impl QueueOps<'_> {
                 self.count_flow(lease.queue, Flow { acked: ended, ..Flow::default() });
             }
         }
+    }
+
+    /// Advances two-step acknowledgements. Repeating a step changes nothing.
+    pub(super) fn handshake(&mut self, ctx: &Ctx, handshake: &Handshake) -> Outcome<Vec<u64>> {
+        let id = self.find_queue(ctx, &handshake.queue, Action::Read)?;
+        let pauses = self.queues.consumer_table.ended(ctx.holder, &handshake.received);
+        self.pause(&pauses);
+        let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
+        let (ledger, decided) = (&mut live.ledger, &mut live.decided);
+        for lease in handshake.received.iter().filter(|lease| lease.queue == id) {
+            let _was_held = ledger.half(lease.handle, 0, decided);
+        }
+        let mut acked = 0;
+        for key in &handshake.completed {
+            if let Some(lane) = ledger.lane_of_received(*key) {
+                acked += u64::from(ledger.finish(lane, *key, SettleReason::Acked, decided).is_ok());
+            }
+        }
+        let mut keys: Vec<u64> = ledger.received().take_while(|_| handshake.lists).map(|(_, key)| key).collect();
+        keys.sort_unstable();
+        self.count_flow(id, Flow { acked, ..Flow::default() });
+        Ok((keys, self.log_decided(id)))
     }
 
     /// Handles a disconnect: removes the holder's consumers and exclusive queues, and requeues its leases.

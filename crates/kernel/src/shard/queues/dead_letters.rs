@@ -27,6 +27,7 @@ use crate::queue::{AttributeValue, Attributes, DeadLetter, DeadLetterRoute, Deat
 use crate::record_meta::{DelayedRoute, RecordMeta};
 use crate::shard::queues::delays::{self, DelayTarget};
 use crate::shard::queues::intake::{OUTCOME_BYTES, QueueBatch, alone};
+use crate::shard::queues::logs::ChosenPartition;
 use crate::shard::queues::records::FoundRecord;
 use crate::shard::queues::routes::Publisher;
 use crate::shard::queues::{QueueOps, QueueWithRecords};
@@ -79,6 +80,7 @@ struct Letter {
     batch: Batch,
     queues: Vec<PartitionId>,
     priority: u8,
+    chosen: Option<ChosenPartition>,
     /// Set for a delayed record that moves to the `held` queue: its wall-clock due time.
     due_ms: Option<u64>,
 }
@@ -148,8 +150,8 @@ impl QueueOps<'_> {
     }
 
     fn append_letter(&mut self, now: Now, letter: &Letter, origin: Origin) {
-        let Letter { batch, queues, priority, due_ms } = letter;
-        let load = QueueBatch { batch, origin, priority: *priority };
+        let Letter { batch, queues, priority, chosen, due_ms } = letter;
+        let load = QueueBatch { batch, origin, priority: *priority, chosen: *chosen };
         match (due_ms, &queues[..]) {
             (Some(due_ms), [held]) => self.append_held(now, (*held, *due_ms), load),
             _ => self.append_to_each(now, queues, load, false),
@@ -178,6 +180,7 @@ impl QueueOps<'_> {
             Some(DelayedRoute { due_ms, .. }) if delays::is_bucket(&queue) => {
                 self.move_between_buckets(now, (namespace, &queue), (&record, found.origin), due_ms, &record_meta)
             }
+            Some(later) if self.is_recalled(delays::twin_namespace(namespace), &later, record_meta.arrival_ms) => None,
             Some(later) => {
                 let asked = (later, record_meta.keys, record_meta.priority);
                 self.route_due_record(now, delays::twin_namespace(namespace), &record, found.origin, asked)
@@ -200,7 +203,7 @@ impl QueueOps<'_> {
         let batch = alone(&Record::of(&fields, record.timestamp_ms)?, origin);
         Some(match self.place_delayed(now, internal, Some(bucket), due_ms, record_meta, &batch) {
             Ok((DelayTarget { queue, due_ms }, batch)) => {
-                Disposition::Goes(Letter { batch, queues: vec![queue], priority: 0, due_ms })
+                Disposition::Goes(Letter { batch, queues: vec![queue], priority: 0, chosen: None, due_ms })
             }
             Err(_) => Disposition::Stays,
         })
@@ -217,13 +220,14 @@ impl QueueOps<'_> {
     ) -> Option<Letter> {
         let fields = record.without_first_header();
         let record = Record::of(&fields, record.timestamp_ms)?;
-        let attributes = attributes(&record);
-        let queues = self.destinations_of(namespace, Publisher::Shard, &later.topic, &keys, Some(&attributes)).ok()?;
-        let batch = alone(&record, origin);
-        let DelayedRoute { topic, ttl_ms, .. } = later;
-        let route = Route { topic, keys, attributes: None, batch, origin, priority, ttl_ms, delay_ms: None };
-        let batch = self.with_record_meta(now, &queues, &route).into_owned();
-        Some(Letter { batch, queues, priority, due_ms: None })
+        let DelayedRoute { topic, ttl_ms, partition, .. } = later;
+        let attributes = Some(Box::new(attributes(&record)));
+        let plain = Route::plain(topic, keys, alone(&record, origin), origin);
+        let route = Route { attributes, priority, ttl_ms, partition, ..plain };
+        let chosen = self.chosen_partition(namespace, &route).ok()?;
+        let queues = self.destinations_with(namespace, Publisher::Shard, &route, chosen).ok()?;
+        let batch = self.with_record_meta(now, &queues, &route, self.names_topic(namespace, &route)).into_owned();
+        Some(Letter { batch, queues, priority, chosen, due_ms: None })
     }
 
     fn build_dead_letter(
@@ -265,7 +269,7 @@ impl QueueOps<'_> {
             return None;
         }
         let batch = record_meta.attach_to(&alone(&record, origin))?;
-        Some(Letter { batch, queues, priority, due_ms: None })
+        Some(Letter { batch, queues, priority, chosen: None, due_ms: None })
     }
 
     /// Dead-letters the publishes that full queues rejected, if their overflow policy asks for that.
@@ -276,20 +280,32 @@ impl QueueOps<'_> {
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
                 let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));
                 let Some(Letter { batch, queues, priority, .. }) = letter else { continue };
-                self.append_to_each(now, &queues, QueueBatch { batch: &batch, origin, priority }, true);
+                self.append_to_each(now, &queues, QueueBatch { batch: &batch, origin, priority, chosen: None }, true);
             }
         }
     }
 
+    /// True if the records may reach a head that cannot find their topic in the writer's reserved header.
+    pub(super) fn names_topic(&self, namespace: NamespaceId, route: &Route) -> bool {
+        let router = self.journal.state().routes.router();
+        route.partition.is_some() || router.has_other_reader(namespace, &route.topic, route.origin)
+    }
+
     /// Attaches metadata to the records if these queues need facts that the records do not carry.
-    pub(super) fn with_record_meta<'a>(&self, now: Now, queues: &[PartitionId], route: &'a Route) -> Cow<'a, Batch> {
+    pub(super) fn with_record_meta<'a>(
+        &self,
+        now: Now,
+        queues: &[PartitionId],
+        route: &'a Route,
+        names_topic: bool,
+    ) -> Cow<'a, Batch> {
         let Route { keys, batch, ttl_ms, priority, .. } = route;
         let expires_ms = ttl_ms.map(|ttl_ms| now.wall_ms.saturating_add(ttl_ms));
         let own_key = batch::first_key(batch).unwrap_or_default();
         let says_keys = matches!(&keys[..], [key] if *key == own_key);
         let says_time = u64::try_from(batch.header().base_timestamp_ms)
             .is_ok_and(|own_ms| own_ms.abs_diff(now.wall_ms) <= ARRIVAL_TOLERANCE_MS);
-        if expires_ms.is_none() && says_keys && says_time && *priority == 0 {
+        if expires_ms.is_none() && says_keys && says_time && *priority == 0 && !names_topic {
             return Cow::Borrowed(batch);
         }
         let any =
@@ -302,6 +318,7 @@ impl QueueOps<'_> {
             arrival_ms: needs_time.then_some(now.wall_ms),
             expires_ms,
             priority: if needs_priority { *priority } else { 0 },
+            topic: names_topic.then(|| route.topic.clone()),
             keys: if needs_keys { keys.clone() } else { Vec::new() },
             ..RecordMeta::default()
         };

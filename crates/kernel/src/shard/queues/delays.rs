@@ -27,16 +27,23 @@
 //!   soon it is due.
 //! - Due records leave `held` in arrival order. Strict due order would cause random disk reads.
 //!
+//! A recalled record waits like any other, and is dropped when it is due (`recalls.rs`).
+//!
 //! An unreadable bucket keeps its records and blocks no other bucket.
 //!
 //! Bound: `HELD_MAX` records in a namespace's `held` queue, at about 100 bytes of memory each. At the limit,
 //! short-delay publishes are rejected and buckets wait; `held` itself never waits. Only disk space limits buckets.
 
+use crate::auth::Action;
+use crate::command::Ctx;
+use crate::coordinator::Note;
+use crate::format::v1::entry::Record;
 use crate::live_queue::LiveQueue;
-use crate::queue::{Queue, QueueError, QueueSettings, Route, Routed};
+use crate::queue::{Queue, QueueError, QueueSettings, Recall, Route, Routed};
+use crate::recalls::{RECALLS, Recalled, Recalls};
 use crate::record_meta::{DelayedRoute, RecordMeta};
-use crate::shard::queues::QueueOps;
 use crate::shard::queues::intake::QueueBatch;
+use crate::shard::queues::{NAME_BYTES_MAX, Outcome, QueueOps};
 use crate::subscription::Settings;
 use model::batch::{self, Batch, Records};
 use model::{Lsn, NamespaceId, Now, PartitionId};
@@ -46,6 +53,15 @@ use std::sync::Arc;
 const HELD_MAX: u64 = 1_000_000;
 /// The interval lengths of buckets.
 const WIDTHS_MS: [u64; 2] = [2_000, 8_192_000];
+
+/// A recall outlives its due time by a day, because the publisher's clock may differ from the queue clock.
+const RECALL_MARGIN_MS: u64 = 24 * 60 * 60 * 1000;
+/// Each recall removes at most this many expired recalls.
+const RECALLS_SWEPT_MAX: usize = 64;
+
+fn check_id(id: &[u8]) -> Result<(), QueueError> {
+    if id.len() > NAME_BYTES_MAX { Err(QueueError::TooLarge { bytes_max: NAME_BYTES_MAX as u32 }) } else { Ok(()) }
+}
 
 /// Maps a namespace to the hidden namespace of its internal queues, and back. No client can connect there.
 pub(super) fn twin_namespace(namespace: NamespaceId) -> NamespaceId {
@@ -139,13 +155,21 @@ impl QueueOps<'_> {
     ) -> Result<Option<(DelayTarget, Batch)>, QueueError> {
         let Some(delay_ms) = route.delay_ms.filter(|delay_ms| *delay_ms > 0) else { return Ok(None) };
         let topic = self.journal.state().routes.named(namespace, &route.topic);
-        let Some(topic) = topic.filter(|topic| topic.settings.delays) else { return Ok(None) };
+        if !route.insists_on_delay && !topic.is_some_and(|topic| topic.settings.delays) {
+            return Ok(None);
+        }
         // The shard itself routes the record later, so this is the only chance to reject the client.
-        if topic.settings.internal {
+        if route.topic.is_empty() || topic.is_some_and(|topic| topic.settings.internal) {
             return Err(QueueError::Unsupported);
         }
+        let is_log = || self.journal.state().topics.catalog.routed_log(namespace, &route.topic).is_some();
+        if topic.is_none() && route.partition.is_none() && !is_log() {
+            return Err(QueueError::NoTopic);
+        }
+        route.id.as_deref().map_or(Ok(()), check_id)?;
         let due_ms = now.wall_ms.saturating_add(delay_ms);
-        let later = DelayedRoute { due_ms, topic: route.topic.clone(), ttl_ms: route.ttl_ms };
+        let Route { ttl_ms, partition, .. } = *route;
+        let later = DelayedRoute { due_ms, topic: route.topic.clone(), ttl_ms, partition, id: route.id.clone() };
         // Store the arrival time by the queue clock, because the publisher's clock may differ.
         let (arrival_ms, keys) = (Some(now.wall_ms), route.keys.clone());
         let record_meta =
@@ -181,6 +205,57 @@ impl QueueOps<'_> {
         let record_meta = RecordMeta { expires_ms: bucket.map(|bucket| bucket.opens_ms), ..record_meta.clone() };
         let batch = record_meta.attach_to(batch).ok_or(QueueError::Unsupported)?;
         Ok((DelayTarget { queue, due_ms: bucket.is_none().then_some(due_ms) }, batch))
+    }
+
+    pub(super) fn recall(&mut self, now: Now, ctx: &Ctx, recall: &Recall) -> Outcome<u64> {
+        self.decides()?;
+        self.may_use_topic(ctx, &recall.topic, Action::Write)?;
+        check_id(&recall.id)?;
+        let state = self.journal.state();
+        let is_log = state.topics.catalog.named(ctx.namespace, &recall.topic).is_some();
+        if !is_log && state.routes.named(ctx.namespace, &recall.topic).is_none() {
+            return Err(QueueError::NoTopic);
+        }
+        self.has_room_for_queues()?;
+        self.sweep_recalls(now);
+        let recalls = self.recalls().filter(|recalls| !recalls.is_full());
+        let recalls = recalls.ok_or(QueueError::Overloaded { retry_after_ms: None })?;
+        let key = Recalls::key(ctx.namespace, &recall.topic, &recall.id);
+        let until_ms = recall.due_ms.saturating_add(RECALL_MARGIN_MS);
+        let until_ms = recalls.get(&key).map_or(until_ms, |earlier| earlier.until_ms.max(until_ms));
+        let note = Note { key, value: Some(Recalled { at_ms: now.wall_ms, until_ms }.encode()) };
+        Ok((0, self.journal.log(Record::Note { which: RECALLS, note })))
+    }
+
+    fn recalls(&self) -> Option<&Recalls> {
+        self.journal.state().machine(RECALLS)
+    }
+
+    /// Forgets expired recalls, unless their records may still wait in an overdue backlog.
+    fn sweep_recalls(&mut self, now: Now) {
+        let oldest = self.recalls().into_iter().flat_map(Recalls::oldest).take(RECALLS_SWEPT_MAX);
+        let expired = oldest.filter(|(until_ms, namespace, _)| {
+            *until_ms < now.wall_ms && !self.has_overdue(now, twin_namespace(*namespace), *until_ms)
+        });
+        let notes = expired.map(|(.., key)| Note { key: key.clone(), value: None });
+        let records = notes.map(|note| Record::Note { which: RECALLS, note }).collect();
+        self.journal.log_group(records);
+    }
+
+    /// True if a record that was due at `due_ms`, which is past, may not have left yet.
+    fn has_overdue(&self, now: Now, internal: NamespaceId, due_ms: u64) -> bool {
+        let held = self.queue_id(internal, HELD).and_then(|id| self.queue(id));
+        let is_behind = |live: &LiveQueue| {
+            let depth = live.ledger.depth();
+            depth.ready + depth.leased > 0 || live.ledger.next_due_us(now).is_some_and(|due_us| due_us <= now.mono_us)
+        };
+        held.is_some_and(is_behind) || self.queues.buckets.is_before(internal, 0, due_ms)
+    }
+
+    /// True if the publisher has recalled a delayed record since its arrival.
+    pub(super) fn is_recalled(&self, namespace: NamespaceId, later: &DelayedRoute, arrival_ms: Option<u64>) -> bool {
+        let recalled = later.id.as_ref().and_then(|id| self.recalls()?.get(&Recalls::key(namespace, &later.topic, id)));
+        recalled.is_some_and(|recalled| arrival_ms <= Some(recalled.at_ms))
     }
 
     /// Finds or creates an internal queue.

@@ -159,6 +159,7 @@ impl QueueOps<'_> {
             record: bytes::Bytes::new(),
             room_bytes: room_bytes(grant.bytes),
             origin: found.origin,
+            topic: None,
             deaths: None,
         }
     }

@@ -19,7 +19,6 @@
 use crate::command::{Origin, Publish};
 use crate::format::v1::entry::entry_bytes;
 use crate::queue::{Attributes, Route};
-use crate::record_meta::{RecordMeta, Times};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::dead_letters::attributes;
@@ -28,12 +27,16 @@ use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
-use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId};
-use std::borrow::Cow;
+use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId, TopicId};
 use std::sync::Arc;
 
 /// The header that overrides the record's key as its routing key.
 const SUBJECT: &[u8] = b"subject";
+
+/// A copy ends at this size, so that no copy outgrows a frame through its metadata.
+const COPY_BYTES_MAX: usize = 256 * 1024;
+/// The framing and metadata of one copied record, without the topic's name.
+const RECORD_OVERHEAD_BYTES: usize = 48;
 
 /// Records that go to the same queues.
 struct QueueCopy {
@@ -43,7 +46,7 @@ struct QueueCopy {
 
 impl QueueCopy {
     fn load(&self) -> QueueBatch<'_> {
-        QueueBatch { batch: &self.batch, origin: Origin::COPIED, priority: 0 }
+        QueueBatch { batch: &self.batch, origin: Origin::of_stored(self.batch.header()), priority: 0, chosen: None }
     }
 }
 
@@ -52,8 +55,18 @@ struct OpenCopy {
     set: Arc<Set>,
     records: Builder,
     subject: Bytes,
-    /// The copy is a single record whose first header has the metadata header's name.
-    mimics_metadata: bool,
+    /// The size of the records with their metadata.
+    bytes: usize,
+}
+
+/// The topic that feeds.
+struct Source {
+    name: Arc<str>,
+    routed_topic: TopicId,
+    /// The topic's own log, which already has the records.
+    log: PartitionId,
+    /// The origin of the copies.
+    origin: Origin,
 }
 
 impl QueueOps<'_> {
@@ -98,14 +111,20 @@ impl QueueOps<'_> {
             return Vec::new();
         }
         let partition = self.journal.state().partitions.get(publish.partition);
-        let routed_topic = partition.and_then(|partition| {
+        let source = partition.and_then(|partition| {
             let routed_topic = self.journal.state().routes.named(partition.hosted.namespace, &partition.hosted.name)?;
             let own =
                 self.journal.state().topics.get(partition.hosted.topic)?.routed_log(self.journal.config().shard)?;
             let leads_on = router.bindings_from(routed_topic.id) > 0 || routed_topic.settings.alternate.is_some();
-            leads_on.then_some((routed_topic.id, own))
+            let origin = if publish.origin == Origin::VERBATIM { Origin::COPIED } else { publish.origin };
+            leads_on.then(|| Source {
+                name: routed_topic.name.clone(),
+                routed_topic: routed_topic.id,
+                log: own,
+                origin,
+            })
         });
-        let Some((routed_topic, own)) = routed_topic else { return Vec::new() };
+        let Some(source) = source else { return Vec::new() };
         let Ok(inner) = batch::inflate(publish.batch.bytes(), publish.batch.header()) else {
             self.queues.totals.malformed_batches += 1;
             return Vec::new();
@@ -117,40 +136,37 @@ impl QueueOps<'_> {
             let key = record.key.unwrap_or_default();
             let subject = said.unwrap_or(key);
             let asked = if record.header_count > 0 { attributes(&record) } else { Attributes::default() };
-            let Ok(set) = self.route_set(routed_topic, &[subject], &asked) else { continue };
-            if set.queues.iter().all(|queue| *queue == own) {
+            let Ok(set) = self.route_set(source.routed_topic, &[subject], &asked) else { continue };
+            if set.queues.iter().all(|queue| *queue == source.log) {
                 continue;
             }
             // Metadata applies to a whole batch, so a record that needs its own metadata gets its own batch.
-            let mimics_metadata = Times::of(&record).is_some();
-            let is_like_others = subject == key && !mimics_metadata;
-            if let Some(before) = open.take_if(|open| !is_like_others || open.set.id != set.id) {
-                copies.push(self.copy(now, own, before));
+            let is_like_others = subject == key;
+            let bytes = record.fields.len() + source.name.len() + RECORD_OVERHEAD_BYTES;
+            let takes_record = |open: &OpenCopy| open.set.id == set.id && open.bytes + bytes <= COPY_BYTES_MAX;
+            if let Some(before) = open.take_if(|open| !is_like_others || !takes_record(open)) {
+                copies.push(self.copy(now, &source, before));
             }
             let subject = inner.slice_ref(subject);
-            let gathered =
-                open.get_or_insert_with(|| OpenCopy { set, records: Builder::default(), subject, mimics_metadata });
+            let gathered = open.get_or_insert_with(|| OpenCopy { set, records: Builder::default(), subject, bytes: 0 });
+            gathered.bytes += bytes;
             put(&mut gathered.records, &record);
             if !is_like_others && let Some(alone) = open.take() {
-                copies.push(self.copy(now, own, alone));
+                copies.push(self.copy(now, &source, alone));
             }
         }
-        copies.extend(open.map(|last| self.copy(now, own, last)));
+        copies.extend(open.map(|last| self.copy(now, &source, last)));
         copies
     }
 
-    fn copy(&self, now: Now, own: PartitionId, gathered: OpenCopy) -> QueueCopy {
-        let OpenCopy { set, records, subject, mimics_metadata } = gathered;
+    /// Every copy gets metadata, so a client's header of the same name is never trusted.
+    fn copy(&self, now: Now, source: &Source, gathered: OpenCopy) -> QueueCopy {
+        let OpenCopy { set, records, subject, .. } = gathered;
         let mut queues = self.journal.state().with_logs(set.queues.to_vec());
-        queues.retain(|queue| *queue != own);
-        let batch = records.finish(Origin::COPIED.numbering());
-        let route = Route::plain(Arc::from(""), vec![subject], batch, Origin::COPIED);
-        let batch = match self.with_record_meta(now, &queues, &route) {
-            // Prepend empty metadata, so that a client's header of the same name is never trusted.
-            Cow::Borrowed(batch) if mimics_metadata => RecordMeta::default().attach_to(batch),
-            batch => Some(batch.into_owned()),
-        };
-        QueueCopy { queues, batch: batch.unwrap_or(route.batch) }
+        queues.retain(|queue| *queue != source.log);
+        let batch = records.finish(source.origin.numbering());
+        let route = Route::plain(source.name.clone(), vec![subject], batch, source.origin);
+        QueueCopy { batch: self.with_record_meta(now, &queues, &route, true).into_owned(), queues }
     }
 }
 

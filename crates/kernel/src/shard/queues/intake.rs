@@ -14,6 +14,7 @@ use crate::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::reply::Reply;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::delays::DelayTarget;
+use crate::shard::queues::logs::ChosenPartition;
 use crate::shard::queues::records::VolatileRecords as HeldRecords;
 use crate::shard::queues::routes::Publisher;
 use crate::subscription::Overflow;
@@ -36,22 +37,24 @@ pub(super) struct QueueBatch<'a> {
     pub batch: &'a Batch,
     pub origin: Origin,
     pub priority: u8,
+    pub chosen: Option<ChosenPartition>,
 }
 
 /// The destinations of a publish, decided before anything is appended.
 #[derive(Debug)]
-struct Plan<'a> {
-    queues: Vec<PartitionId>,
+pub(super) struct Plan<'a> {
+    pub queues: Vec<PartitionId>,
     batch: Cow<'a, Batch>,
     origin: Origin,
     priority: u8,
+    chosen: Option<ChosenPartition>,
     /// Set if the records are delayed.
     held: Option<DelayTarget>,
 }
 
 impl Plan<'_> {
-    fn load(&self) -> QueueBatch<'_> {
-        QueueBatch { batch: &self.batch, origin: self.origin, priority: self.priority }
+    pub(super) fn load(&self) -> QueueBatch<'_> {
+        QueueBatch { batch: &self.batch, origin: self.origin, priority: self.priority, chosen: self.chosen }
     }
 }
 
@@ -95,21 +98,22 @@ impl QueueOps<'_> {
     }
 
     /// Authorizes and routes a publish without appending it.
-    fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
+    pub(super) fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
         self.may_use_topic(ctx, &route.topic, Action::Write)?;
         self.may_use_keys(ctx, &route.topic, route.keys.iter().map(|key| &key[..]), Action::Write)?;
-        let Route { topic, keys, attributes, origin, priority, .. } = route;
+        let Route { origin, priority, .. } = route;
+        let chosen = self.chosen_partition(ctx.namespace, route)?;
         if let Some((held, batch)) = self.plan_delay(now, ctx.namespace, route)? {
             let (queues, batch) = (vec![held.queue], Cow::Owned(batch));
-            return Ok(Plan { queues, batch, origin: *origin, priority: 0, held: Some(held) });
+            return Ok(Plan { queues, batch, origin: *origin, priority: 0, chosen: None, held: Some(held) });
         }
-        let queues = self.destinations_of(ctx.namespace, Publisher::Client(ctx), topic, keys, attributes.as_deref())?;
-        let batch = self.with_record_meta(now, &queues, route);
-        Ok(Plan { queues, batch, origin: *origin, priority: *priority, held: None })
+        let queues = self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen)?;
+        let batch = self.with_record_meta(now, &queues, route, self.names_topic(ctx.namespace, route));
+        Ok(Plan { queues, batch, origin: *origin, priority: *priority, chosen, held: None })
     }
 
     /// Executes a plan. The caller has reserved space in one frame.
-    fn execute_plan(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
+    pub(super) fn execute_plan(&mut self, now: Now, plan: &Plan<'_>) -> (Routed, Lsn) {
         match plan.held {
             Some(DelayTarget { queue, due_ms: Some(due_ms) }) => self.append_held(now, (queue, due_ms), plan.load()),
             _ => self.append_to_each(now, &plan.queues, plan.load(), false),
@@ -209,7 +213,7 @@ impl QueueOps<'_> {
 
     /// Returns `None` if the destination rejects the records.
     fn append_to_queue(&mut self, now: Now, id: PartitionId, load: QueueBatch<'_>) -> Option<Lsn> {
-        let QueueBatch { batch, origin, priority } = load;
+        let QueueBatch { batch, origin, priority, .. } = load;
         let Some(live) = self.queue(id) else { return self.append_to_log(now, id, load) };
         let lane = priority.min(live.queue.settings.priority_max);
         if id.0 >= VOLATILE_FROM {

@@ -13,7 +13,7 @@
 
 use crate::auth::Action;
 use crate::command::Ctx;
-use crate::queue::{Denied, QueueError};
+use crate::queue::{Denied, QueueError, Route};
 use crate::record_meta;
 use crate::routing::BindError;
 use crate::shard::queues::QueueOps;
@@ -24,7 +24,46 @@ use model::partitioner::place_of;
 use model::{Lsn, NamespaceId, Now, PartitionId};
 use std::sync::Arc;
 
+/// The partition that a publisher chose within one topic.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ChosenPartition {
+    /// The topic's routing id.
+    log: PartitionId,
+    index: usize,
+}
+
 impl QueueOps<'_> {
+    /// Resolves [`Route::partition`].
+    pub(super) fn chosen_partition(
+        &self,
+        namespace: NamespaceId,
+        route: &Route,
+    ) -> Result<Option<ChosenPartition>, QueueError> {
+        let Some(index) = route.partition.map(|index| index as usize) else { return Ok(None) };
+        let topic = self.journal.state().topics.catalog.named(namespace, &route.topic);
+        let topic = topic.filter(|topic| topic.is_beside_queues(self.journal.config().shard));
+        let topic = topic.filter(|topic| index < topic.partitions.len()).ok_or(QueueError::NoTopic)?;
+        Ok(Some(ChosenPartition { log: topic.partitions[0].partition, index }))
+    }
+
+    /// The sorted destinations of a publish. A chosen partition receives the records whatever the bindings say.
+    pub(super) fn destinations_with(
+        &mut self,
+        namespace: NamespaceId,
+        by: Publisher<'_>,
+        route: &Route,
+        chosen: Option<ChosenPartition>,
+    ) -> Result<Vec<PartitionId>, QueueError> {
+        let routed = self.destinations_of(namespace, by, &route.topic, &route.keys, route.attributes.as_deref());
+        let Some(ChosenPartition { log, .. }) = chosen else { return routed };
+        // As with a direct append, a topic that cannot route the records still stores them.
+        let mut queues = routed.unwrap_or_default();
+        if let Err(at) = queues.binary_search(&log) {
+            queues.insert(at, log);
+        }
+        Ok(queues)
+    }
+
     /// The routing id of the named topic, if its first partition is on this shard.
     pub(super) fn log_id(&self, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
         let first = self.journal.state().topics.catalog.named(namespace, name)?.partitions.first()?;
@@ -71,9 +110,10 @@ impl QueueOps<'_> {
             return None;
         }
         let mut last = Lsn(0);
-        let parts = if count > 1 { singles(&batch) } else { vec![batch.into_owned()] };
+        let chosen = load.chosen.filter(|chosen| chosen.log == first).map(|chosen| chosen.index);
+        let parts = if count > 1 && chosen.is_none() { singles(&batch) } else { vec![batch.into_owned()] };
         for batch in parts {
-            let at = batch::first_key(&batch).map_or(0, |key| place_of(key, count));
+            let at = chosen.unwrap_or_else(|| batch::first_key(&batch).map_or(0, |key| place_of(key, count)));
             let partition = self.journal.state().partitions.get(here().nth(at)?.partition)?;
             let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
             last = self.journal.log_append(now, partition.id, (load.origin, 0), &batch, place);

@@ -15,6 +15,7 @@
 //! Bounds: `QUEUES_MAX` queues. Volatile records overflow to disk (`scratch`) from half of
 //! `ShardConfig::volatile_bytes_max`, and are rejected at that limit.
 
+mod acts;
 mod clock;
 mod consume;
 mod consumer_table;
@@ -150,22 +151,6 @@ impl QueueOps<'_> {
     pub(super) fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
         let now = self.queues.clock.at(now);
         match command {
-            Command::DeclareQueue(declare) => {
-                let declared = self.declare_queue(now, ctx, declare);
-                self.answer(ctx, ticket, declared, Reply::Queue);
-            }
-            Command::AlterQueue(alter) => {
-                let altered = self.alter_queue(ctx, alter);
-                self.answer(ctx, ticket, altered, Reply::Done);
-            }
-            Command::DeleteQueue { name, if_unused, if_empty } => {
-                let deleted = self.delete_queue(ctx, &name, if_unused, if_empty);
-                self.answer(ctx, ticket, deleted, Reply::Done);
-            }
-            Command::Purge { queue } => {
-                let purged = self.purge(now, ctx, &queue);
-                self.answer(ctx, ticket, purged, Reply::Done);
-            }
             Command::Route(route) => self.route(now, ctx, ticket, &route),
             Command::Atomic(atomic) => self.commit(now, ctx, ticket, &atomic),
             Command::Consume(consume) => {
@@ -180,32 +165,47 @@ impl QueueOps<'_> {
             Command::Take { queue, no_ack } => self.take(now, ctx, ticket, &queue, no_ack),
             Command::Settle(settle) => self.settle_leases(ctx, &settle),
             Command::Survey(survey) => self.survey(now, ctx, ticket, &survey),
-            Command::DeclareRoutedTopic(declare) => {
-                let declared = self.declare_routed_topic(ctx, declare);
-                self.answer(ctx, ticket, declared, Reply::RoutedTopic);
+            Command::Handshake(handshake) => {
+                let received = self.handshake(ctx, &handshake);
+                self.answer(ctx, ticket, received, Reply::Received);
             }
-            Command::AlterRoutedTopic(alter) => {
-                let altered = self.alter_routed_topic(ctx, alter);
-                self.answer(ctx, ticket, altered, Reply::Done);
+            command => {
+                let (reply, after) = self.change(now, ctx, command);
+                self.journal.reply_after(after, ctx.holder, ticket, reply);
             }
-            Command::DeleteRoutedTopic { name, if_unused } => {
-                let deleted = self.delete_routed_topic(ctx, &name, if_unused);
-                self.answer(ctx, ticket, deleted, Reply::Done);
-            }
-            Command::Bind(bind) => {
-                let bound = self.bind(ctx, bind);
-                self.answer(ctx, ticket, bound, Reply::Done);
-            }
-            Command::Unbind(unbind) => {
-                let unbound = self.unbind(ctx, &unbind);
-                self.answer(ctx, ticket, unbound, Reply::Done);
-            }
-            // `Shard::dispatch` handles all other commands.
-            command => debug_assert!(false, "{command:?} is not about queues"),
         }
     }
 
+    /// Changes a queue, a topic or a binding. Returns the reply and the frame that the reply waits for.
+    fn change(&mut self, now: Now, ctx: &Ctx, command: Command) -> (Reply, Lsn) {
+        let done = match command {
+            Command::DeclareQueue(declare) => {
+                let declared = self.declare_queue(now, ctx, declare);
+                return self.reply_to(declared, Reply::Queue);
+            }
+            Command::DeclareRoutedTopic(declare) => {
+                let declared = self.declare_routed_topic(ctx, declare);
+                return self.reply_to(declared, Reply::RoutedTopic);
+            }
+            Command::AlterQueue(alter) => self.alter_queue(ctx, alter),
+            Command::DeleteQueue { name, if_unused, if_empty } => self.delete_queue(ctx, &name, if_unused, if_empty),
+            Command::Purge { queue } => self.purge(now, ctx, &queue),
+            Command::Recall(recall) => self.recall(now, ctx, &recall),
+            Command::AlterRoutedTopic(alter) => self.alter_routed_topic(ctx, alter),
+            Command::DeleteRoutedTopic { name, if_unused } => self.delete_routed_topic(ctx, &name, if_unused),
+            Command::Bind(bind) => self.bind(ctx, bind),
+            Command::Unbind(unbind) => self.unbind(ctx, &unbind),
+            _ => Err(QueueError::Unsupported),
+        };
+        self.reply_to(done, Reply::Done)
+    }
+
     fn answer<T>(&mut self, ctx: &Ctx, ticket: Ticket, outcome: Outcome<T>, reply: fn(Result<T, QueueError>) -> Reply) {
+        let (reply, after) = self.reply_to(outcome, reply);
+        self.journal.reply_after(after, ctx.holder, ticket, reply);
+    }
+
+    fn reply_to<T>(&self, outcome: Outcome<T>, reply: fn(Result<T, QueueError>) -> Reply) -> (Reply, Lsn) {
         let (outcome, after) = match outcome {
             Ok((value, after)) => (Ok(value), after),
             // A missing object is an observation too: reply once its deletion is durable.
@@ -218,7 +218,7 @@ impl QueueOps<'_> {
             }
             Err(error) => (Err(error), Lsn(0)),
         };
-        self.journal.reply_after(after, ctx.holder, ticket, reply(outcome));
+        (reply(outcome), after)
     }
 
     /// Keeps every record that `decide` logs, at most `bytes` together, in one frame.
@@ -310,7 +310,8 @@ impl QueueOps<'_> {
 
     /// Checks that there is space for a small metadata record.
     fn has_room_for_queues(&self) -> Result<(), QueueError> {
-        match self.journal.has_room() {
+        // An act cannot wait for a spill, so the act shares the extra room of its coordinator's notes.
+        match self.journal.has_room() || (self.journal.is_in_group() && self.journal.has_room_for_notes()) {
             true => Ok(()),
             false if self.journal.is_storage_full() => Err(QueueError::StorageFull),
             false => Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) }),

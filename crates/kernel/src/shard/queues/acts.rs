@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Carries out a coordinator's acts inside the frame of the coordinator's notes.
+//!
+//! Owns: the checks that an act fits the open frame and the tail. Must not know: why a coordinator acts.
+//!
+//! An act takes the same path and passes the same permission checks as a client's command. An act never waits, because
+//! its frame is open: the coordinator gets `Overloaded` and decides whether to act again.
+
+use crate::command::{Command, Ctx};
+use crate::coordinator::DECISION_BYTES_MAX;
+use crate::queue::{QueueError, Route, Routed, Settle};
+use crate::quota::{DELAY_MS_MAX, Refusal};
+use crate::reply::Reply;
+use crate::shard::queues::intake::OUTCOME_BYTES;
+use crate::shard::queues::{Outcome, QueueOps};
+use model::limits::FRAME_BODY_BYTES_MAX;
+use model::{Lsn, Now};
+
+/// Acts leave this much of the frame unused, for the notes that follow. Any declare or binding is far smaller.
+const SPARE_BYTES: usize = FRAME_BODY_BYTES_MAX - DECISION_BYTES_MAX;
+/// A purge logs at most one range of two varints for each ready record.
+const RANGE_BYTES: usize = 20;
+
+impl QueueOps<'_> {
+    /// Returns the act's reply and the frame that the reply depends on. The caller has begun a group.
+    pub(in crate::shard) fn act(&mut self, now: Now, ctx: &Ctx, command: Command) -> (Reply, Lsn) {
+        let now = self.queues.clock.at(now);
+        if self.journal.frame_room_bytes() < SPARE_BYTES {
+            return (Refusal::Overloaded { retry_after_ms: DELAY_MS_MAX as u32 }.reply(&command), Lsn(0));
+        }
+        let done = match command {
+            Command::Route(route) => {
+                let routed = self.route_in_frame(now, ctx, &route);
+                return self.reply_to(routed, Reply::Routed);
+            }
+            Command::Settle(settle) => self.settle_in_frame(ctx, &settle),
+            Command::Purge { queue } => {
+                let live = self.queue_id(ctx.namespace, &queue).and_then(|id| self.queue(id));
+                let ready = live.map_or(0, |live| live.ledger.depth().ready as usize);
+                self.fits_frame(ready * RANGE_BYTES).and_then(|()| self.purge(now, ctx, &queue))
+            }
+            command => return self.change(now, ctx, command),
+        };
+        self.reply_to(done, Reply::Done)
+    }
+
+    fn fits_frame(&self, bytes: usize) -> Result<(), QueueError> {
+        if bytes > DECISION_BYTES_MAX {
+            return Err(QueueError::TooLarge { bytes_max: DECISION_BYTES_MAX as u32 });
+        }
+        if bytes + SPARE_BYTES > self.journal.frame_room_bytes() {
+            return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
+        }
+        Ok(())
+    }
+
+    fn route_in_frame(&mut self, now: Now, ctx: &Ctx, route: &Route) -> Outcome<Routed> {
+        let plan = self.plan(now, ctx, route)?;
+        let bytes = self.frame_bytes_of(&plan.queues, plan.load());
+        // Volatile queues need no room in the log.
+        if bytes > 0 {
+            if self.journal.takes_no_publishes() {
+                return Err(QueueError::StorageFull);
+            }
+            self.has_room_for_queues()?;
+            self.fits_frame(bytes)?;
+        }
+        let (routed, lsn) = self.execute_plan(now, &plan);
+        self.received(&route.batch, routed);
+        Ok((routed, lsn.max(self.journal.state().queue_names.last_lsn)))
+    }
+
+    fn settle_in_frame(&mut self, ctx: &Ctx, settle: &Settle) -> Outcome<u64> {
+        self.fits_frame(settle.leases.len() * OUTCOME_BYTES)?;
+        self.settle_leases(ctx, settle);
+        Ok((0, settle.leases.iter().map(|lease| self.log_decided(lease.queue)).max().unwrap_or(Lsn(0))))
+    }
+}
