@@ -134,7 +134,7 @@ pub enum Revocation {
 pub fn renew(ctx: &Arc<Ctx>, access: &Access) -> Result<Arc<Ctx>, Revocation> {
     let Principal::User(user) = &ctx.principal else { return Ok(ctx.clone()) };
     access.user(&user.name).ok_or(Revocation::UserDeleted)?;
-    let principal = access.principal(ctx.namespace, &user.name).ok_or(Revocation::AccessWithdrawn)?;
+    let principal = access.renewed(ctx.namespace, &ctx.principal).ok_or(Revocation::AccessWithdrawn)?;
     Ok(Arc::new(Ctx { principal, ..**ctx }))
 }
 

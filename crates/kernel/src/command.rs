@@ -3,7 +3,7 @@
 //!
 //! Each command gets exactly one reply (`reply.rs`) unless its documentation says otherwise.
 
-use crate::auth::Principal;
+use crate::auth::{self, Action, Principal, Resource, Verdict};
 use crate::queue::{
     Alter, Atomic, Bind, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Handshake, QueueSettings, Recall, Route,
     RoutedTopicSettings, Settle,
@@ -24,6 +24,28 @@ pub struct Ctx {
     pub namespace: NamespaceId,
     /// The recipient of replies and wakes.
     pub holder: HolderId,
+}
+
+impl Ctx {
+    /// Asks the decision function, [`auth::decide`].
+    pub fn may(&self, resource: Resource<'_>, action: Action) -> bool {
+        auth::decide(&self.principal, self.namespace, resource, action) == Verdict::Allow
+    }
+
+    /// Asks about a topic of the caller's namespace. The topic need not exist.
+    pub fn may_topic(&self, name: &str, action: Action) -> bool {
+        self.may(Resource::Topic { namespace: self.namespace, name }, action)
+    }
+
+    /// Asks about a group of the caller's namespace. The group need not exist.
+    pub fn may_group(&self, name: &str, action: Action) -> bool {
+        self.may(Resource::Group { namespace: self.namespace, name }, action)
+    }
+
+    /// Returns the same holder without any check, for a head that has already asked on the client's behalf.
+    pub fn as_system(&self) -> Ctx {
+        Ctx { principal: Principal::System, namespace: self.namespace, holder: self.holder }
+    }
 }
 
 /// A request from a head to a shard.

@@ -10,7 +10,7 @@
 //!
 //! A decision may also *act*: publish, bind or delete in the frame of its notes. A crash then keeps both or neither.
 
-use crate::auth::Access;
+use crate::auth::{Access, Action, Resource};
 use crate::command::{Command, Ctx};
 use crate::reply::Reply;
 use bytes::Bytes;
@@ -22,6 +22,11 @@ use std::sync::Arc;
 pub trait Coordinator: Any + Send {
     /// The coordinator's number within its shard. The number is stored on disk and must never change.
     fn which(&self) -> u8;
+    /// True if the caller has the right that this request needs. Otherwise the shard answers
+    /// [`crate::error::CoordinatorError::Denied`] without calling `handle`. The default admits administrators only.
+    fn permits(&self, ctx: &Ctx, _input: &Bytes) -> bool {
+        ctx.may(Resource::Node, Action::Write)
+    }
     /// Handles one request and changes only volatile state. Durable changes are returned as notes. The shard passes the
     /// notes to `apply` before the next call and before it releases the replies. A rejected decision does not roll back
     /// volatile state: see [`DECISION_BYTES_MAX`].

@@ -167,8 +167,10 @@ fn denied(what: &Denied, about: &ErrorContext) -> Refusal {
 /// RabbitMQ's three permissions.
 fn permission(action: Action) -> &'static str {
     match action {
-        Action::Create | Action::Delete | Action::Alter => "configure",
-        Action::Write => "write",
-        Action::Read | Action::Describe => "read",
+        Action::Create | Action::Delete | Action::Alter | Action::DescribeSettings | Action::AlterSettings => {
+            "configure"
+        }
+        Action::Write | Action::InitProducer => "write",
+        Action::Read | Action::Describe | Action::Replicate => "read",
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Namespaces, users and permissions: the access part of the catalog that heads see.
 //!
-//! Owns: namespaces and users by name, their grants, and the rights compiled from the grants.
+//! Owns: namespaces and users by name, their grants and rules, and the principals made from these.
 //! Must not know: how changes are decided (`registry.rs`) or stored (`facts.rs`).
 //!
 //! The tables are persistent maps, like the rest of the catalog, so a clone is O(1). A change applies to a connected
@@ -9,13 +9,17 @@
 
 use super::cells::Cells;
 use super::facts::{Account, Fact, FactKey, Grant, Namespace};
-use super::{Action, Actions, KeyRule, Kinds, Pattern, PatternError, Principal, Rights, Rule, User, Verdict};
+use super::rights::{Client, Expressions, User};
+use super::rule_set::RuleSet;
+use super::{EVERYONE, Principal, Rule};
 use model::NamespaceId;
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
 /// A user with this tag may do anything to the node, including managing users.
 pub const ADMINISTRATOR: &str = "administrator";
+/// A user with this tag is an administrator who may also do anything in every namespace, whatever the rules deny.
+pub const SUPERUSER: &str = "superuser";
 
 /// A snapshot of all namespaces, users and grants.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +27,8 @@ pub struct Access {
     namespaces: RedBlackTreeMapSync<Arc<str>, Arc<Namespace>>,
     cells: Cells,
     users: RedBlackTreeMapSync<Arc<str>, Arc<Account>>,
+    /// Rules by namespace and user. No set is empty.
+    rules: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<RuleSet>>,
     grants: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<CompiledGrant>>,
     namespace_next: u64,
 }
@@ -31,7 +37,7 @@ pub struct Access {
 #[derive(Debug)]
 pub struct CompiledGrant {
     pub grant: Grant,
-    rights: Arc<Rights>,
+    expressions: Arc<Expressions>,
 }
 
 impl Access {
@@ -72,20 +78,69 @@ impl Access {
         self.grants.iter().map(|((namespace, user), granted)| (*namespace, user, &granted.grant))
     }
 
+    /// The rules of a namespace, sorted by user.
+    pub fn rules(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<Rule>> {
+        let sets = self.rules.range((namespace, Arc::from(EVERYONE))..);
+        sets.take_while(move |((there, _), _)| *there == namespace).flat_map(|(_, set)| set.iter())
+    }
+
+    /// The rules that name exactly this user, or [`EVERYONE`].
+    pub fn rules_of<'a>(&'a self, namespace: NamespaceId, user: &str) -> impl Iterator<Item = &'a Arc<Rule>> + use<'a> {
+        self.rule_set(namespace, user).into_iter().flat_map(|set| set.iter())
+    }
+
+    /// The rules of all namespaces.
+    pub(super) fn all_rules(&self) -> impl Iterator<Item = (NamespaceId, &Arc<Rule>)> {
+        self.rules.iter().flat_map(|((namespace, _), set)| set.iter().map(|rule| (*namespace, rule)))
+    }
+
+    pub(super) fn rule_set(&self, namespace: NamespaceId, user: &str) -> Option<&Arc<RuleSet>> {
+        self.rules.get(&(namespace, Arc::from(user)))
+    }
+
     /// The user with its rights in this namespace. `None` if the user does not exist or has no access.
     pub fn principal(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
+        self.admit(namespace, name, Client::default())
+    }
+
+    /// Like `principal`, but admits a user without any right, for protocols that refuse each request instead.
+    pub fn visitor(&self, namespace: NamespaceId, name: &str) -> Option<Principal> {
+        self.admit(namespace, name, Client { is_visitor: true, ..Client::default() })
+    }
+
+    /// The same client with the rights that its user has now. `None` if the client must leave the namespace.
+    pub fn renewed(&self, namespace: NamespaceId, principal: &Principal) -> Option<Principal> {
+        match principal {
+            Principal::User(user) => self.admit(namespace, &user.name, user.client.clone()),
+            Principal::Anonymous | Principal::System => Some(principal.clone()),
+        }
+    }
+
+    fn admit(&self, namespace: NamespaceId, name: &str, client: Client) -> Option<Principal> {
         let (name, account) = self.users.get_key_value(name)?;
-        let granted = self.grants.get(&(namespace, name.clone()))?;
-        granted.grant.names.as_ref()?;
-        let rights = match is_administrator(account) {
-            false => granted.rights.clone(),
-            true => {
-                let mut rights = Rights::clone(&granted.rights);
-                rights.rules.push(rule(Kinds::Node, Pattern::Any, Actions::ALL));
-                Arc::new(rights)
-            }
+        let granted = self.grants.get(&(namespace, name.clone()));
+        let user = User {
+            name: name.clone(),
+            is_administrator: is_administrator(account),
+            is_superuser: account.tags.iter().any(|tag| **tag == *SUPERUSER),
+            expressions: granted.map(|granted| granted.expressions.clone()).unwrap_or_default(),
+            rules: [&**name, EVERYONE].iter().filter_map(|user| self.rule_set(namespace, user).cloned()).collect(),
+            client,
         };
-        Some(Principal::User(Arc::new(User { name: name.clone(), rights })))
+        let has_rights = granted.is_some_and(|granted| granted.grant.names.is_some()) || user.has_allowing_rule();
+        let needs_none = (user.is_superuser || user.client.is_visitor) && self.cells.get(namespace).is_some();
+        (has_rights || needs_none).then(|| Principal::User(Arc::new(user)))
+    }
+
+    fn apply_rule(&mut self, namespace: NamespaceId, rule: Arc<Rule>, exists: bool) {
+        let key = (namespace, rule.user.clone());
+        let before = self.rules.get(&key).cloned().unwrap_or_default();
+        let after = if exists { before.with(rule) } else { before.without(&rule) };
+        if after.count() == 0 {
+            self.rules.remove_mut(&key);
+        } else {
+            self.rules.insert_mut(key, Arc::new(after));
+        }
     }
 
     /// Stores or removes a fact. Never fails: a fact that does not match its key is ignored.
@@ -100,9 +155,10 @@ impl Access {
             }
             (FactKey::Grant(namespace, user), Some(Fact::Grant(grant))) => {
                 // The registry validated the grant. A pattern that only a newer version accepts grants nothing.
-                let rights = Arc::new(rights(&user, &grant).unwrap_or_default());
-                self.grants.insert_mut((namespace, user), Arc::new(CompiledGrant { grant, rights }));
+                let expressions = Arc::new(Expressions::compile(&user, &grant).unwrap_or_default());
+                self.grants.insert_mut((namespace, user), Arc::new(CompiledGrant { grant, expressions }));
             }
+            (FactKey::Rule(namespace, rule), fact) => self.apply_rule(namespace, rule, fact.is_some()),
             (FactKey::NamespaceNext, Some(Fact::NamespaceNext(id))) => self.namespace_next = id,
             (FactKey::Namespace(name), None) => {
                 if let Some(namespace) = self.namespaces.get(&name) {
@@ -126,6 +182,9 @@ impl Access {
             FactKey::NamespaceNext => (self.namespace_next > 0).then_some(Fact::NamespaceNext(self.namespace_next)),
             FactKey::Namespace(name) => self.namespaces.get(name).map(|found| Fact::Namespace((**found).clone())),
             FactKey::User(name) => self.users.get(name).map(|found| Fact::User((**found).clone())),
+            FactKey::Rule(namespace, rule) => {
+                self.rule_set(*namespace, &rule.user)?.contains(rule).then_some(Fact::Rule)
+            }
             FactKey::Grant(namespace, user) => {
                 self.grants.get(&(*namespace, user.clone())).map(|found| Fact::Grant(found.grant.clone()))
             }
@@ -134,42 +193,5 @@ impl Access {
 }
 
 pub fn is_administrator(account: &Account) -> bool {
-    account.tags.iter().any(|tag| **tag == *ADMINISTRATOR)
-}
-
-fn rule(kinds: Kinds, which: Pattern, actions: Actions) -> Rule {
-    Rule { kinds, which, actions, verdict: Verdict::Allow }
-}
-
-/// Compiles a grant into rights.
-///
-/// # Errors
-/// The grant contains an invalid regular expression.
-pub(super) fn rights(user: &str, grant: &Grant) -> Result<Rights, PatternError> {
-    const CHANGE: Actions = Actions::of(&[Action::Create, Action::Alter, Action::Delete]);
-    let mut rights = Rights::default();
-    if let Some(names) = &grant.names {
-        rights.nameless_topic = names.nameless_topic.clone();
-        for (text, actions) in [
-            (&names.change, CHANGE),
-            (&names.write, Actions::of(&[Action::Write])),
-            (&names.read, Actions::of(&[Action::Read])),
-        ] {
-            match Pattern::expression(text)? {
-                Pattern::None => {}
-                which => rights.rules.push(rule(Kinds::TopicsAndQueues, which, actions)),
-            }
-        }
-    }
-    let expand = |text: &str| Pattern::expression(&text.replace("{username}", &escaped(user)));
-    for key in &grant.keys {
-        let (write, read) = (expand(&key.write)?, expand(&key.read)?);
-        rights.keys.push(KeyRule { topic: key.topic.clone(), write, read });
-    }
-    Ok(rights)
-}
-
-/// Escapes a user name so that it matches literally in a regular expression.
-fn escaped(name: &str) -> String {
-    regex::escape(name)
+    account.tags.iter().any(|tag| [ADMINISTRATOR, SUPERUSER].contains(&&**tag))
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Durable access-control state: one fact per namespace, per user, and per grant of a user in a namespace.
+//! Durable access-control state: one fact per namespace, per user, per grant of a user in a namespace, and per rule.
 //!
 //! Owns: the facts and their layout as notes.
 //! Must not know: how facts are changed or looked up (`registry.rs`, `access.rs`), or how a credential is checked.
@@ -13,8 +13,10 @@
 //! 2 | name text                                user: credentials list { text }, tags list { text }, settings as above
 //! 3 | namespace id u64 BE | user text          grant: 0, or 1 and 4 texts { change, write, read, default topic },
 //!                                              keys list { topic text, write text, read text }
+//! 8 | namespace id u64 BE | rule (`rule.rs`)   empty
 //! ```
 
+use super::rule::Rule;
 use crate::format::v1::fields::{Fields, put_text};
 use bytes::Bytes;
 use model::{NamespaceId, ShardId, varint};
@@ -25,6 +27,7 @@ const NAMESPACE_NEXT: u8 = 0;
 const NAMESPACE: u8 = 1;
 const USER: u8 = 2;
 const GRANT: u8 = 3;
+const RULE: u8 = 8;
 
 /// Opaque setting values by name.
 pub type Settings = BTreeMap<Arc<str>, Arc<str>>;
@@ -50,7 +53,7 @@ pub struct Account {
 /// A user's permissions in one namespace, as regular expressions over names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grant {
-    /// `None` denies access to the namespace altogether.
+    /// `None` leaves the user with its rules alone.
     pub names: Option<NameGrant>,
     /// Sorted by topic, one entry per topic.
     pub keys: Vec<KeyGrant>,
@@ -82,6 +85,7 @@ pub enum FactKey {
     Namespace(Arc<str>),
     User(Arc<str>),
     Grant(NamespaceId, Arc<str>),
+    Rule(NamespaceId, Arc<Rule>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +94,20 @@ pub enum Fact {
     Namespace(Namespace),
     User(Account),
     Grant(Grant),
+    /// The key holds the whole rule.
+    Rule,
+}
+
+impl Rule {
+    /// Returns the change that adds this rule to a namespace.
+    pub fn put(&self, namespace: NamespaceId) -> (FactKey, Option<Fact>) {
+        (FactKey::Rule(namespace, Arc::new(self.clone())), Some(Fact::Rule))
+    }
+
+    /// Returns the change that removes this rule from a namespace.
+    pub fn remove(&self, namespace: NamespaceId) -> (FactKey, Option<Fact>) {
+        (self.put(namespace).0, None)
+    }
 }
 
 impl FactKey {
@@ -104,6 +122,11 @@ impl FactKey {
             FactKey::User(name) => {
                 out.push(USER);
                 put_text(&mut out, name);
+            }
+            FactKey::Rule(namespace, rule) => {
+                out.push(RULE);
+                out.extend_from_slice(&namespace.0.to_be_bytes());
+                rule.encode(&mut out);
             }
             FactKey::Grant(namespace, user) => {
                 out.push(GRANT);
@@ -121,6 +144,7 @@ impl FactKey {
             NAMESPACE_NEXT => FactKey::NamespaceNext,
             NAMESPACE => FactKey::Namespace(fields.text()),
             USER => FactKey::User(fields.text()),
+            RULE => FactKey::Rule(NamespaceId(fields.u64().swap_bytes()), Arc::new(Rule::decode(&mut fields)?)),
             GRANT => FactKey::Grant(NamespaceId(fields.u64().swap_bytes()), fields.text()),
             _ => return None,
         };
@@ -143,6 +167,7 @@ impl Fact {
                 put_texts(&mut out, &account.tags);
                 put_settings(&mut out, &account.settings);
             }
+            Fact::Rule => {}
             Fact::Grant(Grant { names, keys }) => {
                 out.push(u8::from(names.is_some()));
                 if let Some(names) = names {
@@ -174,6 +199,7 @@ impl Fact {
                 tags: read_texts(&mut fields),
                 settings: read_settings(&mut fields),
             }),
+            FactKey::Rule(..) => Fact::Rule,
             FactKey::Grant(..) => {
                 let names = match fields.u8() {
                     0 => None,

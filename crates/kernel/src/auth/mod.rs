@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Authorization: one decision function, called on every path that touches data or names.
 //!
-//! Owns: principals and the decision.
+//! Owns: principals, resources and the decision.
 //! Must not know: how a principal authenticated, which is the job of the head and the node.
 //!
 //! An anonymous client may do anything in its connection's namespace. The listener decides whether anonymous clients
@@ -10,14 +10,22 @@
 pub mod access;
 pub mod cells;
 pub mod facts;
+mod key_filter;
+mod network;
 mod pattern;
 pub mod registry;
 mod rights;
+mod rule;
+mod rule_set;
+pub mod views;
 
 pub use access::Access;
+pub use network::Network;
 pub use pattern::{Pattern, PatternError};
-pub use rights::{Actions, KeyRule, Kinds, Rights, Rule};
+pub use rights::{Resource, User};
+pub use rule::{Action, EVERYONE, Kind, Names, Rule, Verdict};
 
+use core::net::IpAddr;
 use model::NamespaceId;
 use std::sync::Arc;
 
@@ -35,82 +43,43 @@ pub enum Principal {
     User(Arc<User>),
 }
 
-/// A user and its rights in the namespace of its connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct User {
-    pub name: Arc<str>,
-    pub rights: Arc<Rights>,
-}
+impl Principal {
+    /// Creates a user who has exactly these rules, for tests of heads.
+    pub fn with_rules(name: &str, rules: impl IntoIterator<Item = Rule>) -> Principal {
+        let own = rules.into_iter().fold(rule_set::RuleSet::default(), |set, rule| set.with(Arc::new(rule)));
+        Principal::User(Arc::new(User { name: name.into(), rules: vec![Arc::new(own)], ..User::default() }))
+    }
 
-/// The object of an action.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Resource<'a> {
-    Topic {
-        namespace: NamespaceId,
-        /// Empty for the default topic.
-        name: &'a str,
-    },
-    Queue {
-        namespace: NamespaceId,
-        name: &'a str,
-    },
-    /// A routing key within a topic, checked in addition to the topic itself.
-    Key {
-        namespace: NamespaceId,
-        topic: &'a str,
-        key: &'a [u8],
-    },
-    /// Producer ids, coordinators, the node itself.
-    Node,
-}
+    /// Adds the client's address. Without an address, a rule with a source always denies and never allows.
+    #[must_use]
+    pub fn with_address(self, address: IpAddr) -> Principal {
+        self.edited(|user| user.client.address = Some(address.to_canonical()))
+    }
 
-/// An operation that needs permission.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
-    Describe,
-    /// Includes consuming from the resource and using it as a binding's source.
-    Read,
-    /// Includes using the resource as a binding's destination.
-    Write,
-    Create,
-    Delete,
-    Alter,
-}
+    /// Adds the value of `{client_id}` in key filters.
+    #[must_use]
+    pub fn with_client_id(self, id: &str) -> Principal {
+        self.edited(|user| user.client.id = Some(id.into()))
+    }
 
-/// The result of an authorization check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    Allow,
-    Deny,
+    fn edited(mut self, edit: impl FnOnce(&mut User)) -> Principal {
+        if let Principal::User(user) = &mut self {
+            edit(Arc::make_mut(user));
+        }
+        self
+    }
 }
 
 /// Decides whether `principal`, connected to `namespace`, may perform `action` on `resource`.
 pub fn decide(principal: &Principal, namespace: NamespaceId, resource: Resource<'_>, action: Action) -> Verdict {
-    let same_namespace = match resource {
-        Resource::Topic { namespace: there, .. }
-        | Resource::Queue { namespace: there, .. }
-        | Resource::Key { namespace: there, .. } => there == namespace,
-        Resource::Node => true,
+    let is_here = resource.namespace().is_none_or(|there| there == namespace);
+    let is_allowed = match principal {
+        Principal::System => true,
+        Principal::Anonymous => is_here,
+        Principal::User(user) => is_here && user.may(resource, action),
     };
-    match principal {
-        Principal::System => Verdict::Allow,
-        Principal::Anonymous if same_namespace => Verdict::Allow,
-        Principal::User(user) if same_namespace => user.rights.decide(resource, action),
-        Principal::Anonymous | Principal::User(_) => Verdict::Deny,
-    }
+    if is_allowed { Verdict::Allow } else { Verdict::Deny }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nobody_reaches_into_another_namespace() {
-        let there = Resource::Topic { namespace: NamespaceId(1), name: "t" };
-        let user = Principal::User(Arc::new(User { name: "u".into(), rights: Arc::new(Rights::all()) }));
-        for principal in [Principal::Anonymous, user] {
-            assert_eq!(decide(&principal, NamespaceId(1), there, Action::Read), Verdict::Allow);
-            assert_eq!(decide(&principal, NamespaceId::DEFAULT, there, Action::Read), Verdict::Deny);
-        }
-    }
-}
+mod tests;

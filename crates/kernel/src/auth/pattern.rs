@@ -19,14 +19,11 @@ const EXPRESSION_BYTES_MAX: usize = 4096;
 const COMPILED_BYTES_MAX: usize = 256 * 1024;
 
 /// A set of names.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub enum Pattern {
     Any,
+    #[default]
     None,
-    /// Exactly this name.
-    Name(Arc<str>),
-    /// Names with this prefix.
-    Prefix(Arc<str>),
     Expression(Arc<Regex>),
     /// Names that match the first expression but not the second.
     Except(Arc<Regex>, Arc<Regex>),
@@ -50,7 +47,7 @@ impl Pattern {
     pub fn expression(text: &str) -> Result<Pattern, PatternError> {
         match text {
             "" | "^$" => return Ok(Pattern::None),
-            ".*" | "^.*$" | "^.*" | ".*$" => return Ok(Pattern::Any),
+            _ if Pattern::is_any(text) => return Ok(Pattern::Any),
             _ => {}
         }
         if text.len() > EXPRESSION_BYTES_MAX {
@@ -64,12 +61,15 @@ impl Pattern {
         }
     }
 
+    /// True for the usual spellings of the expression that matches every name.
+    pub(super) fn is_any(text: &str) -> bool {
+        matches!(text, ".*" | "^.*$" | "^.*" | ".*$")
+    }
+
     pub fn matches(&self, name: &[u8]) -> bool {
         match self {
             Pattern::Any => true,
             Pattern::None => false,
-            Pattern::Name(only) => only.as_bytes() == name,
-            Pattern::Prefix(prefix) => name.starts_with(prefix.as_bytes()),
             Pattern::Expression(regex) => regex.is_match(name),
             Pattern::Except(then, not) => then.is_match(name) && !not.is_match(name),
         }
@@ -114,7 +114,6 @@ impl PartialEq for Pattern {
     fn eq(&self, other: &Pattern) -> bool {
         match (self, other) {
             (Pattern::Any, Pattern::Any) | (Pattern::None, Pattern::None) => true,
-            (Pattern::Name(one), Pattern::Name(other)) | (Pattern::Prefix(one), Pattern::Prefix(other)) => one == other,
             (Pattern::Expression(one), Pattern::Expression(other)) => one.as_str() == other.as_str(),
             (Pattern::Except(then, not), Pattern::Except(other_then, other_not)) => {
                 then.as_str() == other_then.as_str() && not.as_str() == other_not.as_str()
@@ -131,8 +130,6 @@ impl fmt::Debug for Pattern {
         match self {
             Pattern::Any => f.write_str("any"),
             Pattern::None => f.write_str("none"),
-            Pattern::Name(name) => write!(f, "={name}"),
-            Pattern::Prefix(prefix) => write!(f, "{prefix}…"),
             Pattern::Expression(regex) => write!(f, "/{}/", regex.as_str()),
             Pattern::Except(then, not) => write!(f, "/{}/ and not /{}/", then.as_str(), not.as_str()),
         }
@@ -164,8 +161,6 @@ mod tests {
         ] {
             assert_eq!(matches(expression, name), is_match, "{expression:?} {name:?}");
         }
-        assert!(Pattern::Prefix("a.".into()).matches(b"a.b") && !Pattern::Prefix("a.".into()).matches(b"ab"));
-        assert!(Pattern::Name("a".into()).matches(b"a") && !Pattern::Name("a".into()).matches(b"ab"));
     }
 
     #[test]

@@ -8,13 +8,14 @@
 //! changes commit in one frame, or none does. The reply says for each change whether the fact existed before.
 //!
 //! The registry assigns namespace ids and never reuses them. The namespace `/` serves clients that name no namespace.
-//! Removing a namespace or a user also removes its grants.
+//! Removing a namespace or a user also removes its grants and rules.
 //!
 //! Bounds: `FACTS_MAX` facts of `FACT_BYTES_MAX` each.
 
-use super::access::{self, Access};
+use super::access::Access;
 use super::facts::{Fact, FactKey, Grant};
-use super::{Action, Resource, Verdict, decide};
+use super::rights::Expressions;
+use super::{Action, Resource, Rule};
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::{Fields, put_text};
@@ -29,6 +30,8 @@ pub const DEFAULT_NAMESPACE: &str = "/";
 const FACTS_MAX: usize = 1_000_000;
 const FACT_BYTES_MAX: usize = 64 * 1024;
 const NAME_BYTES_MAX: usize = 255;
+/// Further rules of one user in one namespace are refused, because each change rebuilds the user's index.
+const RULES_PER_USER_MAX: usize = 10_000;
 
 /// The new value of one fact. `None` removes the fact.
 pub type Change = (FactKey, Option<Fact>);
@@ -199,14 +202,24 @@ impl Registry {
                     return Err(format!("there is no user {user:?}"));
                 }
                 grant.keys.sort_by(|one, other| one.topic.cmp(&other.topic));
-                access::rights(user, grant).map_err(|error| error.to_string())?;
+                check_grant(user, grant)?;
             }
+            (FactKey::Rule(..), Fact::Rule) if before.is_some() => {}
+            (FactKey::Rule(namespace, rule), Fact::Rule) => self.check_new_rule(*namespace, rule)?,
             _ => return Err("the value does not match the kind of its key".to_owned()),
         }
         match fact.encode().len() > FACT_BYTES_MAX {
             true => Err(format!("more than {FACT_BYTES_MAX} bytes in one user, namespace or grant")),
             false => Ok(fact),
         }
+    }
+
+    fn check_new_rule(&self, namespace: NamespaceId, rule: &Rule) -> Result<(), String> {
+        self.access.cells().get(namespace).ok_or("there is no such namespace")?;
+        if self.access.rule_set(namespace, &rule.user).is_some_and(|set| set.count() >= RULES_PER_USER_MAX) {
+            return Err(format!("the limit of {RULES_PER_USER_MAX} rules for one user is reached"));
+        }
+        rule.check()
     }
 
     fn check_removal(&self, key: &FactKey) -> Result<(), String> {
@@ -219,23 +232,28 @@ impl Registry {
         }
     }
 
-    /// The grants that must be removed together with `key`.
+    /// The grants and rules that must be removed together with `key`.
     fn grants_of(&self, key: &FactKey) -> Vec<FactKey> {
-        let namespace = match key {
-            FactKey::Namespace(name) => self.access.namespace(name).map(|namespace| namespace.id),
-            _ => None,
+        let (namespace, name) = match key {
+            FactKey::Namespace(name) => (self.access.namespace(name).map(|namespace| namespace.id), None),
+            FactKey::User(name) => (None, Some(name)),
+            _ => return Vec::new(),
         };
-        let goes = |(there, user, _): &(NamespaceId, &Arc<str>, &Grant)| match key {
-            FactKey::User(name) => *user == name,
-            _ => namespace == Some(*there),
-        };
-        match key {
-            FactKey::Grant(..) => Vec::new(),
-            _ => {
-                self.access.grants().filter(goes).map(|(there, user, _)| FactKey::Grant(there, user.clone())).collect()
-            }
-        }
+        let goes = |there: NamespaceId, user: &Arc<str>| namespace == Some(there) || name == Some(user);
+        let grants = self.access.grants().filter(|(there, user, _)| goes(*there, user));
+        let rules = self.access.all_rules().filter(|(there, rule)| goes(*there, &rule.user));
+        let grants = grants.map(|(there, user, _)| FactKey::Grant(there, user.clone()));
+        grants.chain(rules.map(|(there, rule)| FactKey::Rule(there, rule.clone()))).collect()
     }
+}
+
+fn check_grant(user: &str, grant: &Grant) -> Result<(), String> {
+    let names = grant.names.iter().flat_map(|names| [&names.change, &names.write, &names.read]);
+    let keys = grant.keys.iter().flat_map(|keys| [&keys.write, &keys.read]);
+    if names.chain(keys).any(|expression| expression.contains(char::is_control)) {
+        return Err("the expression contains a control character".to_owned());
+    }
+    Expressions::compile(user, grant).map(drop).map_err(|error| error.to_string())
 }
 
 fn check_name(name: &str) -> Result<(), String> {
@@ -251,10 +269,16 @@ impl Coordinator for Registry {
         ACCESS
     }
 
+    /// The right to alter a namespace covers the rules of that namespace. Every other fact belongs to the node.
+    fn permits(&self, ctx: &Ctx, input: &Bytes) -> bool {
+        let is_own_rule = |(key, _): &Change| matches!(key, FactKey::Rule(there, _) if *there == ctx.namespace);
+        let has_only_own_rules =
+            || read_ask(input).is_some_and(|(seen, changes)| seen.iter().chain(&changes).all(is_own_rule));
+        ctx.may(Resource::Node, Action::Alter) || (ctx.may(Resource::Namespace, Action::Alter) && has_only_own_rules())
+    }
+
     fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
-        let may = decide(&ctx.principal, ctx.namespace, Resource::Node, Action::Alter) == Verdict::Allow;
         let decided = match read_ask(input) {
-            _ if !may => Err("not allowed".to_owned()),
             None => Err("malformed request".to_owned()),
             Some((seen, _)) if seen.iter().any(|(key, fact)| self.access.fact(key) != *fact) => {
                 Err("a concurrent request changed the object".to_owned())
@@ -291,6 +315,7 @@ impl Coordinator for Registry {
         let keys = access.fact(&FactKey::NamespaceNext).map(|_| FactKey::NamespaceNext).into_iter();
         let keys = keys.chain(access.namespaces().map(|(name, _)| FactKey::Namespace(name.clone())));
         let keys = keys.chain(access.users().map(|(name, _)| FactKey::User(name.clone())));
+        let keys = keys.chain(access.all_rules().map(|(there, rule)| FactKey::Rule(there, rule.clone())));
         let keys = keys.chain(access.grants().map(|(there, user, _)| FactKey::Grant(there, user.clone())));
         for key in keys {
             let value = access.fact(&key).map(|fact| fact.encode());
@@ -306,8 +331,8 @@ impl Coordinator for Registry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::Principal;
     use crate::auth::facts::{Account, NameGrant, Namespace};
+    use crate::auth::{Kind, Names, Principal, Verdict, decide};
     use model::HolderId;
 
     fn user(name: &str) -> FactKey {
@@ -326,6 +351,9 @@ mod tests {
 
     fn change_as(registry: &mut Registry, principal: Principal, changes: &[Change]) -> Result<Vec<Changed>, String> {
         let ctx = Ctx { principal, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+        if !registry.permits(&ctx, &ask(&[], changes)) {
+            return Err("not allowed".into());
+        }
         let decision = registry.handle(Now::default(), &ctx, Ticket(1), &ask(&[], changes));
         decision.notes.iter().for_each(|note| registry.apply(note));
         read_answer(&decision.replies[0].2)
@@ -406,6 +434,23 @@ mod tests {
         let who = |name| access.principal(NamespaceId(0), name).unwrap();
         assert_eq!(change_as(&mut registry, who("bob"), &[namespace("x")]), Err("not allowed".into()));
         assert_eq!(change_as(&mut registry, who("ann"), &[namespace("x")]), Ok(vec![Changed::Made]));
+    }
+
+    #[test]
+    fn the_right_to_alter_a_namespace_covers_only_its_rules_and_ends_with_the_user() {
+        let (mut registry, here) = (Registry::new(1), NamespaceId::DEFAULT);
+        let rule = Rule::allow("ann", Action::Alter, Kind::Namespace, Names::Any);
+        let made = (user("ann"), Some(Fact::User(Account::default())));
+        change(&mut registry, &[namespace("/"), namespace("a"), rule.put(here), made.clone()]).unwrap();
+        let mut again = Registry::new(1);
+        snapshot(&registry).into_iter().for_each(|(key, value)| again.apply(&Note { key, value }));
+        let ann = again.access.principal(here, "ann").unwrap();
+        assert_eq!(change_as(&mut again, ann.clone(), &[rule.put(here)]), Ok(vec![Changed::Replaced]));
+        for foreign in [rule.put(NamespaceId(1)), made, grant(0, "ann", ".*")] {
+            assert_eq!(change_as(&mut again, ann.clone(), &[rule.put(here), foreign]), Err("not allowed".into()));
+        }
+        change(&mut again, &[(user("ann"), None)]).unwrap();
+        assert_eq!(again.access.rules(here).count(), 0);
     }
 
     #[test]

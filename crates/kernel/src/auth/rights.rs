@@ -1,178 +1,303 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A user's rights in one namespace.
+//! A user's rights in one namespace, and their precedence.
 //!
-//! Owns: rules and their precedence.
-//! Must not know: who the user is, or where the rules come from.
+//! Owns: the answer for each kind of resource. Must not know: how rights are stored or changed.
 //!
-//! A rule allows or denies actions on objects with a matching kind and name. As in Kafka ACLs, deny overrides allow,
-//! and the default is deny. RabbitMQ's three permission patterns become three allow rules. Any allowed action on an
-//! object implies `Describe`.
+//! 1. A superuser may do anything. An administrator may do anything to the node and to the namespace itself.
+//! 2. A rule that denies wins over everything else.
+//! 3. A rule that allows, or a matching expression of the user's grant, allows.
+//! 4. Everything else is denied.
 //!
-//! Key rules only restrict, like RabbitMQ's topic permissions. A topic without a key rule permits every key.
+//! Sources: Kafka's `StandardAuthorizer` for rules, RabbitMQ's access control guide for expressions.
 
-use super::{Action, Pattern, Resource, Verdict};
+use super::facts::Grant;
+use super::key_filter::{self, Variables, Wanted};
+use super::pattern::{Pattern, PatternError};
+use super::rule::{Action, Kind, Names, Rule, Verdict};
+use super::rule_set::RuleSet;
+use core::net::IpAddr;
+use model::NamespaceId;
 use std::sync::Arc;
 
-/// A set of actions.
+/// The object of an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Actions(u8);
-
-impl Actions {
-    pub const ALL: Actions = Actions(u8::MAX);
-
-    pub const fn of(actions: &[Action]) -> Actions {
-        let (mut set, mut at) = (0, 0);
-        while at < actions.len() {
-            set |= 1 << actions[at] as u8;
-            at += 1;
-        }
-        Actions(set)
-    }
-
-    pub fn has(self, action: Action) -> bool {
-        self.0 & (1 << action as u8) != 0
-    }
-}
-
-/// Kinds of objects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kinds {
-    Topics,
-    Queues,
-    TopicsAndQueues,
+pub enum Resource<'a> {
+    /// A topic with all its records. A user who is limited to some keys may neither read nor write the whole topic.
+    Topic {
+        namespace: NamespaceId,
+        name: &'a str,
+    },
+    /// A routed topic, regardless of the key expressions in the user's grant. The default topic has the empty name.
+    Route {
+        namespace: NamespaceId,
+        name: &'a str,
+    },
+    Queue {
+        namespace: NamespaceId,
+        name: &'a str,
+    },
+    /// A queue that a publisher addresses through the default topic.
+    QueueByKey {
+        namespace: NamespaceId,
+        name: &'a str,
+    },
+    /// One routing key of a topic. The answer includes the rights on the topic itself.
+    Key {
+        namespace: NamespaceId,
+        topic: &'a str,
+        key: &'a [u8],
+    },
+    /// All keys that match a binding's filter.
+    EveryKey {
+        namespace: NamespaceId,
+        topic: &'a str,
+        filter: &'a [u8],
+    },
+    /// At least one key that matches a filter. The caller must still ask about each record's [`Resource::Key`].
+    SomeKey {
+        namespace: NamespaceId,
+        topic: &'a str,
+        filter: &'a [u8],
+    },
+    /// At least one topic of the caller's namespace.
+    SomeTopic,
+    Group {
+        namespace: NamespaceId,
+        name: &'a str,
+    },
+    Transaction {
+        namespace: NamespaceId,
+        name: &'a str,
+    },
+    /// The caller's namespace, with its rules and settings.
+    Namespace,
+    /// Everything that all namespaces share, such as users. No rule reaches the node.
     Node,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rule {
-    pub kinds: Kinds,
-    pub which: Pattern,
-    pub actions: Actions,
-    pub verdict: Verdict,
-}
-
-impl Rule {
-    /// True if the rule applies to this resource and action.
-    fn applies_to(&self, resource: Resource<'_>, action: Action) -> bool {
-        let name = match (self.kinds, resource) {
-            (Kinds::Topics | Kinds::TopicsAndQueues, Resource::Topic { name, .. })
-            | (Kinds::Queues | Kinds::TopicsAndQueues, Resource::Queue { name, .. }) => name,
-            (Kinds::Node, Resource::Node) => "",
-            _ => return false,
-        };
-        // Allowing an action implies `Describe`, but denying an action does not deny `Describe`.
-        let may_look = action == Action::Describe && self.verdict == Verdict::Allow;
-        (may_look || self.actions.has(action)) && self.which.matches(name.as_bytes())
+impl Resource<'_> {
+    pub(super) fn namespace(self) -> Option<NamespaceId> {
+        match self {
+            Resource::Topic { namespace, .. }
+            | Resource::Route { namespace, .. }
+            | Resource::Queue { namespace, .. }
+            | Resource::QueueByKey { namespace, .. }
+            | Resource::Key { namespace, .. }
+            | Resource::EveryKey { namespace, .. }
+            | Resource::SomeKey { namespace, .. }
+            | Resource::Group { namespace, .. }
+            | Resource::Transaction { namespace, .. } => Some(namespace),
+            Resource::SomeTopic | Resource::Namespace | Resource::Node => None,
+        }
     }
 }
 
-/// The routing keys that a user may write and read in one topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyRule {
-    pub topic: Arc<str>,
-    pub write: Pattern,
-    pub read: Pattern,
+/// A user and its rights in the namespace of its connection.
+#[derive(Clone, Debug, Default, Eq)]
+pub struct User {
+    pub name: Arc<str>,
+    pub(super) is_administrator: bool,
+    pub(super) is_superuser: bool,
+    pub(super) expressions: Arc<Expressions>,
+    /// The user's own rules and the rules for everyone.
+    pub(super) rules: Vec<Arc<RuleSet>>,
+    pub(super) client: Client,
 }
 
-/// All rules of one user in one namespace.
+/// Equal users get the same verdicts, so their clients can share cached answers. Only rules look at the client.
+impl PartialEq for User {
+    fn eq(&self, other: &User) -> bool {
+        let User { name, is_administrator, is_superuser, expressions, rules, client } = self;
+        (name, *is_administrator, *is_superuser) == (&other.name, other.is_administrator, other.is_superuser)
+            && (expressions, rules) == (&other.expressions, &other.rules)
+            && (rules.is_empty() || *client == other.client)
+    }
+}
+
+/// The properties of a connection, which outlast a change of rights.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rights {
-    pub rules: Vec<Rule>,
-    pub keys: Vec<KeyRule>,
-    /// The name under which the rules match the default (unnamed) topic.
-    pub nameless_topic: Arc<str>,
+pub(super) struct Client {
+    pub address: Option<IpAddr>,
+    pub id: Option<Arc<str>>,
+    /// The connection may stay in the namespace without any right.
+    pub is_visitor: bool,
 }
 
-impl Rights {
-    /// Rights that allow everything.
-    pub fn all() -> Rights {
-        let rule = |kinds| Rule { kinds, which: Pattern::Any, actions: Actions::ALL, verdict: Verdict::Allow };
-        Rights { rules: vec![rule(Kinds::TopicsAndQueues), rule(Kinds::Node)], ..Rights::default() }
+/// A compiled [`Grant`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Expressions {
+    change: Pattern,
+    write: Pattern,
+    read: Pattern,
+    /// The name under which the expressions match the default topic.
+    nameless_topic: Arc<str>,
+    keys: Vec<KeyExpressions>,
+}
+
+/// Key expressions only restrict. A topic without key expressions permits every key.
+#[derive(Debug, PartialEq, Eq)]
+struct KeyExpressions {
+    topic: Arc<str>,
+    write: Pattern,
+    read: Pattern,
+}
+
+impl Expressions {
+    /// # Errors
+    /// The grant contains an invalid regular expression.
+    pub fn compile(user: &str, grant: &Grant) -> Result<Expressions, PatternError> {
+        let mut compiled = Expressions::default();
+        if let Some(names) = &grant.names {
+            compiled.change = Pattern::expression(&names.change)?;
+            compiled.write = Pattern::expression(&names.write)?;
+            compiled.read = Pattern::expression(&names.read)?;
+            compiled.nameless_topic = names.nameless_topic.clone();
+        }
+        let expand = |text: &str| Pattern::expression(&text.replace("{username}", &regex::escape(user)));
+        for key in &grant.keys {
+            let (write, read) = (expand(&key.write)?, expand(&key.read)?);
+            compiled.keys.push(KeyExpressions { topic: key.topic.clone(), write, read });
+        }
+        Ok(compiled)
     }
 
-    /// The caller has already checked the namespace.
-    pub(super) fn decide(&self, resource: Resource<'_>, action: Action) -> Verdict {
-        if let Resource::Key { topic, key, .. } = resource {
-            return self.decide_key(topic, key, action);
-        }
-        let resource = match resource {
-            Resource::Topic { namespace, name: "" } => Resource::Topic { namespace, name: &self.nameless_topic },
-            named => named,
-        };
-        let mut verdict = Verdict::Deny;
-        for rule in self.rules.iter().filter(|rule| rule.applies_to(resource, action)) {
-            verdict = rule.verdict;
-            if verdict == Verdict::Deny {
-                break;
+    /// True if an expression that governs `action` passes `test`.
+    fn any(&self, action: Action, test: impl Fn(&Pattern) -> bool) -> bool {
+        match action {
+            Action::Read => test(&self.read),
+            Action::Write => test(&self.write),
+            Action::Describe => test(&self.write) || test(&self.read) || test(&self.change),
+            Action::Create | Action::Delete | Action::Alter | Action::DescribeSettings | Action::AlterSettings => {
+                test(&self.change)
             }
+            Action::Replicate | Action::InitProducer => false,
         }
-        verdict
     }
 
-    fn decide_key(&self, topic: &str, key: &[u8], action: Action) -> Verdict {
-        let denies = |rule: &KeyRule| {
-            let pattern = if action == Action::Write { &rule.write } else { &rule.read };
-            *rule.topic == *topic && !pattern.matches(key)
-        };
-        if self.keys.iter().any(denies) { Verdict::Deny } else { Verdict::Allow }
+    fn allow(&self, name: &str, action: Action) -> bool {
+        self.any(action, |pattern| pattern.matches(name.as_bytes()))
+    }
+
+    fn permitted_keys(&self, topic: &str, action: Action) -> &Pattern {
+        match (self.keys.iter().find(|keys| *keys.topic == *topic), action) {
+            (Some(keys), Action::Write) => &keys.write,
+            (Some(keys), Action::Read) => &keys.read,
+            _ => &Pattern::Any,
+        }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use model::NamespaceId;
-
-    const HERE: NamespaceId = NamespaceId::DEFAULT;
-
-    fn allow(which: &str, actions: &[Action]) -> Rule {
-        Rule {
-            kinds: Kinds::TopicsAndQueues,
-            which: Pattern::expression(which).unwrap(),
-            actions: Actions::of(actions),
-            verdict: Verdict::Allow,
+impl User {
+    /// The caller has already checked the namespace.
+    pub(super) fn may(&self, resource: Resource<'_>, action: Action) -> bool {
+        if self.is_superuser {
+            return true;
+        }
+        match resource {
+            Resource::Topic { name: "", .. } | Resource::Route { name: "", .. } => self.may_use_default_topic(action),
+            Resource::Topic { name, .. } => self.may_use_topic(name, action),
+            Resource::Route { name, .. } => self.may_use_route(name, action),
+            Resource::Queue { name, .. } => self.may_use(Kind::Topic, name, action),
+            Resource::QueueByKey { name, .. } => {
+                self.unless_ruled(Kind::Topic, name, action, &self.expressions.nameless_topic)
+            }
+            Resource::Key { topic, key, .. } => self.may_use_keys(topic, Wanted::Key(key), action),
+            Resource::EveryKey { topic, filter, .. } => self.may_use_keys(topic, Wanted::Every(filter), action),
+            Resource::SomeKey { topic, filter, .. } => self.may_use_keys(topic, Wanted::Some(filter), action),
+            Resource::SomeTopic => self.may_use_some_topic(action),
+            Resource::Group { name, .. } => self.may_use(Kind::Group, name, action),
+            Resource::Transaction { name, .. } => self.may_use(Kind::Transaction, name, action),
+            Resource::Namespace => self.is_administrator || self.has_namespace_rule(action),
+            Resource::Node => self.is_administrator,
         }
     }
 
-    fn may(rights: &Rights, resource: Resource<'_>, action: Action) -> bool {
-        rights.decide(resource, action) == Verdict::Allow
+    /// True if a rule allows anything at all.
+    pub(super) fn has_allowing_rule(&self) -> bool {
+        self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict == Verdict::Allow)
     }
 
-    #[test]
-    fn the_default_is_deny_and_deny_overrides_allow() {
-        let queue = |name| Resource::Queue { namespace: HERE, name };
-        let mut rights = Rights { rules: vec![allow("^mail", &[Action::Read, Action::Write])], ..Rights::default() };
-        assert!(may(&rights, queue("mail.in"), Action::Read));
-        assert!(may(&rights, queue("mail.in"), Action::Describe), "read implies describe");
-        assert!(!may(&rights, queue("mail.in"), Action::Delete));
-        assert!(!may(&rights, queue("other"), Action::Read) && !may(&rights, queue("other"), Action::Describe));
-        assert!(!may(&rights, Resource::Node, Action::Write));
-        let deny =
-            Rule { which: Pattern::Name("mail.in".into()), verdict: Verdict::Deny, ..allow("", &[Action::Write]) };
-        rights.rules.insert(0, deny);
-        assert!(!may(&rights, queue("mail.in"), Action::Write) && may(&rights, queue("mail.in"), Action::Read));
-        assert!(may(&rights, queue("mail.out"), Action::Write));
+    fn ruled(&self, kind: Kind, name: &str, action: Action) -> Option<Verdict> {
+        let applies = |rule: &Rule| rule.applies(action, self.client.address);
+        self.rules.iter().filter_map(|set| set.verdict(kind, name, applies)).max()
     }
 
-    #[test]
-    fn patterns_match_the_default_topic_by_an_alias() {
-        let nameless = Resource::Topic { namespace: HERE, name: "" };
-        let rights = |which| Rights {
-            rules: vec![allow(which, &[Action::Write])],
-            nameless_topic: "the.default".into(),
-            ..Rights::default()
+    /// Follows the rules for `name`. Without such a rule, the expressions decide about `matched_name`.
+    fn unless_ruled(&self, kind: Kind, name: &str, action: Action, matched_name: &str) -> bool {
+        match self.ruled(kind, name, action) {
+            Some(verdict) => verdict == Verdict::Allow,
+            None => self.expressions.allow(matched_name, action),
+        }
+    }
+
+    fn may_use(&self, kind: Kind, name: &str, action: Action) -> bool {
+        self.unless_ruled(kind, name, action, name)
+    }
+
+    fn has_namespace_rule(&self, action: Action) -> bool {
+        self.ruled(Kind::Namespace, "", action) == Some(Verdict::Allow)
+    }
+
+    fn may_use_topic(&self, name: &str, action: Action) -> bool {
+        let has_all_keys = matches!(self.expressions.permitted_keys(name, action), Pattern::Any);
+        (has_all_keys && self.may_use_route(name, action))
+            || (action == Action::Create && self.has_namespace_rule(Action::Create))
+    }
+
+    fn may_use_route(&self, name: &str, action: Action) -> bool {
+        let moves_records = matches!(action, Action::Read | Action::Write);
+        self.may_use(Kind::Topic, name, action)
+            && !(moves_records && self.has_key_rule(Verdict::Deny, name, Wanted::Some(b"#"), action))
+    }
+
+    /// The default topic reaches every queue, so a rule that protects any name also protects the default topic.
+    fn may_use_default_topic(&self, action: Action) -> bool {
+        self.unless_ruled(Kind::Topic, "", action, &self.expressions.nameless_topic)
+            && (action != Action::Write || self.topic_rules(action).all(|rule| rule.verdict == Verdict::Allow))
+    }
+
+    fn may_use_keys(&self, topic: &str, wanted: Wanted<'_>, action: Action) -> bool {
+        // A denial of some keys refuses a wish for every key, and the reverse.
+        let (text, refuted_by) = match wanted {
+            Wanted::Key(key) => (key, wanted),
+            Wanted::Every(filter) => (filter, Wanted::Some(filter)),
+            Wanted::Some(filter) => (filter, Wanted::Every(filter)),
         };
-        assert!(may(&rights("^the\\.default$"), nameless, Action::Write));
-        assert!(!may(&rights("^(mail)?$"), nameless, Action::Write));
+        let whole_topic = self.ruled(Kind::Topic, topic, action);
+        if whole_topic == Some(Verdict::Deny) || self.has_key_rule(Verdict::Deny, topic, refuted_by, action) {
+            return false;
+        }
+        let has_topic = whole_topic.is_some() || self.expressions.allow(topic, action);
+        (has_topic && self.expressions.permitted_keys(topic, action).matches(text))
+            || self.has_key_rule(Verdict::Allow, topic, wanted, action)
     }
 
-    #[test]
-    fn keys_are_allowed_unless_their_topic_has_a_rule() {
-        let key = |topic, key: &'static str| Resource::Key { namespace: HERE, topic, key: key.as_bytes() };
-        let rule =
-            KeyRule { topic: "events".into(), write: Pattern::expression("^my\\.").unwrap(), read: Pattern::Any };
-        let rights = Rights { keys: vec![rule], ..Rights::default() };
-        assert!(may(&rights, key("events", "my.a"), Action::Write) && !may(&rights, key("events", "a"), Action::Write));
-        assert!(may(&rights, key("events", "a"), Action::Read) && may(&rights, key("others", "a"), Action::Write));
+    fn has_key_rule(&self, verdict: Verdict, topic: &str, wanted: Wanted<'_>, action: Action) -> bool {
+        let client_id = self.client.id.as_deref();
+        let variables = Variables { username: &self.name, client_id, unknown_matches: verdict == Verdict::Deny };
+        self.rules.iter().flat_map(|set| set.key_rules(topic)).any(|rule| {
+            rule.verdict == verdict
+                && rule.applies(action, self.client.address)
+                && matches!(&rule.names, Names::Keys { filter, .. } if key_filter::matches(filter, wanted, variables))
+        })
+    }
+
+    /// Source: KIP-679. An allowed name or prefix counts unless a denial covers all of its topics.
+    fn may_use_some_topic(&self, action: Action) -> bool {
+        // No rule contains a control character, so only prefixes and wildcards match this name.
+        let is_open = |prefix: &str| self.ruled(Kind::Topic, &format!("{prefix}\0"), action) != Some(Verdict::Deny);
+        let counts = |rule: &Rule| match &rule.names {
+            Names::Any => is_open(""),
+            Names::Prefix(prefix) => is_open(prefix),
+            Names::Literal(name) => self.may_use(Kind::Topic, name, action),
+            Names::Keys { .. } => false,
+        };
+        (self.expressions.any(action, |pattern| *pattern != Pattern::None) && is_open(""))
+            || self.topic_rules(action).any(counts)
+    }
+
+    fn topic_rules(&self, action: Action) -> impl Iterator<Item = &Rule> {
+        let rules = self.rules.iter().flat_map(|set| set.iter()).map(|rule| &**rule);
+        rules.filter(move |rule| rule.kind == Kind::Topic && rule.applies(action, self.client.address))
     }
 }

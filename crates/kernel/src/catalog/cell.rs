@@ -113,8 +113,9 @@ pub fn decide_alter(
     alter: &AlterTopic,
 ) -> Result<Arc<Topic>, AlterError> {
     let topic = topics.get(alter.topic).filter(|topic| topic.namespace == ctx.namespace).ok_or(AlterError::NotFound)?;
-    let resource = Resource::Topic { namespace: topic.namespace, name: &topic.name };
-    if auth::decide(&ctx.principal, ctx.namespace, resource, Action::Alter) == Verdict::Deny {
+    let [may_grow, may_set] = [Action::Alter, Action::AlterSettings].map(|action| ctx.may_topic(&topic.name, action));
+    let (grows, sets) = (alter.partition_count != alter.seen_partition_count, alter.settings != alter.seen);
+    if (grows && !may_grow) || (sets && !may_set) || !(may_grow || may_set) {
         return Err(AlterError::Denied);
     }
     let current = topic.partitions.len() as u32;

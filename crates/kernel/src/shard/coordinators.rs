@@ -4,7 +4,6 @@
 //! Owns: when a coordinator may decide, and which frame its replies wait for. Must not know: what a note means.
 //! The machines themselves live in the journal's state, because `State::apply` folds their notes.
 
-use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::Ctx;
 use crate::coordinator::{Act, Acted, Coordinator, DECISION_BYTES_MAX, DECISION_CHAIN_MAX, Decision};
 use crate::error::CoordinatorError;
@@ -35,12 +34,11 @@ struct Chain {
 
 impl CoordinatorOps<'_> {
     pub(super) fn coordinate(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, which: u8, input: &bytes::Bytes) {
-        let allowed = auth::decide(&ctx.principal, ctx.namespace, Resource::Node, Action::Write) == Verdict::Allow;
         let has_room = self.journal.has_room_for_notes();
         let has_failed = self.journal.has_failed();
         let is_full = self.journal.is_storage_full();
         let error = match self.journal.coordinator(which) {
-            _ if !allowed => CoordinatorError::Denied,
+            Some(machine) if !machine.permits(ctx, input) => CoordinatorError::Denied,
             _ if has_failed => CoordinatorError::LogFailed,
             None => CoordinatorError::NotFound,
             Some(machine) if !has_room && !machine.only_reads(input) => match is_full {

@@ -6,7 +6,7 @@
 //!
 //! Bounds: keys are checked for `KEYS_BYTES_MAX` of batches at a time, or for one batch. Further publishes must retry.
 
-use crate::auth::{self, Action, Resource, Verdict};
+use crate::auth::{Action, Resource};
 use crate::catalog::meta::{PRODUCER_IDS_LEASED, ProducerIds};
 use crate::command::{Ctx, Publish};
 use crate::effect::Effect;
@@ -155,7 +155,7 @@ impl ProducerOps<'_> {
     }
 
     pub(super) fn init_producer(&mut self, ctx: &Ctx, ticket: Ticket) {
-        let allowed = auth::decide(&ctx.principal, ctx.namespace, Resource::Node, Action::Write) == Verdict::Allow;
+        let allowed = ctx.may(Resource::Namespace, Action::InitProducer) || ctx.may(Resource::SomeTopic, Action::Write);
         let refused = if !allowed {
             Some(ProducerError::Denied)
         } else if self.journal.has_failed() {

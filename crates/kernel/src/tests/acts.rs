@@ -3,7 +3,7 @@
 
 use super::client::{WRITER, batch, binding, queue, route, routed_topic, send, topic};
 use super::system::{System, ctx};
-use crate::auth::{Principal, User};
+use crate::auth::Principal;
 use crate::command::{Command, Ctx, Origin};
 use crate::coordinator::Coordinator;
 use crate::queue::{Bind, Handshake, QueueError, QueueSettings, Recall, Route};
@@ -11,7 +11,6 @@ use crate::recalls::{RECALLS, Recalls};
 use crate::reply::Reply;
 use crate::routing::{Arguments, BindError};
 use model::NamespaceId;
-use std::sync::Arc;
 
 /// A topic `t` of three partitions, bound to a queue `q`.
 fn bound() -> System {
@@ -52,7 +51,7 @@ fn a_crash_keeps_notes_acts_and_follow_up_notes_together_or_not_at_all() {
 #[test]
 fn a_coordinator_learns_why_an_act_is_refused() {
     let mut system = bound();
-    let nobody = Principal::User(Arc::new(User { name: "nobody".into(), rights: Arc::default() }));
+    let nobody = Principal::with_rules("nobody", []);
     system.decide(&Ctx { principal: nobody, ..ctx(1) }, [send(route("t", "a"))]);
     system.decide(&Ctx { namespace: NamespaceId(9), ..ctx(1) }, [send(route("t", "a"))]);
     let beyond = send(Route { partition: Some(3), ..route("t", "a") });

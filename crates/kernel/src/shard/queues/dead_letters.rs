@@ -257,6 +257,10 @@ impl QueueOps<'_> {
             record_meta.dead_lettered(death, DeadLetterRoute { topic: topic.clone(), keys: keys.clone() });
         let mut queues =
             self.destinations_of(namespace, Publisher::Shard, topic, &keys, Some(&attributes(&record))).ok()?;
+        if topic.is_empty() && key.is_none() {
+            // The publisher chose these names, and nobody checked the publisher's right to write their logs.
+            queues.retain(|id| self.queue(*id).is_some());
+        }
         if why != SettleReason::Rejected {
             queues.retain(|id| {
                 // A log mirrors the queue of the same name, so the same cycle check applies.

@@ -7,7 +7,6 @@
 //! Publishes to queues pass the same admission control (`quota/`) as log publishes and wait when the tail is full. A
 //! direct publish to one volatile queue never waits.
 
-use crate::auth::Action;
 use crate::command::{Ctx, Origin};
 use crate::format::v1::entry::{SHARE_PLACE_BYTES, ShareTarget, entry_bytes, weigh};
 use crate::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
@@ -99,8 +98,7 @@ impl QueueOps<'_> {
 
     /// Authorizes and routes a publish without appending it.
     pub(super) fn plan<'a>(&mut self, now: Now, ctx: &Ctx, route: &'a Route) -> Result<Plan<'a>, QueueError> {
-        self.may_use_topic(ctx, &route.topic, Action::Write)?;
-        self.may_use_keys(ctx, &route.topic, route.keys.iter().map(|key| &key[..]), Action::Write)?;
+        self.may_publish(ctx, &route.topic, &route.keys)?;
         let Route { origin, priority, .. } = route;
         let chosen = self.chosen_partition(ctx.namespace, route)?;
         if let Some((held, batch)) = self.plan_delay(now, ctx.namespace, route)? {

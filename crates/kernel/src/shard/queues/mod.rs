@@ -27,6 +27,7 @@ mod figures;
 mod intake;
 mod logs;
 mod records;
+mod rights;
 mod routes;
 mod scratch;
 
@@ -37,8 +38,7 @@ use crate::format::v1::entry::Record;
 use crate::journal::Journal;
 use crate::live_queue::{Counted, LiveQueue};
 use crate::queue::{
-    Alter, DeadLetter, DeclareQueue, Declared, Denied, Lifetime, Notice, Queue, QueueError, QueueSettings,
-    VOLATILE_FROM,
+    Alter, DeclareQueue, Declared, Denied, Lifetime, Notice, Queue, QueueError, QueueSettings, VOLATILE_FROM,
 };
 use crate::quota::DELAY_MS_MAX;
 use crate::reply::Reply;
@@ -332,10 +332,10 @@ impl QueueOps<'_> {
                 Ok((declared, self.queue_lsn(id)))
             }
             (Err(QueueError::NoQueue), Some(settings)) => {
-                if let Some(DeadLetter { topic, .. }) = settings.dead_letter.as_ref().filter(|_| !declare.by_policy) {
+                if let Some(target) = settings.dead_letter.as_ref().filter(|_| !declare.by_policy) {
                     // Dead-lettering reads the queue and writes the topic on behalf of the declaring user.
                     may_use_queue(ctx, &declare.name, Action::Read)?;
-                    self.may_use_topic(ctx, topic, Action::Write)?;
+                    self.may_dead_letter(ctx, target)?;
                 }
                 let (object, lsn) = self.make_queue(now, ctx.namespace, declare.name, settings)?;
                 let lsn = if planted(Bug::DeclaredBeforeDurable) { Lsn(0) } else { lsn };
@@ -390,7 +390,7 @@ impl QueueOps<'_> {
     fn alter_queue(&mut self, ctx: &Ctx, alter: Alter<QueueSettings>) -> Outcome<u64> {
         self.decides()?;
         let Alter { name, seen, settings } = alter;
-        may_use_queue(ctx, &name, Action::Alter)?;
+        may_use_queue(ctx, &name, Action::AlterSettings)?;
         if settings.life != seen.life {
             return Err(QueueError::Unsupported);
         }

@@ -7,10 +7,10 @@
 //! A durable change is logged and answered once it is durable. A volatile change applies immediately, and its reply
 //! waits until the state that it depends on is durable.
 
-use crate::auth::{self, Action, Principal, Resource, Verdict};
+use crate::auth::{Action, Principal};
 use crate::command::Ctx;
 use crate::queue::{
-    Alter, AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Declared, Denied, QueueError, RoutedTopic,
+    Alter, AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Declared, QueueError, RoutedTopic,
     RoutedTopicSettings,
 };
 use crate::routing::{BindError, Binding, Destination, Kind, Message, RouteError, Set, Value};
@@ -37,37 +37,6 @@ impl QueueOps<'_> {
     /// Refuses a change after the log has failed.
     pub(super) fn decides(&self) -> Result<(), QueueError> {
         if self.journal.has_failed() { Err(QueueError::LogFailed) } else { Ok(()) }
-    }
-
-    pub(super) fn may_use_topic(&self, ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<(), QueueError> {
-        let resource = Resource::Topic { namespace: ctx.namespace, name };
-        match auth::decide(&ctx.principal, ctx.namespace, resource, action) {
-            Verdict::Allow => Ok(()),
-            Verdict::Deny => Err(QueueError::Denied { what: Denied::Topic { name: name.clone(), action } }),
-        }
-    }
-
-    /// Checks key permissions. They apply only to pattern topics and to users with key rules.
-    pub(super) fn may_use_keys<'a>(
-        &self,
-        ctx: &Ctx,
-        topic: &Arc<str>,
-        keys: impl IntoIterator<Item = &'a [u8]>,
-        action: Action,
-    ) -> Result<(), QueueError> {
-        let has_rules = matches!(&ctx.principal, Principal::User(user) if !user.rights.keys.is_empty());
-        let is_pattern = |routed_topic: &Arc<RoutedTopic>| routed_topic.settings.kind == Kind::Pattern;
-        if !has_rules || !self.journal.state().routes.named(ctx.namespace, topic).is_some_and(is_pattern) {
-            return Ok(());
-        }
-        for key in keys {
-            let resource = Resource::Key { namespace: ctx.namespace, topic, key };
-            if auth::decide(&ctx.principal, ctx.namespace, resource, action) == Verdict::Deny {
-                let (topic, key) = (topic.clone(), Arc::from(key));
-                return Err(QueueError::Denied { what: Denied::Key { topic, key, action } });
-            }
-        }
-        Ok(())
     }
 
     fn routed_topic_named(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<RoutedTopic>, QueueError> {
@@ -133,7 +102,7 @@ impl QueueOps<'_> {
     pub(super) fn alter_routed_topic(&mut self, ctx: &Ctx, alter: Alter<RoutedTopicSettings>) -> Outcome<u64> {
         self.decides()?;
         let Alter { name, seen, settings } = alter;
-        self.may_use_topic(ctx, &name, Action::Alter)?;
+        self.may_use_topic(ctx, &name, Action::AlterSettings)?;
         if settings.life != seen.life {
             return Err(QueueError::Unsupported);
         }
@@ -246,8 +215,7 @@ impl QueueOps<'_> {
                 Destination::Topic(topic.id)
             }
         };
-        self.may_use_topic(ctx, &bind.source, Action::Read)?;
-        self.may_use_keys(ctx, &bind.source, [&bind.key[..]], Action::Read)?;
+        self.may_bind_from(ctx, bind)?;
         Ok((self.routed_topic_or_log(ctx, &bind.source)?, destination))
     }
 

@@ -1,0 +1,195 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The decision function, on principals from the access tables.
+
+use super::Action::{Alter, AlterSettings, Create, Delete, Describe, DescribeSettings, Read, Write};
+use super::facts::{Account, Fact, FactKey, Grant, KeyGrant, NameGrant};
+use super::*;
+use std::hint::black_box;
+
+const HERE: NamespaceId = NamespaceId::DEFAULT;
+
+/// Builds the tables for the user `ann`. One expression serves for change, write and read.
+fn tables(tags: &[&str], expression: Option<&str>, rules: &[Rule]) -> Access {
+    let mut access = Access::default();
+    let account = Account { tags: tags.iter().map(|tag| Arc::from(*tag)).collect(), ..Account::default() };
+    access.apply(FactKey::User("ann".into()), Some(Fact::User(account)));
+    let names = expression.map(|text| {
+        let [change, write, read] = [text; 3].map(Arc::from);
+        NameGrant { change, write, read, nameless_topic: "the.default".into() }
+    });
+    let keys = vec![KeyGrant { topic: "events".into(), write: r"^{username}\.".into(), read: ".*".into() }];
+    access.apply(FactKey::Grant(HERE, "ann".into()), Some(Fact::Grant(Grant { names, keys })));
+    for (key, fact) in rules.iter().map(|rule| rule.put(HERE)) {
+        assert_eq!(FactKey::decode(&key.encode()), Some(key.clone()));
+        access.apply(key, fact);
+    }
+    access
+}
+
+fn ann(expression: &str, rules: &[Rule]) -> Principal {
+    tables(&[], Some(expression), rules).principal(HERE, "ann").unwrap()
+}
+
+/// `names` is `*`, `prefix*`, `topic filter` or a name.
+fn allow(action: Action, names: &str) -> Rule {
+    let names = match (names.split_once(' '), names.strip_suffix('*')) {
+        (Some((topic, filter)), _) => Names::Keys { topic: topic.into(), filter: filter.into() },
+        (_, Some("")) => Names::Any,
+        (_, Some(prefix)) => Names::Prefix(prefix.into()),
+        _ => Names::Literal(names.into()),
+    };
+    Rule::allow("ann", action, Kind::Topic, names)
+}
+
+fn deny(action: Action, names: &str) -> Rule {
+    Rule { verdict: Verdict::Deny, ..allow(action, names) }
+}
+
+fn topic(name: &str) -> Resource<'_> {
+    Resource::Topic { namespace: HERE, name }
+}
+
+fn key<'a>(topic: &'a str, key: &'a str) -> Resource<'a> {
+    Resource::Key { namespace: HERE, topic, key: key.as_bytes() }
+}
+
+fn may(who: &Principal, resource: Resource<'_>, action: Action) -> bool {
+    decide(who, HERE, resource, action) == Verdict::Allow
+}
+
+fn allowed(who: &Principal, resource: Resource<'_>) -> Vec<Action> {
+    Action::ALL.into_iter().filter(|action| may(who, resource, *action)).collect()
+}
+
+#[test]
+fn nobody_reaches_into_another_namespace() {
+    let there = Resource::Topic { namespace: NamespaceId(1), name: "t" };
+    for principal in [Principal::Anonymous, ann(".*", &[])] {
+        assert_eq!(decide(&principal, NamespaceId(1), there, Read), Verdict::Allow);
+        assert_eq!(decide(&principal, HERE, there, Read), Verdict::Deny);
+    }
+}
+
+#[test]
+fn a_denial_wins_over_rules_and_expressions_and_implies_nothing() {
+    let everyone = Rule { user: EVERYONE.into(), ..deny(Write, "mail.in*") };
+    let who = ann("^mail", &[allow(Write, "*"), deny(Read, "mail.in"), deny(AlterSettings, "*"), everyone]);
+    assert_eq!(allowed(&who, topic("mail.in")), [Describe, Create, Delete, Alter, DescribeSettings]);
+    assert!(may(&who, topic("mail.inbox"), Read) && !may(&who, topic("mail.inbox"), Write));
+    assert_eq!(allowed(&who, topic("mäil.iä")), [Describe, Write]);
+    assert_eq!(allowed(&who, Resource::Group { namespace: HERE, name: "other" }), []);
+    let who = ann("", &[allow(Create, "t"), allow(AlterSettings, "t")]);
+    assert_eq!(allowed(&who, topic("t")), [Create, DescribeSettings, AlterSettings]);
+}
+
+#[test]
+fn only_tags_reach_the_node_and_only_a_superuser_ignores_denials() {
+    let rules = [Rule { kind: Kind::Namespace, action: None, ..allow(Read, "*") }, deny(Read, "*")];
+    for (tag, expected) in [("management", [false; 2]), ("administrator", [true, false]), ("superuser", [true; 2])] {
+        let who = tables(&[tag], None, &rules).principal(HERE, "ann").unwrap();
+        assert_eq!([may(&who, Resource::Node, Alter), may(&who, topic("t"), Read)], expected, "{tag}");
+    }
+}
+
+#[test]
+fn an_unknown_address_counts_against_the_client_and_a_known_address_outlasts_a_renewal() {
+    let from_office = |rule| Rule { source: Some("10.0.0.0/8".parse().unwrap()), ..rule };
+    let access = tables(&[], Some("^b"), &[from_office(allow(Read, "a")), from_office(deny(Read, "b"))]);
+    let reads = |who: &Principal| ["a", "b"].map(|name| may(who, topic(name), Read));
+    let who = access.principal(HERE, "ann").unwrap();
+    assert_eq!(reads(&who), [false, false]);
+    for (address, expected) in [("::ffff:10.1.1.1", [true, false]), ("11.0.0.1", [false, true])] {
+        let who = who.clone().with_address(address.parse().unwrap());
+        assert_eq!(reads(&access.renewed(HERE, &who).unwrap()), expected);
+    }
+}
+
+#[test]
+fn only_a_visitor_stays_in_a_namespace_without_any_right() {
+    let (before, after) = (tables(&[], None, &[allow(Read, "t")]), tables(&[], None, &[deny(Read, "t")]));
+    assert_eq!(after.renewed(HERE, &before.principal(HERE, "ann").unwrap()), None);
+    let visitor = after.renewed(HERE, &before.visitor(HERE, "ann").unwrap()).unwrap();
+    assert_eq!(allowed(&visitor, topic("t")), []);
+    assert_eq!(Access::default().renewed(HERE, &visitor), None);
+}
+
+#[test]
+fn expressions_match_the_default_topic_by_an_alias_and_rules_match_the_queue_behind_it() {
+    assert!(may(&ann(r"^the\.default$", &[]), topic(""), Write) && !may(&ann("^(mail)?$", &[]), topic(""), Write));
+    let writes = |who| ["a", "b"].map(|name| may(&who, Resource::QueueByKey { namespace: HERE, name }, Write));
+    assert_eq!(writes(ann("^b", &[allow(Write, "a")])), [true, false]);
+    assert_eq!(writes(ann("default", &[deny(Write, "a")])), [false, true]);
+    assert!(!may(&ann(".*", &[deny(Write, "a")]), topic(""), Write));
+}
+
+#[test]
+fn a_user_who_is_limited_to_some_keys_cannot_use_the_whole_topic() {
+    let who = ann(".*", &[deny(Read, "t secret.#")]);
+    assert!(may(&who, key("events", "ann.a"), Write) && !may(&who, key("events", "bob.a"), Write));
+    assert!(!may(&who, topic("events"), Write) && may(&who, topic("events"), Read));
+    assert!(may(&who, key("t", "open"), Read) && !may(&who, key("t", "secret.a"), Read));
+    assert!(!may(&who, topic("t"), Read) && may(&who, topic("t"), Write));
+}
+
+#[test]
+fn a_key_rule_opens_only_its_keys() {
+    let who = ann("", &[allow(Read, "t {client_id}.#"), deny(Read, "t *.secret")]).with_client_id("c");
+    assert_eq!(allowed(&who, topic("t")), []);
+    assert!(may(&who, key("t", "c.a"), Read) && !may(&who, key("t", "d.a"), Read) && !may(&who, key("u", "c"), Read));
+    for (text, expected) in [("c.a.#", [true; 2]), ("c.*", [false, true]), ("c.secret", [false; 2]), ("d", [false; 2])]
+    {
+        let (namespace, topic, filter) = (HERE, "t", text.as_bytes());
+        let wishes = [Resource::EveryKey { namespace, topic, filter }, Resource::SomeKey { namespace, topic, filter }];
+        assert_eq!(wishes.map(|wish| may(&who, wish, Read)), expected, "{text}");
+    }
+}
+
+#[test]
+fn some_topic_is_writable_unless_denials_cover_all_allowed_names() {
+    for (allowed, denied, expected) in [("ab", "a*", false), ("ab*", "a*", false), ("a*", "a", true), ("*", "*", false)]
+    {
+        let who = ann("", &[allow(Write, allowed), deny(Write, denied), allow(Read, "z")]);
+        assert_eq!(may(&who, Resource::SomeTopic, Write), expected, "{allowed} {denied}");
+    }
+}
+
+#[test]
+fn malformed_rules_are_refused() {
+    for names in ["", "a\nb", "a\0*", "t #.a", "t ", &"a".repeat(1025)] {
+        assert!(allow(Read, names).check().is_err(), "{names:.9}");
+    }
+    assert!(allow(Delete, "t a").check().is_err());
+    assert!(Rule { kind: Kind::Namespace, ..allow(Alter, "a") }.check().is_err());
+}
+
+/// `cargo test --release -p kernel --lib authorization_adds -- --ignored --nocapture`
+#[test]
+#[ignore = "a measurement that needs an optimized build and an idle machine"]
+#[allow(clippy::disallowed_methods, reason = "a measurement reads the clock")]
+fn authorization_adds_at_most_100_ns_to_a_request() {
+    const REQUESTS: usize = 1_000_000;
+    let names: Vec<String> = (0..1000).map(|number| format!("team-{number:03}.orders")).collect();
+    let literals: Vec<Rule> = names.iter().map(|name| allow(Write, name)).collect();
+    let prefixes: Vec<Rule> = names.iter().map(|name| allow(Write, &name.replace("orders", "*"))).collect();
+    let mixed = [&literals[..], &prefixes, &[Rule { user: EVERYONE.into(), ..deny(Write, "secret*") }]].concat();
+    let mut slowest_ns = 0f64;
+    for (title, who) in [
+        ("the expression .*", ann(".*", &[])),
+        ("a regular expression", ann(r"^team-\d+\.", &[])),
+        ("1,000 literal rules", ann("", &literals)),
+        ("1,000 prefix rules", ann("", &prefixes)),
+        ("2,000 rules and a denial for everyone", ann("", &mixed)),
+    ] {
+        // A publish asks twice: in the head, and again in the shard.
+        let request = |name: &String| (0..2).all(|_| may(black_box(&who), topic(black_box(name)), Write));
+        let run = |_| {
+            let start = std::time::Instant::now();
+            assert!(names.iter().cycle().take(REQUESTS).all(request));
+            start.elapsed().as_nanos() as f64 / REQUESTS as f64
+        };
+        let request_ns = (0..5).map(run).fold(f64::MAX, f64::min);
+        println!("{title}: {request_ns:.0} ns a request");
+        slowest_ns = slowest_ns.max(request_ns);
+    }
+    assert!(slowest_ns <= 100.0);
+}

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The questions that a publish, a binding and a dead-letter target put to the decision function.
+//!
+//! Owns: the choice of the resource for each path. Must not know: rules or their precedence.
+
+use crate::auth::{Action, Resource};
+use crate::command::Ctx;
+use crate::queue::{Bind, DeadLetter, Denied, QueueError};
+use crate::routing::Kind;
+use crate::shard::queues::QueueOps;
+use std::sync::Arc;
+
+fn require(is_allowed: bool, what: impl FnOnce() -> Denied) -> Result<(), QueueError> {
+    if is_allowed { Ok(()) } else { Err(QueueError::Denied { what: what() }) }
+}
+
+impl QueueOps<'_> {
+    pub(super) fn may_use_topic(&self, ctx: &Ctx, name: &Arc<str>, action: Action) -> Result<(), QueueError> {
+        let route = Resource::Route { namespace: ctx.namespace, name };
+        require(ctx.may(route, action), || Denied::Topic { name: name.clone(), action })
+    }
+
+    /// Authorizes a publish with these routing keys.
+    pub(super) fn may_publish(&self, ctx: &Ctx, topic: &Arc<str>, keys: &[impl AsRef<[u8]>]) -> Result<(), QueueError> {
+        if keys.is_empty() {
+            return self.may_use_topic(ctx, topic, Action::Write);
+        }
+        keys.iter().map(AsRef::as_ref).try_for_each(|key| match topic.is_empty() {
+            true => self.may_address_queue(ctx, topic, std::str::from_utf8(key).unwrap_or_default()),
+            false => {
+                let resource = Resource::Key { namespace: ctx.namespace, topic, key };
+                self.may_use_key(ctx, resource, (topic, key), Action::Write)
+            }
+        })
+    }
+
+    /// Authorizes the source of a binding.
+    pub(super) fn may_bind_from(&self, ctx: &Ctx, bind: &Bind) -> Result<(), QueueError> {
+        // Only a pattern topic confines a binding to its filter.
+        if !self.matches_patterns(ctx, &bind.source) {
+            return self.may_use_topic(ctx, &bind.source, Action::Read);
+        }
+        let resource = Resource::EveryKey { namespace: ctx.namespace, topic: &bind.source, filter: &bind.key };
+        self.may_use_key(ctx, resource, (&bind.source, &bind.key), Action::Read)
+    }
+
+    /// Authorizes the publishes that a queue will make for the declaring user.
+    pub(super) fn may_dead_letter(&self, ctx: &Ctx, target: &DeadLetter) -> Result<(), QueueError> {
+        self.may_publish(ctx, &target.topic, target.key.as_slice())
+    }
+
+    /// The right to write the default topic reaches every queue, but no log.
+    fn may_address_queue(&self, ctx: &Ctx, default_topic: &Arc<str>, name: &str) -> Result<(), QueueError> {
+        let (namespace, action) = (ctx.namespace, Action::Write);
+        let is_allowed = ctx.may(Resource::QueueByKey { namespace, name }, action);
+        require(is_allowed, || Denied::Topic { name: default_topic.clone(), action })?;
+        let has_log = || self.journal.state().topics.catalog.named(namespace, name).is_some();
+        require(ctx.may_topic(name, action) || !has_log(), || Denied::Queue { name: name.into(), action })
+    }
+
+    fn may_use_key(
+        &self,
+        ctx: &Ctx,
+        resource: Resource<'_>,
+        (topic, key): (&Arc<str>, &[u8]),
+        action: Action,
+    ) -> Result<(), QueueError> {
+        if ctx.may(resource, action) {
+            return Ok(());
+        }
+        self.may_use_topic(ctx, topic, action)?;
+        // A key expression has refused, and key expressions apply to pattern topics only.
+        require(!self.matches_patterns(ctx, topic), || Denied::Key { topic: topic.clone(), key: key.into(), action })
+    }
+
+    /// A log without routing state acts as a pattern topic.
+    fn matches_patterns(&self, ctx: &Ctx, topic: &Arc<str>) -> bool {
+        let routed = self.journal.state().routes.named(ctx.namespace, topic);
+        routed.is_none_or(|routed| routed.settings.kind == Kind::Pattern)
+    }
+}
