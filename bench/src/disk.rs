@@ -5,12 +5,14 @@
 //! Must not know: the broker's internals.
 //!
 //! - `full.rs` repeatedly fills a 64 MB ext4 loop device.
+//! - `backlog.rs` fills disks of several sizes with large messages, and acknowledges half of the messages.
 //! - `faults.rs` injects seeded errors, torn writes, stalls and power losses through `fuse.rs`.
 //! - The control, also in `faults.rs`, ignores WAL fsyncs. It *must* lose records, which proves that the rig detects
 //!   loss.
 //!
 //! The checker decides correctness, as in the kill loop. Timings are only printed.
 
+mod backlog;
 mod faults;
 mod full;
 
@@ -48,7 +50,8 @@ pub fn run(plan: &DiskPlan) -> Result<bool, String> {
     fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let mut good = true;
     type Part = fn(&DiskPlan, &std::path::Path) -> Result<bool, String>;
-    let parts: [(&str, Part); 3] = [("full", full::run), ("faults", faults::run), ("control", faults::control)];
+    let parts: [(&str, Part); 4] =
+        [("full", full::run), ("backlog", backlog::run), ("faults", faults::run), ("control", faults::control)];
     for (name, part) in parts {
         if plan.only.as_ref().is_none_or(|only| name.contains(only.as_str())) {
             // An aborted part fails, but the other parts still run.

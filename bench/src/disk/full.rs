@@ -34,7 +34,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(25);
 /// Batches after which a disk of this size must have been full.
 const BATCHES_MAX: u64 = 4 * DISK_BYTES / BATCH_BYTES as u64;
 
-fn words(error: impl std::fmt::Display) -> String {
+pub(super) fn words(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
@@ -50,7 +50,7 @@ fn mount(folder: &Path) -> Result<PathBuf, String> {
     Ok(at)
 }
 
-fn tool(command: &mut Command) -> Result<(), String> {
+pub(super) fn tool(command: &mut Command) -> Result<(), String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().map_err(|error| format!("{name} cannot be run: {error}"))?;
     match output.status.success() {

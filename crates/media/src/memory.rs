@@ -123,7 +123,7 @@ impl Wal for MemoryWal {
                     log.frames = log.frames.split_off(&below);
                 }
             }
-            WalOp::Settle | WalOp::GiveBack { .. } => {}
+            WalOp::Settle | WalOp::GiveBack { .. } | WalOp::Shrink => {}
             // This medium has no slot files to lend.
             WalOp::Lend { .. } => self.done.push_back(WalDone::Lent { slots: Vec::new() }),
         }

@@ -36,6 +36,8 @@ pub enum WalOp {
     Lend { below: Lsn },
     /// Returns a lent slot. MUST NOT be submitted while the slot has a reader or a durable reference.
     GiveBack { slot: u32 },
+    /// Signals a full medium. The WAL SHOULD free its surplus space, and keep no surplus until the next `Lend`.
+    Shrink,
 }
 
 /// A completion or report from a [`Wal`].

@@ -59,6 +59,9 @@ enum Mode {
     Transactions,
 }
 
+/// The text of the error for a nacked publish.
+pub const NACKED: &str = "a message was nacked";
+
 /// A connection with one open channel.
 pub struct Channel {
     connection: Connection,
@@ -103,7 +106,7 @@ impl Link for Channel {
 
     fn connect(shared: &Shared, seen: u64) -> Option<(Channel, u64)> {
         let (connection, life) = shared.connect_amqp(seen, true)?;
-        Some((Channel { connection, mode: None, published: 0, unconfirmed: Vec::new() }, life))
+        Some((Channel::new(connection), life))
     }
 
     fn fault(error: &LinkError) -> Fault {
@@ -115,6 +118,10 @@ impl Link for Channel {
 }
 
 impl Channel {
+    pub fn new(connection: Connection) -> Channel {
+        Channel { connection, mode: None, published: 0, unconfirmed: Vec::new() }
+    }
+
     /// Enables confirms. Returns true if they were off, which means that the channel is new.
     pub fn confirms(&mut self) -> Result<bool, LinkError> {
         self.ask_for(Mode::Confirms, frames::CONFIRM_SELECT, &Arguments::default().u8(0), frames::CONFIRM_SELECT_OK)
@@ -199,7 +206,7 @@ impl Channel {
                 Frame::Method { method: frames::BASIC_RETURN, .. } => returned += 1,
                 Frame::Ack { tag, multiple: true } => unconfirmed.retain(|sent| *sent > tag),
                 Frame::Ack { tag, multiple: false } => unconfirmed.retain(|sent| *sent != tag),
-                Frame::Nack { .. } => return Err(LinkError::Unexpected("a message was nacked")),
+                Frame::Nack { .. } => return Err(LinkError::Unexpected(NACKED)),
                 _ => {}
             }
             Ok(unconfirmed.is_empty().then_some(returned))

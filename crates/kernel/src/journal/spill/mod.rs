@@ -447,6 +447,7 @@ impl Journal {
             self.abandon_name();
             self.spill.no_space = matches!(error, MediaError::NoSpace { .. });
             if self.spill.no_space {
+                self.effects.push_back(Effect::Wal(WalOp::Shrink));
                 self.give_back_merged();
                 self.delete_leftovers();
                 self.log_dead_segments();

@@ -17,6 +17,7 @@
 //! rejected until an operator frees space; reads continue. Segments with little dead data are not merged. A medium that
 //! cannot preallocate has no reserve.
 
+use crate::effect::Effect;
 use crate::format::v1::segment::Run;
 use crate::journal::Journal;
 use crate::journal::cold::BlobUse;
@@ -25,7 +26,7 @@ use crate::journal::spill::{RETRY_MS, Stage};
 use crate::journal::upkeep::Timer;
 use crate::spill::segments::Usage;
 use model::Now;
-use model::media::{BlobOp, MediaError};
+use model::media::{BlobOp, MediaError, WalOp};
 use std::collections::BTreeSet;
 
 /// The copy limit starts at the tail size. It halves after a merge runs out of space and doubles after a success.
@@ -109,6 +110,7 @@ impl Journal {
         match outcome {
             Ok(()) => (reserve.is, reserve.copy_bits) = (ReserveState::Whole, 0),
             Err(MediaError::NoSpace { .. }) => {
+                self.effects.push_back(Effect::Wal(WalOp::Shrink));
                 if reserve.is != ReserveState::InUse {
                     return self.begin_use(now);
                 }

@@ -5,7 +5,7 @@
 //! Must not know: what a body means, threads, or clocks.
 //!
 //! `frame.rs` and `slot.rs` define the bytes, and `preparation.rs` creates slots. `survey.rs` reads an existing WAL,
-//! `recovery.rs` opens it, and `writer.rs` appends. `offline.rs` serves read-only tools.
+//! `recovery.rs` opens it, and `writer.rs` appends. `shrink.rs` frees space, and `offline.rs` serves read-only tools.
 //!
 //! Group commit: `submit` only stages. When no flush is in flight, [`LocalWal::advance`] writes all staged frames,
 //! syncs them and reports `Durable`. On a synchronous disk (`RealDisk`), all of this happens inside `advance`.
@@ -24,6 +24,7 @@ pub mod frame;
 pub mod offline;
 mod preparation;
 mod recovery;
+mod shrink;
 pub mod slot;
 pub mod survey;
 mod writer;
@@ -197,6 +198,7 @@ pub struct LocalWal<D: Disk> {
     flight: Option<Flight>,
     preparing: Option<Preparing>,
     preparing_failed: Option<MediaError>,
+    shrink: shrink::Shrink,
     /// The last `Room` report was negative.
     told_no_room: bool,
     failed: Option<MediaError>,
@@ -228,6 +230,8 @@ enum Usage {
     /// Not prepared, or being prepared.
     Blank,
     Free,
+    /// Being cut down to one page on a full disk.
+    Shrinking,
     /// Needed until everything up to `last` is trimmed.
     Held {
         last: Lsn,
@@ -319,6 +323,7 @@ impl<D: Disk> LocalWal<D> {
             return lent;
         }
         self.lends = true;
+        self.shrink.is_disk_full = false;
         let own = self.full_slots().filter(|slot| slot.usage != Usage::Blank).count();
         let spare = own.saturating_sub(self.options.slot_count as usize);
         let is_wanted = |slot: &Slot| match slot.usage {
@@ -357,6 +362,7 @@ impl<D: Disk> LocalWal<D> {
                 Some(last) => Usage::Held { last },
             };
             self.note_usage(slot);
+            self.shrink.retry();
         }
     }
 
@@ -445,6 +451,10 @@ impl<D: Disk> Wal for LocalWal<D> {
                 self.done.push_back(WalDone::Lent { slots });
             }
             WalOp::GiveBack { slot } => self.give_back(slot),
+            WalOp::Shrink => {
+                self.shrink.is_disk_full = true;
+                self.shrink.retry();
+            }
         }
     }
 

@@ -67,6 +67,7 @@ impl<D: Disk> LocalWal<D> {
             trimmed_below: from,
             settle: false,
             lends: false,
+            shrink: Default::default(),
             flight: None,
             preparing: None,
             preparing_failed: None,

@@ -1103,6 +1103,23 @@ fn stored_bytes(disk: &TestDisk) -> u64 {
 }
 
 #[test]
+fn a_full_disk_gets_the_space_of_returned_slots() {
+    let disk = TestDisk::new();
+    let (mut wal, returned, last) = lent(&disk, 3);
+    let before = stored_bytes(&disk);
+    disk.room(Some(before + PAGE));
+    returned.iter().for_each(|lent| wal.give_back(lent.slot));
+    wal.advance();
+    assert_eq!(stored_bytes(&disk), before);
+    wal.submit(WalOp::Shrink);
+    wal.advance();
+    assert!(stored_bytes(&disk) <= before - 3 * (SLOT_BYTES - PAGE), "{} of {before}", stored_bytes(&disk));
+    flush(&mut wal, last + 1..=last + 1, 5000);
+    disk.cut_power(|_| 0);
+    check(&open(&disk, last).1, last, last + 1, 5000);
+}
+
+#[test]
 fn returned_slots_beyond_the_limit_are_shrunk() {
     let disk = TestDisk::new();
     let (mut wal, first, last) = lent(&disk, 40);
@@ -1361,6 +1378,7 @@ enum Act {
     Prepare,
     Lend,
     GiveBack(u8),
+    Shrink,
     /// The process dies.
     Kill,
     /// The power fails.
@@ -1378,6 +1396,7 @@ fn act() -> impl Strategy<Value = Act> {
         1 => Just(Act::Prepare),
         2 => Just(Act::Lend),
         1 => any::<u8>().prop_map(Act::GiveBack),
+        1 => Just(Act::Shrink),
         1 => Just(Act::Kill),
         2 => any::<u64>().prop_map(Act::Cut),
         1 => (0..30u8, any::<u64>()).prop_map(|(operation, seed)| Act::CutInOpen(operation, seed)),
@@ -1501,6 +1520,7 @@ proptest! {
                     wal.give_back(slot);
                 }
                 Act::GiveBack(_) => {}
+                Act::Shrink => wal.submit(WalOp::Shrink),
                 Act::Kill => {
                     disk.kill();
                     drop(wal);

@@ -129,7 +129,7 @@ impl<D: Disk> LocalWal<D> {
 
     /// The slots that are neither lent nor shrunk.
     pub(super) fn full_slots(&self) -> impl Iterator<Item = &Slot> {
-        self.local_slots().map(|(_, slot)| slot).filter(|slot| slot.bytes > CUT_BYTES)
+        self.local_slots().map(|(_, slot)| slot).filter(|slot| slot.bytes > CUT_BYTES && slot.usage != Usage::Shrinking)
     }
 
     /// Starts the next disk operation. Returns false if there is none.
@@ -138,7 +138,7 @@ impl<D: Disk> LocalWal<D> {
             return false;
         }
         let Some((_, body)) = self.staged.front() else {
-            return self.settle && self.start_proof();
+            return (self.settle && self.start_proof()) || self.start_shrinking();
         };
         let needed = frame::frame_bytes(body.len());
         if self.fits_active(needed) {
@@ -286,7 +286,7 @@ impl<D: Disk> LocalWal<D> {
                     Err(error) => self.preparing_failed = Some(error),
                 }
             }
-            _ => {}
+            _ => self.handle_shrink_done(tag, outcome),
         }
     }
 
@@ -354,7 +354,7 @@ impl<D: Disk> LocalWal<D> {
 
     /// Number of extra slots to keep for lending.
     fn to_lend(&self) -> u32 {
-        if self.lends { self.options.slots_to_lend() } else { 0 }
+        if self.lends && !self.shrink.is_disk_full { self.options.slots_to_lend() } else { 0 }
     }
 
     /// Chooses the next preparation, in order of priority:
@@ -408,7 +408,7 @@ impl<D: Disk> LocalWal<D> {
         SlotPreparation::new(self.blank_header(slot, super::slot::whole_pages(bytes)), there, how)
     }
 
-    fn blank_header(&self, slot: u32, slot_bytes: u64) -> SlotHeader {
+    pub(super) fn blank_header(&self, slot: u32, slot_bytes: u64) -> SlotHeader {
         SlotHeader {
             cluster_id: self.options.cluster_id,
             shard: self.options.shard,
@@ -442,7 +442,7 @@ impl<D: Disk> LocalWal<D> {
         FileName::WalSlot { shard: self.options.shard, slot }
     }
 
-    fn tag(&mut self) -> u64 {
+    pub(super) fn tag(&mut self) -> u64 {
         self.next_tag += 1;
         self.next_tag
     }
