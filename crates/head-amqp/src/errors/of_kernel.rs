@@ -128,7 +128,7 @@ fn unbound(error: BindError, about: &ErrorContext) -> Refusal {
         BindError::NoSource => Refusal::None { object: about.exchange() },
         BindError::NoDestination => Refusal::None { object: about.object(Kind::Exchange, &about.destination) },
         BindError::KeyTooLong { bytes_max } => Refusal::TooMany { what: "octets per binding key", max: bytes_max },
-        BindError::TooManyWildcards { max } => Refusal::TooMany { what: "wildcards in a binding key", max },
+        BindError::TooManyWildcards { max } => Refusal::TooMany { what: "arrangements of wildcards per user", max },
         BindError::TooManyHeaders { max } => Refusal::TooMany { what: "headers per binding", max },
         BindError::NotAWeight { max } => Refusal::BindingWeight { key: about.routing_key.clone(), weight_max: max },
         BindError::TooMany { max } => Refusal::TooMany { what: "bindings of this kind", max },

@@ -9,6 +9,7 @@
 use crate::routing::hash::HashTable;
 use crate::routing::headers::HeaderTable;
 use crate::routing::members::Members;
+use crate::routing::shapes::Shapes;
 use crate::routing::trie::Trie;
 use crate::routing::{Arguments, Binding, BindingPosition, Destination, HashOf, Kind, Message};
 use foldhash::fast::FixedState;
@@ -43,6 +44,7 @@ pub(super) struct Facet {
     bindings: RedBlackTreeMapSync<BindingPosition, Row>,
     count: usize,
     table: Table,
+    pub(super) shapes: Shapes,
 }
 
 impl Facet {
@@ -54,7 +56,16 @@ impl Facet {
             Kind::Headers => Table::Headers(HeaderTable::default()),
             Kind::Hash(_) => Table::Hash(HashTable::default()),
         };
-        Facet { name, kind, alternate, log: None, bindings: RedBlackTreeMapSync::default(), count: 0, table }
+        Facet {
+            name,
+            kind,
+            alternate,
+            log: None,
+            bindings: RedBlackTreeMapSync::default(),
+            count: 0,
+            table,
+            shapes: Shapes::default(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -102,7 +113,10 @@ impl Facet {
         match &mut self.table {
             Table::Direct(by_key) => change(by_key, &binding.key, |members| members.add(destination)),
             Table::Fanout(members) => members.add(destination),
-            Table::Pattern(trie) => trie.add(&binding.key, destination),
+            Table::Pattern(trie) => {
+                trie.add(&binding.key, destination);
+                self.shapes.add(binding);
+            }
             Table::Headers(headers) => headers.add(binding),
             Table::Hash(hash) => hash.add(binding),
         }
@@ -123,7 +137,10 @@ impl Facet {
         match &mut self.table {
             Table::Direct(by_key) => change(by_key, &binding.key, |members| members.remove(destination)),
             Table::Fanout(members) => members.remove(destination),
-            Table::Pattern(trie) => trie.remove(&binding.key, destination),
+            Table::Pattern(trie) => {
+                trie.remove(&binding.key, destination);
+                self.shapes.remove(binding);
+            }
             Table::Headers(headers) => headers.remove(binding),
             Table::Hash(hash) => hash.remove(binding),
         }
@@ -150,7 +167,7 @@ impl Facet {
             Table::Pattern(trie) => message.keys.iter().for_each(|key| {
                 trie.each(key, steps_left, take);
             }),
-            Table::Headers(headers) => headers.each(message.headers, steps_left, take),
+            Table::Headers(headers) => headers.each(message.headers, take),
             Table::Hash(hash) => {
                 if let Kind::Hash(of) = &self.kind
                     && let Some(destination) = hash.of(&of.value(message))

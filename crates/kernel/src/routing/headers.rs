@@ -12,6 +12,7 @@
 //!
 //! An "all" binding is indexed under its rarest pair at bind time and checked in full on a hit. An "any" binding is
 //! indexed under every pair. A route costs two lookups per message header, plus one check per candidate binding.
+//! Like a fan-out, the worst case is linear in the bindings, so a header route has no step budget.
 
 use crate::routing::{Binding, Destination};
 use bytes::Bytes;
@@ -261,14 +262,8 @@ impl HeaderTable {
         self.by_pair.is_empty() && self.always.is_empty()
     }
 
-    /// Visits the destination of each matching binding, possibly more than once. The result may be incomplete if
-    /// `steps_left` reaches zero.
-    pub(super) fn each(
-        &self,
-        headers: &[(&[u8], Value<'_>)],
-        steps_left: &mut usize,
-        take: &mut impl FnMut(Destination),
-    ) {
+    /// Visits the destination of each matching binding, possibly more than once.
+    pub(super) fn each(&self, headers: &[(&[u8], Value<'_>)], take: &mut impl FnMut(Destination)) {
         self.always.values().for_each(|binding| take(binding.destination));
         if self.by_pair.is_empty() {
             return;
@@ -278,15 +273,7 @@ impl HeaderTable {
             let Some(found) = self.by_pair.get(pair) else { continue };
             for binding in found.values() {
                 let asked = &binding.arguments.asked;
-                let is_met = asked.is_any || asked.pairs.iter().all(|pair| offered.has(pair));
-                // A match is useful work and costs no step, unless the binding can be hit under several pairs.
-                if !is_met || (asked.is_any && asked.len() > 1) {
-                    *steps_left = steps_left.saturating_sub(1);
-                    if *steps_left == 0 {
-                        return;
-                    }
-                }
-                if is_met {
+                if asked.is_any || asked.pairs.iter().all(|pair| offered.has(pair)) {
                     take(binding.destination);
                 }
             }

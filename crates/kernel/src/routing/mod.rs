@@ -30,6 +30,7 @@ mod hash;
 mod headers;
 mod members;
 mod readers;
+mod shapes;
 #[cfg(test)]
 mod tests;
 mod trie;
@@ -57,7 +58,10 @@ pub const BINDINGS_MAX: usize = 4_000_000;
 /// Maximum bindings that differ only in their arguments, because they share one row. Further bindings are rejected.
 pub const ALIKE_MAX: usize = 10_000;
 
-/// Step budget of one route. A step visits a pattern node, a header binding or a topic, and takes tens of nanoseconds.
+/// A message with at most this many words in its keys always routes, so no user's bindings can block the message.
+/// The cost of such a route is bounded when a binding is made (`shapes.rs`).
+const ORDINARY_WORDS_MAX: usize = 32;
+/// Step budget of a message with more words. A step visits a pattern node or a topic, and takes tens of nanoseconds.
 /// A message over budget is rejected, never partially routed.
 pub const STEPS_MAX: usize = 32_768;
 
@@ -156,6 +160,7 @@ pub enum BindError {
     KeyTooLong {
         bytes_max: usize,
     },
+    /// The user already has `max` different arrangements of wildcards on this topic.
     TooManyWildcards {
         max: usize,
     },
@@ -395,6 +400,15 @@ impl Router {
         Ok(false)
     }
 
+    /// Checks that a new binding stays within its user's share of a topic's routing cost.
+    pub fn check_cost(&self, binding: &Binding) -> Result<(), BindError> {
+        let patterns = self.topics.get(&binding.source).filter(|facet| facet.kind == Kind::Pattern);
+        match patterns.is_none_or(|facet| facet.shapes.admits(binding)) {
+            true => Ok(()),
+            false => Err(BindError::TooManyWildcards { max: shapes::SHAPES_MAX }),
+        }
+    }
+
     /// The number of the next binding.
     pub fn number_next(&self) -> u64 {
         self.number_next + 1
@@ -448,7 +462,8 @@ impl Router {
 
     /// Computes the destination queues of a message published to `topic`.
     pub fn route(&self, topic: TopicId, message: &Message<'_>) -> Result<Routed, RouteError> {
-        let mut steps_left = STEPS_MAX;
+        let is_ordinary = message.keys.iter().flat_map(|key| trie::words(key)).nth(ORDINARY_WORDS_MAX).is_none();
+        let mut steps_left = if is_ordinary { usize::MAX } else { STEPS_MAX };
         let mut routed = Routed { queues: Vec::new(), by_key_alone: true };
         let mut queues = Vec::new();
         // Most routes visit one topic, and few visit ten.

@@ -627,7 +627,13 @@ fn only_routes_over_the_step_budget_are_rejected() {
     let message = Message { keys: &[key.as_bytes()], ..Message::default() };
     assert!(router.route(topic(1), &message).is_err());
     assert_eq!(route(&router, &["a"; 16].join(".")), Ok(1));
-    // Header bindings indexed under many pairs hit the budget too.
+}
+
+#[test]
+fn no_bindings_block_an_ordinary_message() {
+    let (mut router, _) = bombs(3_000);
+    let key = ["a.b"; 16].join(".");
+    assert!(router.route(topic(0), &Message { keys: &[key.as_bytes()], ..Message::default() }).is_ok());
     router.put_topic(topic(2), NamespaceId(0), &name(2), Kind::Headers, None);
     let names: Vec<String> = (0..40).map(|number| format!("n{number}")).collect();
     let pairs: Vec<_> = names.iter().map(|name| (name.as_bytes(), Value::Int(1))).collect();
@@ -641,5 +647,25 @@ fn only_routes_over_the_step_budget_are_rejected() {
         router.make(topic(2), destination, Arc::default(), arguments);
     }
     let message = Message { keys: &[b"k"], headers: &pairs, ..Message::default() };
-    assert!(router.route(topic(2), &message).is_err());
+    assert_eq!(router.route(topic(2), &message).map(|routed| routed.queues.len()), Ok(1_000));
+}
+
+#[test]
+fn each_user_has_a_bounded_number_of_pattern_shapes() {
+    let binding = |user: Option<&str>, key: &str| Binding {
+        source: topic(0),
+        destination: Destination::Queue(PartitionId(0)),
+        key: key.as_bytes().into(),
+        arguments: Arguments::default(),
+        user: user.map(Arc::from),
+        number: 0,
+    };
+    let (mut router, _) = bombs(255);
+    router.bind(Arc::new(binding(None, "car-1.*.speed.#")));
+    assert_eq!(router.check_cost(&binding(None, "*.a.*")), Err(BindError::TooManyWildcards { max: 256 }));
+    for (user, key) in [(Some("ann"), "*.a.*"), (None, "car-2.*.fuel.#"), (None, "a.#")] {
+        assert_eq!(router.check_cost(&binding(user, key)), Ok(()), "{key}");
+    }
+    router.remove_destination(Destination::Queue(PartitionId(7)));
+    assert_eq!(router.check_cost(&binding(None, "*.a.*")), Ok(()));
 }

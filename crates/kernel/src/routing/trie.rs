@@ -15,7 +15,7 @@
 //! Matching advances a set of active nodes word by word. A `#` node is entered once and stays active to the end. Any
 //! other node has one parent, so each word reaches it at most once. The cost is therefore at most nodes times words for
 //! any patterns: the longest `#.a.#.a...` has 129 nodes. Ten thousand variants of that pattern are still too expensive,
-//! so matching stops at the caller's step budget.
+//! so `shapes.rs` bounds the variants, and matching a long key stops at the caller's step budget.
 
 use crate::routing::Destination;
 use crate::routing::members::Members;
@@ -142,7 +142,7 @@ impl Node {
 }
 
 /// The words of a key or a pattern.
-fn words(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn words(key: &[u8]) -> impl Iterator<Item = &[u8]> {
     let count = if key.is_empty() { 0 } else { usize::MAX };
     key.split(|byte| *byte == b'.').take(count)
 }

@@ -169,6 +169,7 @@ impl QueueOps<'_> {
         };
         let Bind { key, arguments, .. } = bind;
         let binding = Binding { source: source.id, destination, key, arguments, user, number };
+        router.check_cost(&binding).map_err(QueueError::Bind)?;
         Ok((0, self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
     }
 
@@ -240,7 +241,9 @@ impl QueueOps<'_> {
             }
             queues
         } else if let Some(routed_topic) = self.journal.state().routes.named(namespace, topic) {
-            if routed_topic.settings.internal && matches!(by, Publisher::Client(_)) {
+            if routed_topic.settings.internal
+                && matches!(by, Publisher::Client(ctx) if ctx.principal != Principal::System)
+            {
                 return Err(QueueError::Unsupported);
             }
             let topic = routed_topic.id;
