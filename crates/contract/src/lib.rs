@@ -20,5 +20,5 @@ mod tickets;
 pub mod view;
 
 pub use head::{Head, MachineHead, NodeInfo, Peer, Protocol, Volume};
-pub use session::{CallId, Close, Event, Machine, Part, Served, Session, Stream, Submission};
+pub use session::{Activity, CallId, Close, Event, Machine, Part, Served, Session, Stream, Submission};
 pub use tickets::Tickets;

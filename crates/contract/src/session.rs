@@ -70,9 +70,9 @@ pub trait Session: Send + 'static {
         ""
     }
 
-    /// The number of [`ClientView::channels`]. Must be cheap: the driver asks after every step.
-    fn channel_count(&self) -> usize {
-        0
+    /// The counters of a protocol with channels. Must be cheap: the driver asks after every step.
+    fn activity(&self) -> Option<Activity> {
+        None
     }
 
     /// Bytes taken from the input and not yet submitted. They count against the node's request memory.
@@ -184,4 +184,22 @@ pub struct Served {
     pub count: u32,
     /// Time from the request's last byte until its answer was queued.
     pub took_us: u64,
+}
+
+/// The use of a multiplexed connection. The first two fields are current levels, and the other fields only grow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    pub channels: u64,
+    /// Open channels that have published.
+    pub publishers: u64,
+    pub channels_opened: u64,
+    /// Publishes whose sender asked for a confirmation.
+    pub confirms_requested: u64,
+    pub confirmed: u64,
+    /// Unroutable publishes that went back to their sender.
+    pub returned: u64,
+    /// The other unroutable publishes.
+    pub dropped: u64,
+    /// Requests for one message that found none.
+    pub empty_polls: u64,
 }

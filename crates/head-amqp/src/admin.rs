@@ -55,7 +55,7 @@ impl<'a> Operator<'a> {
     pub fn handle_reply(&mut self, catalog: &Catalog, reply: Reply) -> Result<Option<Command>, Refusal> {
         match self.running.take().ok_or(UNEXPECTED_REPLY)?.finish(&mut self.cx(Some(catalog)), reply)? {
             Finished::Answer(_) => Ok(None),
-            Finished::Got(_) => Err(UNEXPECTED_REPLY),
+            Finished::Got(..) => Err(UNEXPECTED_REPLY),
             Finished::Asked(command, running) => {
                 self.running = Some(running);
                 Ok(Some(command))
@@ -81,7 +81,7 @@ pub fn built_in_exchanges(policies: &Policies, seed: u64) -> Vec<Command> {
 pub fn encode_message(now: Now, who: &Ctx, message: Message) -> Result<Route, Refusal> {
     let Message { exchange, routing_key, content } = message;
     let method = BasicPublish { exchange, routing_key, mandatory: false, immediate: false };
-    let properties = publish_checks::check(&method, content.properties.clone(), &user_name(who))?;
+    let properties = publish_checks::check(&method, content.properties.clone(), Some(&user_name(who)))?;
     if properties.reply_to.as_ref().is_some_and(|queue| *queue == verbs::queue_declare::REPLY_TO) {
         return Err(Refusal::NoReplyConsumer);
     }

@@ -16,6 +16,7 @@
 mod consumers;
 mod driver;
 mod logs;
+mod trace;
 
 use crate::Settings;
 use crate::errors::{ErrorContext, Refusal, of_kernel, of_publish};
@@ -35,7 +36,7 @@ use crate::wire::{Method, MethodId, ShortString};
 use bytes::BytesMut;
 use consumers::Consumers;
 use contract::login::{Proof, Question};
-use contract::{Served, Tickets};
+use contract::{Activity, Served, Tickets};
 use driver::NACKED;
 use kernel::auth::Principal;
 use kernel::catalog::Topic;
@@ -48,7 +49,7 @@ use logs::Logs;
 use model::batch::Batch;
 use model::random::Random;
 use model::{HolderId, NamespaceId, Now, ShardId, Ticket};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
@@ -71,10 +72,12 @@ enum PendingReply {
         prefetch: Option<NonZeroU16>,
     },
     Cancel(ConsumerId),
+    /// A trace message of this many bytes.
+    Trace(usize),
     Publish {
         ticket: PublishTicket,
         exchange: Arc<str>,
-        /// The message to return if a `mandatory` publish is unroutable.
+        /// The message to trace, or to return if a `mandatory` publish is unroutable.
         returned: Option<Box<(BasicPublish, Content)>>,
         /// The topic that gets the batch if no queue takes it.
         log: Option<Box<(Arc<Topic>, Batch)>>,
@@ -124,6 +127,10 @@ pub struct Connection {
     /// The arrival time of the method that is being handled.
     began_us: u64,
     served: VecDeque<Served>,
+    activity: Activity,
+    /// The open channels that have published.
+    publishers: BTreeSet<ChannelKey>,
+    tracer: trace::Tracer,
     writer: Writer,
     /// The publishes that `writer` has batched so far.
     open: Option<PublishTicket>,
@@ -144,6 +151,7 @@ impl Connection {
         let mut random = Random::new(seed);
         Connection {
             consumers: Consumers::new(settings.output_bytes_max as u64),
+            tracer: trace::Tracer::new(&settings),
             policy_cache: settings.policy_cache.clone(),
             session: Session::new(settings, random.u64(), now),
             ctx: Arc::new(Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder }),
@@ -155,6 +163,8 @@ impl Connection {
             asked: Tickets::default(),
             began_us: now.mono_us,
             served: VecDeque::new(),
+            activity: Activity::default(),
+            publishers: BTreeSet::new(),
             writer: Writer::default(),
             open: None,
             open_topic: None,
@@ -218,7 +228,8 @@ impl Connection {
             Request::Share { channel, shared, joining } => {
                 let pool = basic_consume::pool(channel.life, shared);
                 self.tell(Command::Credit(Credit::Pool(pool)));
-                for consumer in joining {
+                let replies = self.names.get(&channel).and_then(|names| Some(names.reply_to.as_ref()?.1));
+                for consumer in joining.into_iter().filter(|consumer| Some(*consumer) != replies) {
                     if let Some(consumer) = self.consumers.find(channel, consumer) {
                         self.tell(Command::Credit(Credit::Join { consumer, pool }));
                     }
@@ -241,6 +252,7 @@ impl Connection {
                 if let Some((queue, _)) = self.names.remove(&channel).and_then(|names| names.reply_to) {
                     self.delete_reply_queue(&queue);
                 }
+                self.publishers.remove(&channel);
                 self.session.handle_channel_released(channel);
             }
             Request::ConnectionGone => {
@@ -317,6 +329,7 @@ impl Connection {
                 if let Some(declare) = declare {
                     self.ask(declare, PendingReply::Nothing);
                 }
+                self.consumers.set_queue(consumer, &method.queue);
                 let (method, prefetch) = (Box::new(method), limits.prefetch);
                 self.ask(consume, PendingReply::Consume { channel, consumer, number, method, prefetch });
             }
@@ -343,8 +356,9 @@ impl Connection {
     /// Adds a publish to the open batch if both have the same route; otherwise starts a new batch.
     fn publish(&mut self, now: Now, catalog: Option<&Catalog>, publish: Publish) {
         let ticket = publish.ticket;
-        // A mandatory publish gets its own batch, so the reply identifies the message to return.
-        let is_alone = publish.method.mandatory;
+        // A mandatory or traced publish gets its own batch, so the reply identifies the message.
+        let is_alone = publish.method.mandatory || self.tracer.is_on;
+        self.activity.confirms_requested += u64::from(ticket.confirm.is_some());
         let goes_along = self.open.as_mut().is_some_and(|open| !is_alone && open.channel == ticket.channel);
         if !goes_along {
             self.send_publishes();
@@ -356,6 +370,7 @@ impl Connection {
             Some(open) => open.join(ticket),
             None => {
                 self.open = Some(ticket);
+                self.publishers.insert(ticket.channel);
                 // Most AMQP deployments have no topics, and one lookup per batch is cheap.
                 let catalog = catalog.filter(|catalog| publish.method.exchange.is_empty() && catalog.topic_count() > 0);
                 self.open_topic = catalog
@@ -412,6 +427,9 @@ impl Connection {
 
     fn published(&mut self, now: Now, ticket: PublishTicket, outcome: Outcome) {
         self.count(now, BasicPublish::ID, ticket.count, if outcome == Outcome::Accepted { 0 } else { NACKED });
+        if outcome == Outcome::Accepted && ticket.confirm.is_some() {
+            self.activity.confirmed += u64::from(ticket.count);
+        }
         self.session.handle_published(now, ticket, outcome);
     }
 
@@ -464,11 +482,12 @@ impl Connection {
     fn answer(&mut self, now: Now, catalog: &Catalog, asked: PendingReply, reply: Reply) {
         match asked {
             PendingReply::Nothing => {}
+            PendingReply::Trace(bytes) => self.tracer.bytes -= bytes,
             PendingReply::Method { channel, method, is_nowait, running } => {
                 let mut cx = Connection::cx(&self.session, &self.ctx, &self.policies, &mut self.random, Some(catalog));
                 match running.finish(&mut cx, reply) {
                     Ok(Finished::Answer(answer)) => self.say(now, channel, method, is_nowait, &answer),
-                    Ok(Finished::Got(taken)) => self.got(now, channel, taken),
+                    Ok(Finished::Got(queue, taken)) => self.got(now, channel, &queue, taken),
                     Ok(Finished::Asked(command, running)) => {
                         self.ask(command, PendingReply::Method { channel, method, is_nowait, running });
                     }
@@ -523,7 +542,11 @@ impl Connection {
                     }
                 }
                 Reply::Routed(Ok(routed)) => {
-                    self.return_if_unroutable(ticket.channel, routed, returned.as_deref());
+                    let is_mandatory = returned.as_ref().is_some_and(|publish| publish.0.mandatory);
+                    if routed.queues == 0 && routed.refused == 0 && !is_mandatory {
+                        self.activity.dropped += u64::from(ticket.count);
+                    }
+                    self.trace_or_return(now, ticket.channel, routed, returned.as_deref());
                     let (taken, refused) = ticket.part(ticket.count.saturating_sub(routed.refused));
                     self.published(now, taken, Outcome::Accepted);
                     if refused.count > 0 {
@@ -537,7 +560,7 @@ impl Connection {
                 Reply::Committed(Ok(routed)) => {
                     let is_partial = routed.iter().any(|routed| routed.refused > 0);
                     for (publish, routed) in publishes.iter().zip(routed) {
-                        self.return_if_unroutable(channel, routed, Some(publish));
+                        self.trace_or_return(now, channel, routed, Some(publish));
                     }
                     if is_partial {
                         // The kernel has settled the leases, so no delivery is requeued.
@@ -566,12 +589,17 @@ impl Connection {
         }
     }
 
-    fn return_if_unroutable(&mut self, channel: ChannelKey, routed: Routed, publish: Option<&(BasicPublish, Content)>) {
-        if let Some((method, content)) = publish
-            && method.mandatory
-            && routed.queues == 0
-            && routed.refused == 0
-        {
+    fn trace_or_return(
+        &mut self,
+        now: Now,
+        channel: ChannelKey,
+        routed: Routed,
+        publish: Option<&(BasicPublish, Content)>,
+    ) {
+        let Some((method, content)) = publish else { return };
+        self.trace_publish(now, channel, method, content);
+        if method.mandatory && routed.queues == 0 && routed.refused == 0 {
+            self.activity.returned += 1;
             self.session.handle_returned(channel, method, content);
         }
     }
@@ -587,9 +615,10 @@ impl Connection {
         self.refuse_publish(now, ticket, refusal);
     }
 
-    fn got(&mut self, now: Now, channel: ChannelKey, taken: Option<Box<queue::TakenRecord>>) {
+    fn got(&mut self, now: Now, channel: ChannelKey, queue: &ShortString, taken: Option<Box<queue::TakenRecord>>) {
         let Some(taken) = taken else {
             self.count(now, BasicGet::ID, 1, 0);
+            self.activity.empty_polls += 1;
             return self.session.handle_got(now, channel, None);
         };
         let lease = taken.delivery.lease;
@@ -603,12 +632,13 @@ impl Connection {
             return self.settle(vec![lease], SettleAction::Release);
         }
         self.count(now, BasicGet::ID, 1, 0);
+        self.trace_delivery(now, channel, queue, &delivery);
         let left = u32::try_from(taken.ready).unwrap_or(u32::MAX);
         self.session.handle_got(now, channel, Some((delivery, left)));
     }
 
     /// Sends a record to its consumer. Returns the lease to release if the consumer is gone.
-    fn deliver(&mut self, delivery: queue::Delivery) -> Option<Lease> {
+    fn deliver(&mut self, now: Now, delivery: queue::Delivery) -> Option<Lease> {
         let lease = delivery.lease;
         let to = delivery.consumer.and_then(|consumer| self.consumers.take_room(consumer, delivery.room_bytes));
         let Some((channel, consumer)) = to else { return Some(lease) };
@@ -616,6 +646,11 @@ impl Connection {
             self.settle(vec![lease], SettleAction::Reject);
             return None;
         };
+        if self.tracer.is_on
+            && let Some(queue) = delivery.consumer.and_then(|id| self.consumers.queue(id))
+        {
+            self.trace_delivery(now, channel, &queue, &message);
+        }
         (!self.session.handle_delivery(channel, consumer, message)).then_some(lease)
     }
 

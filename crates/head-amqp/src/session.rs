@@ -263,6 +263,7 @@ pub struct Session {
     /// The user from the client's TLS certificate.
     vouched: Option<ShortString>,
     user: ShortString,
+    may_impersonate: bool,
     virtual_host: ShortString,
     channel_max: u16,
     frame_max: u32,
@@ -305,6 +306,7 @@ impl Session {
             mechanism: ShortString::EMPTY,
             vouched: None,
             user: ShortString::EMPTY,
+            may_impersonate: false,
             virtual_host: ShortString::EMPTY,
             channel_max: 0,
             frame_max: EARLY_FRAME_BYTES_MAX,
@@ -328,6 +330,16 @@ impl Session {
             close: None,
             settings,
         }
+    }
+
+    /// Allows or forbids publishes whose `user-id` names another user.
+    pub fn set_may_impersonate(&mut self, may_impersonate: bool) {
+        self.may_impersonate = may_impersonate;
+    }
+
+    /// The number of channels that the client has ever opened.
+    pub fn channels_opened(&self) -> u64 {
+        self.channel_lives
     }
 
     /// The user name. Valid after login.
@@ -915,7 +927,7 @@ impl Session {
         let gathered_before = channel.assembly.gathered_bytes();
         let mut cx = Cx {
             settings: &self.settings,
-            user: &self.user,
+            user: (!self.may_impersonate).then_some(&self.user),
             frame_max: self.frame_max,
             cancel_notify: self.capabilities.consumer_cancel_notify,
             output: &mut self.output,

@@ -36,6 +36,8 @@ pub struct ShardFigures {
     pub reserve_uses: u64,
     /// The disk reserve is in use. Publishes are rejected until it is restored.
     pub reserve_in_use: bool,
+    /// The medium lacks space, so publishes are refused now or once the tail is full.
+    pub storage_full: bool,
     /// Batch bytes that spills left in lent WAL slots instead of copying.
     pub spilled_in_place_bytes: u64,
     /// Slots returned to the WAL when their segments were deleted.
@@ -67,4 +69,14 @@ pub struct ShardFigures {
     pub queue_unroutable: u64,
     /// Totals over all queues, including deleted ones.
     pub queue_flow: Flow,
+    pub queue_churn: Churn,
+}
+
+/// Counts the changes to a shard's set of queues.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Churn {
+    /// Includes declarations of existing queues.
+    pub declared: u64,
+    pub created: u64,
+    pub deleted: u64,
 }

@@ -24,7 +24,7 @@ mod queues;
 pub use crate::config::{SHARED_BYTES_MIN, ShardConfig};
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
-pub use crate::figures::ShardFigures;
+pub use crate::figures::{Churn, ShardFigures};
 pub use crate::journal::Loaded;
 
 use crate::catalog::Catalog;

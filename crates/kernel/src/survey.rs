@@ -26,6 +26,8 @@ pub enum Survey {
     Topic { name: Arc<str> },
     /// A page of routed topics in name order, after the given name. The last page is empty.
     Topics { behind: Option<Arc<str>> },
+    /// The traffic counters of routed topics, in the order of `names`.
+    TopicFlows { names: Vec<Arc<str>> },
     /// A page of a topic's outgoing bindings, after the given position.
     Bindings { topic: Arc<str>, behind: Option<BindingPosition> },
     /// The bindings to a queue or a topic.
@@ -40,6 +42,7 @@ pub struct Surveyed {
     /// The start of the next page of queues. `None` on the last page.
     pub next: Option<PartitionId>,
     pub topics: Vec<Arc<RoutedTopic>>,
+    pub flows: Box<[TopicFlow]>,
     pub bindings: Vec<BindingFigures>,
     /// The cursor for the next page of bindings. `None` on the last page.
     pub bindings_behind: Option<BindingPosition>,
@@ -79,6 +82,14 @@ pub struct ConsumerFigures {
     pub leases: u32,
     /// False if another consumer is the single active one.
     pub is_active: bool,
+}
+
+/// The records that clients published to a routed topic since the node started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TopicFlow {
+    pub received: u64,
+    /// Counts a record once for each queue that took the record.
+    pub routed: u64,
 }
 
 /// A queue's traffic counters since the node started, in records.

@@ -6,6 +6,7 @@
 //! hundred kilobytes. Credit is fixed when a consumer starts; later consumers on a connection get less.
 
 use crate::session::ChannelKey;
+use crate::wire::ShortString;
 use kernel::subscription::ConsumerId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ const ROOM_BYTES_MIN: u64 = 16 * 1024;
 struct Consumer {
     channel: ChannelKey,
     number: u64,
+    queue: ShortString,
     room_bytes: u64,
     /// Credit spent and not yet returned.
     used_bytes: u64,
@@ -45,9 +47,19 @@ impl Consumers {
     pub fn add(&mut self, channel: ChannelKey, number: u64, room_bytes: u64) -> ConsumerId {
         self.last += 1;
         let id = ConsumerId(self.last);
-        self.by_id.insert(id, Consumer { channel, number, room_bytes, used_bytes: 0 });
+        self.by_id.insert(id, Consumer { channel, number, queue: ShortString::EMPTY, room_bytes, used_bytes: 0 });
         self.ids.insert((channel, number), id);
         id
+    }
+
+    pub fn set_queue(&mut self, id: ConsumerId, queue: &ShortString) {
+        if let Some(consumer) = self.by_id.get_mut(&id) {
+            consumer.queue = queue.detached();
+        }
+    }
+
+    pub fn queue(&self, id: ConsumerId) -> Option<ShortString> {
+        self.by_id.get(&id).map(|consumer| consumer.queue.clone())
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (ConsumerId, ChannelKey, u64)> {

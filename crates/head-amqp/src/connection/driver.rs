@@ -11,7 +11,8 @@ use crate::wire::{MethodId, ShortString};
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, Question, Revocation, Verdict};
 use contract::view::{ClientView, ConsumerView};
-use contract::{Close, Event, Served, Stream, Submission};
+use contract::{Activity, Close, Event, Served, Stream, Submission};
+use kernel::auth::Principal;
 use kernel::queue::{Notice, SettleAction};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{Now, PartitionId, Ticket};
@@ -48,7 +49,7 @@ impl contract::Session for Connection {
             Event::Reply(ticket, reply) => return self.handle_reply(now, catalog, ticket, reply),
             Event::Wake(watch) => self.log_grew(PartitionId(watch)),
             Event::Records(deliveries) => {
-                let unwanted = deliveries.into_iter().filter_map(|delivery| self.deliver(delivery)).collect();
+                let unwanted = deliveries.into_iter().filter_map(|delivery| self.deliver(now, delivery)).collect();
                 self.settle(unwanted, SettleAction::Release);
             }
             Event::Notice(notice) => self.handle_notice(now, notice),
@@ -89,6 +90,9 @@ impl contract::Session for Connection {
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
+        if let Some(trace) = self.tracer.ready.pop_front() {
+            return Some(trace);
+        }
         if self.commands.is_empty() {
             self.return_credit();
         }
@@ -127,8 +131,13 @@ impl contract::Session for Connection {
         ClientView { consumers: consumers.collect(), ..self.session.view() }
     }
 
-    fn channel_count(&self) -> usize {
-        self.session.channel_count()
+    fn activity(&self) -> Option<Activity> {
+        Some(Activity {
+            channels: self.session.channel_count() as u64,
+            publishers: self.publishers.len() as u64,
+            channels_opened: self.session.channels_opened(),
+            ..self.activity
+        })
     }
 
     fn arriving_bytes(&self) -> usize {
@@ -136,7 +145,7 @@ impl contract::Session for Connection {
     }
 
     fn held_bytes(&self) -> usize {
-        self.session.output_bytes() + self.logs.waiting_bytes()
+        self.session.output_bytes() + self.logs.waiting_bytes() + self.tracer.bytes
     }
 }
 
@@ -192,8 +201,12 @@ impl Connection {
 
     /// Applies the user's current rights and the vhost's current policies to every later command.
     fn adopt(&mut self, catalog: &Catalog, ctx: Arc<Ctx>) {
+        let account = if let Principal::User(user) = &ctx.principal { catalog.access.user(&user.name) } else { None };
+        let mut tags = account.into_iter().flat_map(|account| account.tags.iter());
+        self.session.set_may_impersonate(tags.any(|tag| &**tag == "impersonator"));
         self.ctx = ctx;
         if let Some(vhost) = catalog.access.namespace(&self.session.virtual_host().to_string()) {
+            self.tracer.is_on = vhost.settings.get("tracing").is_some_and(|value| &**value == "true");
             // The node logs unreadable policies when it applies them.
             self.policies = self.policy_cache.of(vhost, |_| {});
         }

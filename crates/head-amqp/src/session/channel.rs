@@ -42,7 +42,8 @@ const PUBLISH_BYTES: usize = 128;
 /// The connection state that a channel borrows.
 pub struct Cx<'a> {
     pub settings: &'a Settings,
-    pub user: &'a ShortString,
+    /// The only `user-id` that a publish may carry. `None` allows any.
+    pub user: Option<&'a ShortString>,
     pub frame_max: u32,
     /// The client supports consumer cancel notifications.
     pub cancel_notify: bool,
@@ -285,8 +286,7 @@ impl Channel {
                     return Err(Refusal::PrefetchSize(qos.prefetch_size));
                 }
                 if let QosEffect::Shared { shared, is_first } = self.prefetch.set(qos.prefetch_count, qos.global) {
-                    let acknowledging = self.consumers.iter().filter(|(_, consumer)| is_first && !consumer.no_ack);
-                    let joining = acknowledging.map(|(number, _)| *number).collect();
+                    let joining = self.consumers.keys().copied().filter(|_| is_first).collect();
                     cx.requests.push_back(Request::Share { channel: self.key, shared, joining });
                 }
                 self.say(cx, BasicQosOk {});
@@ -393,7 +393,8 @@ impl Channel {
         self.consumer_tags.insert(tag.clone(), consumer);
         self.consumers.insert(consumer, Consumer { tag, no_ack: consume.no_ack, cancel: None });
         let answered = !consume.nowait;
-        let (prefetch, shared) = if consume.no_ack { (None, None) } else { self.prefetch.of_new() };
+        let (prefetch, shared) = self.prefetch.of_new();
+        let prefetch = prefetch.filter(|_| !consume.no_ack);
         cx.requests.push_back(Request::Consume { channel: self.key, consumer, method: consume, prefetch, shared });
         self.wait(answered);
         Ok(())

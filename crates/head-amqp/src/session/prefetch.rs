@@ -4,7 +4,8 @@
 //!
 //! `basic.qos` follows RabbitMQ. Without `global`, the limit applies separately to each later consumer. With `global`,
 //! all consumers of the channel share the limit immediately. Both limits apply together, and 0 means unlimited.
-//! Lowering a limit recalls no delivery. `no_ack` consumers and `basic.get` are exempt.
+//! Lowering a limit recalls no delivery. A `no_ack` consumer takes no place, but waits while the shared limit is
+//! reached. `basic.get` and direct reply-to are exempt.
 
 use std::num::NonZeroU16;
 

@@ -5,16 +5,21 @@ use crate::errors::{BadExpiration, Refusal};
 use crate::wire::methods::BasicPublish;
 use crate::wire::{Properties, ShortString, Value};
 
-/// Parses and validates the properties of a publish by `user`.
+/// Parses and validates the properties of a publish by `user`, which is `None` for an impersonator.
 ///
 /// # Errors
 /// The first failed check.
-pub fn check(publish: &BasicPublish, properties: bytes::Bytes, user: &ShortString) -> Result<Properties, Refusal> {
+pub fn check(
+    publish: &BasicPublish,
+    properties: bytes::Bytes,
+    user: Option<&ShortString>,
+) -> Result<Properties, Refusal> {
     if publish.immediate {
         return Err(Refusal::Immediate);
     }
     let properties = Properties::new(properties).map_err(Refusal::Syntax)?;
     if let Some(given) = &properties.user_id
+        && let Some(user) = user
         && given != user
     {
         return Err(Refusal::UserId { given: given.clone(), user: user.clone() });

@@ -68,7 +68,8 @@ pub fn start(
         no_ack: consume.no_ack,
         exclusive: consume.exclusive,
         records_max: limits.prefetch.map(|max| u32::from(max.get())),
-        pool: limits.shared.map(|(id, shared)| pool(id, shared)),
+        // A worker that waits for a reply often holds the last place of its channel.
+        pool: limits.shared.filter(|_| declare.is_none()).map(|(id, shared)| pool(id, shared)),
         room_bytes: limits.room_bytes,
     });
     Ok((declare, command))

@@ -23,7 +23,7 @@ impl Running for Taking {
     fn finish(self: Box<Self>, cx: &mut Cx<'_>, reply: Reply) -> Result<Finished, Refusal> {
         let Reply::Taken(taken) = reply else { return Err(UNEXPECTED_REPLY) };
         match taken {
-            Ok(taken) => Ok(Finished::Got(taken)),
+            Ok(taken) => Ok(Finished::Got(self.0.queue, taken)),
             Err(QueueError::NoQueue) if cx.log(&self.0.queue).is_some() => {
                 Err(Refusal::StreamGet { queue: self.0.queue() })
             }

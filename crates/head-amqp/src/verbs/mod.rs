@@ -95,7 +95,7 @@ pub trait Running: Debug + Send {
 pub enum Finished {
     Answer(Method),
     /// The record for `basic.get`, or `None` if the queue is empty.
-    Got(Option<Box<kernel::queue::TakenRecord>>),
+    Got(ShortString, Option<Box<kernel::queue::TakenRecord>>),
     /// The verb needs another command.
     Asked(Command, Box<dyn Running>),
 }

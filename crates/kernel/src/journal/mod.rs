@@ -205,6 +205,7 @@ impl Journal {
             applied: self.state.applied,
             durable: self.release.durable(),
             spill_running: !self.spill.is_idle(),
+            storage_full: self.is_storage_full(),
             reserve_in_use: self.spill.reserve.is_in_use(),
             read_ahead_bytes: self.cold.ahead.bytes(),
             ..self.figures

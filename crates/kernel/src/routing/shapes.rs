@@ -5,7 +5,7 @@
 //! Must not know: how a pattern matches.
 //!
 //! A *shape* is a pattern without its literal words: `a.*.b.#` and `c.*.d.#` share a shape. A key reaches only few trie
-//! nodes of one shape, however many patterns have that shape. A fleet with a pattern for each device is therefore cheap.
+//! nodes of one shape, however many patterns have that shape. A fleet with a pattern for each device is thus cheap.
 //! Three `#` wildcards let a key reach many patterns of one shape, so each such pattern counts as its own shape.
 
 use crate::routing::Binding;

@@ -4,10 +4,11 @@
 
 use super::Pages;
 use crate::node::Node;
+use crate::process::machine;
 use kernel::shard::ShardFigures;
 use ops::api::shapes::{ListenerShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape};
 use ops::health::Phase;
-use ops::metrics::Limits;
+use ops::metrics::{Limits, MachineLevels};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -57,7 +58,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             shards: figures.iter().enumerate().map(|(number, figures)| shard(pages, number, figures)).collect(),
         },
         memory: MemoryShape {
-            resident_bytes: crate::process::machine::resident_bytes(),
+            resident_bytes: machine::resident_bytes(),
             tail_bytes: figures.iter().map(|figures| figures.tail_bytes).sum(),
             mailbox_bytes: node.map_or(0, |node| mailbox_bytes(node)),
             input_bytes: pages.metrics.input.get(),
@@ -94,4 +95,19 @@ pub fn figures(node: &Arc<Node>) -> Vec<ShardFigures> {
 /// Bytes of batches in all shard mailboxes.
 pub fn mailbox_bytes(node: &Node) -> u64 {
     node.shards.iter().map(|cell| cell.mailbox_bytes() as u64).sum()
+}
+
+/// The text of the disk alarm.
+pub const DISK_FULL: &str = "the disk is full, so publishes are refused; consume or delete data, or add space";
+
+pub fn is_disk_full(pages: &Pages) -> bool {
+    pages.node.get().is_some_and(|node| figures(node).iter().any(|figures| figures.storage_full))
+}
+
+pub fn machine() -> MachineLevels {
+    MachineLevels {
+        memory_bytes_max: machine::memory_limit_bytes(),
+        open_files: machine::open_files(),
+        open_files_max: machine::open_files_max(),
+    }
 }

@@ -237,6 +237,10 @@ fn escaped(text: &str) -> String {
 
 fn readyz(pages: &Pages) -> Response {
     let phase = pages.health.phase();
+    if phase == Phase::Ready && about::is_disk_full(pages) {
+        // The status stays 200, because a load balancer must still send the consumers that free the disk.
+        return format!("degraded: {}\n", about::DISK_FULL).into_response();
+    }
     let status = if phase == Phase::Ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, format!("{phase}\n")).into_response()
 }
@@ -262,6 +266,7 @@ async fn levels(pages: &Pages) -> Levels {
         shards: node.map_or_else(Vec::new, about::figures),
         mailbox_bytes: node.map_or(0, |node| about::mailbox_bytes(node)),
         resident_bytes: crate::process::machine::resident_bytes(),
+        machine: about::machine(),
         limits: pages.about.limits,
         disk: disk.map(|disk| DiskLevels {
             used_bytes: disk.used_bytes,

@@ -12,7 +12,7 @@ use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
 use crate::shards::shard_cell::Mail;
 use contract::view::ConnectionView;
-use contract::{Event, Session, Submission};
+use contract::{Activity, Event, Session, Submission};
 use kernel::{Catalog, Command, Reply};
 use model::{Now, ShardId, Ticket};
 use ops::metrics::ProtocolMetrics;
@@ -41,8 +41,8 @@ pub struct Driver<S: Session> {
     /// The shards that received commands since the last flush.
     mailed: Vec<ShardId>,
     has_submitted: bool,
-    /// This session's share of the channel gauge.
-    channel_count: u64,
+    /// This session's share of the protocol's metrics.
+    activity: Option<Box<Activity>>,
 }
 
 impl<S: Session> Driver<S> {
@@ -61,7 +61,7 @@ impl<S: Session> Driver<S> {
             check: None,
             mailed: Vec::new(),
             has_submitted: false,
-            channel_count: 0,
+            activity: None,
         }
     }
 
@@ -144,9 +144,8 @@ impl<S: Session> Driver<S> {
         while let Some(served) = self.session.poll_served() {
             self.metrics.count(served);
         }
-        let count = self.session.channel_count() as u64;
-        if count != self.channel_count {
-            self.metrics.channels.change(std::mem::replace(&mut self.channel_count, count), count);
+        if let Some(activity) = self.session.activity() {
+            self.metrics.update(self.activity.get_or_insert_default(), activity);
         }
         if self.session.is_established() {
             self.outbox.set_established();
@@ -178,7 +177,9 @@ impl<S: Session> Drop for Driver<S> {
         if let Some(check) = &self.check {
             check.abort();
         }
-        self.metrics.channels.sub(self.channel_count);
+        if let Some(last) = self.activity.as_deref_mut() {
+            self.metrics.update(last, Activity { channels: 0, publishers: 0, ..*last });
+        }
         self.metrics.ended.add(1);
         let ctx = self.session.ctx();
         self.node.holders.leave(ctx.holder);

@@ -18,6 +18,19 @@ pub fn raise_open_files() -> u64 {
     limit.maximum.unwrap_or(u64::MAX)
 }
 
+/// The current limit on open files.
+pub fn open_files_max() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// The number of open file descriptors, or 0 without `/proc`.
+pub fn open_files() -> u64 {
+    const DESCRIPTORS: &str = "/proc/self/fd";
+    // Since Linux 6.2 the directory's size is the count, which saves listing every socket.
+    let size = fs::metadata(DESCRIPTORS).ok().map(|directory| directory.len()).filter(|size| *size > 0);
+    size.unwrap_or_else(|| fs::read_dir(DESCRIPTORS).map_or(0, |entries| entries.count() as u64))
+}
+
 /// Processors that this process may use.
 pub fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)

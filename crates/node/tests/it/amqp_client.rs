@@ -130,18 +130,8 @@ impl AmqpClient {
     }
 
     pub fn send(&mut self, queue: &str, body: &[u8]) {
-        let mut out = BytesMut::new();
-        let publish = BasicPublish { routing_key: queue.into(), ..BasicPublish::default() };
-        frame::put_method(&mut out, CHANNEL, &publish.into());
-        let properties = frame::properties_bytes(&Properties { delivery_mode: Some(2), ..Properties::default() });
-        let header = ContentHeader { class_id: 60, body_bytes: body.len() as u64, properties };
-        frame::put_header(&mut out, CHANNEL, &header);
-        for piece in body.chunks(100_000) {
-            frame::put_body_head(&mut out, CHANNEL, piece.len() as u32);
-            out.extend_from_slice(piece);
-            out.extend_from_slice(&[frame::END]);
-        }
-        self.stream.write_all(&out).unwrap();
+        let properties = Properties { delivery_mode: Some(2), ..Properties::default() };
+        self.stream.write_all(&message_frames(queue, &properties, body)).unwrap();
     }
 
     /// Sends a message and waits until it is confirmed.
@@ -166,4 +156,19 @@ impl AmqpClient {
             other => panic!("{other:?}"),
         }
     }
+}
+
+/// The frames that publish one message to a queue.
+pub fn message_frames(queue: &str, properties: &Properties, body: &[u8]) -> BytesMut {
+    let mut out = BytesMut::new();
+    let publish = BasicPublish { routing_key: queue.into(), ..BasicPublish::default() };
+    frame::put_method(&mut out, CHANNEL, &publish.into());
+    let properties = frame::properties_bytes(properties);
+    frame::put_header(&mut out, CHANNEL, &ContentHeader { class_id: 60, body_bytes: body.len() as u64, properties });
+    for piece in body.chunks(100_000) {
+        frame::put_body_head(&mut out, CHANNEL, piece.len() as u32);
+        out.extend_from_slice(piece);
+        out.extend_from_slice(&[frame::END]);
+    }
+    out
 }

@@ -7,6 +7,7 @@
 mod admin;
 mod amqp;
 mod amqp_client;
+mod amqp_parity;
 mod bad_peers;
 mod cells;
 mod cli;

@@ -13,8 +13,17 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 /// Fields that vary between runs.
-const OWN: [&str; 7] =
-    ["node", "cluster_state", "cluster_name", "password_hash", "idle_since", "product_version", "listeners"];
+const OWN: [&str; 9] = [
+    "node",
+    "churn_rates",
+    "rate",
+    "cluster_state",
+    "cluster_name",
+    "password_hash",
+    "idle_since",
+    "product_version",
+    "listeners",
+];
 
 pub fn ask(node: &Node, request: &str, user: &str) -> (u16, Value) {
     let mut words = request.splitn(3, ' ');

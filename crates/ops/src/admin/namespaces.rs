@@ -16,6 +16,7 @@ use kernel::queue::QueueError;
 use kernel::{Command, Reply};
 
 const DESCRIPTION: &str = "description";
+const TRACING: &str = "tracing";
 const TAGS: &str = "tags";
 const DEFAULT_QUEUE_TYPE: &str = "default_queue_type";
 
@@ -30,6 +31,8 @@ objects! {
         tags: Vec<String>,
         /// The type of a durable queue whose declaration names no type.
         default_queue_type: Option<String>,
+        /// AMQP connections copy each publish and delivery to `amq.rabbitmq.trace`.
+        tracing: bool,
         /// The shard that owns the namespace's queues, routes and groups.
         shard: u32,
         /// The namespace's limits.
@@ -46,6 +49,8 @@ requests! {
         tags: Option<Vec<String>>,
         /// The type of a durable queue whose declaration names no type.
         default_queue_type: Option<String>,
+        /// AMQP connections copy each publish and delivery to `amq.rabbitmq.trace`.
+        tracing: Option<bool>,
     }
 }
 
@@ -60,6 +65,7 @@ fn row(scope: Scope) -> Namespace {
         description: setting(DESCRIPTION).unwrap_or_default(),
         tags: setting(TAGS).unwrap_or_default().split_terminator(',').map(str::to_owned).collect(),
         default_queue_type: setting(DEFAULT_QUEUE_TYPE),
+        tracing: setting(TRACING).is_some_and(|value| value == "true"),
         shard: scope.shard().0,
         limits: Limits::of(&scope.namespace.settings),
     }
@@ -85,8 +91,13 @@ impl Admin {
     pub async fn save_namespace(&self, name: &str, change: &NamespaceChange) -> Result<Saved> {
         let user = self.require(Right::Administer)?;
         let tags = change.tags.as_ref().map(|tags| tags.join(","));
-        let given =
-            [(DESCRIPTION, &change.description), (TAGS, &tags), (DEFAULT_QUEUE_TYPE, &change.default_queue_type)];
+        let tracing = change.tracing.map(|tracing| tracing.to_string());
+        let given = [
+            (DESCRIPTION, &change.description),
+            (TAGS, &tags),
+            (TRACING, &tracing),
+            (DEFAULT_QUEUE_TYPE, &change.default_queue_type),
+        ];
         let edit = |namespace: &mut Option<facts::Namespace>| {
             let created = namespace.is_none();
             let given = given.iter().filter_map(|(key, value)| Some(((*key).into(), value.as_deref()?.into())));

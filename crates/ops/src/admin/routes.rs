@@ -38,6 +38,10 @@ objects! {
         arguments: Fields,
         /// The name of the policy that applies.
         policy: Option<String>,
+        /// Messages that clients published to the route since the node started.
+        received: u64,
+        /// Copies of those messages that reached a queue.
+        routed: u64,
     }
 }
 
@@ -75,7 +79,11 @@ impl Admin {
                 }
             }
         }
-        Ok(selector.finish().map(|(scope, route)| row(scope, &route)))
+        let mut page = selector.finish().map(|(scope, route)| row(scope, &route));
+        for scope in &scopes {
+            add_traffic(scope, page.rows.iter_mut().filter(|route| route.namespace == *scope.name).collect()).await?;
+        }
+        Ok(page)
     }
 
     pub async fn route(&self, namespace: &str, name: &str) -> Result<Route> {
@@ -85,7 +93,9 @@ impl Admin {
             _ => optional(scope.survey(Survey::Topic { name: name.into() }).await)?
                 .and_then(|mut found| found.topics.pop()),
         };
-        route.map(|route| row(&scope, &route)).ok_or_else(|| AdminError::not_found("route", name))
+        let mut route = route.map(|route| row(&scope, &route)).ok_or_else(|| AdminError::not_found("route", name))?;
+        add_traffic(&scope, vec![&mut route]).await?;
+        Ok(route)
     }
 
     pub async fn declare_route(&self, namespace: &str, name: &str, route: &NewRoute) -> Result<Saved> {
@@ -119,6 +129,15 @@ pub(super) async fn declare_built_ins(scope: &Scope) -> Result<()> {
     Ok(())
 }
 
+async fn add_traffic(scope: &Scope, routes: Vec<&mut Route>) -> Result<()> {
+    let names = routes.iter().map(|route| route.name.as_str().into()).collect();
+    let flows = scope.survey(Survey::TopicFlows { names }).await?.flows;
+    for (route, flow) in routes.into_iter().zip(flows) {
+        (route.received, route.routed) = (flow.received, flow.routed);
+    }
+    Ok(())
+}
+
 fn default_route() -> Arc<RoutedTopic> {
     Arc::new(RoutedTopic {
         id: TopicId::NONE,
@@ -138,5 +157,7 @@ fn row(scope: &Scope, route: &RoutedTopic) -> Route {
         internal: route.settings.internal,
         arguments: declaration.arguments,
         policy: declaration.policies.regular.filter(|_| !route.name.is_empty()),
+        received: 0,
+        routed: 0,
     }
 }

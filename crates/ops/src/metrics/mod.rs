@@ -63,7 +63,7 @@ impl Gauge {
     pub fn change(&self, from: u64, to: u64) {
         if to > from {
             self.add(to - from);
-        } else {
+        } else if to < from {
             self.sub(from - to);
         }
     }
@@ -177,6 +177,7 @@ pub struct Levels {
     pub shards: Vec<ShardFigures>,
     pub mailbox_bytes: u64,
     pub resident_bytes: Option<u64>,
+    pub machine: MachineLevels,
     pub limits: Limits,
     pub disk: Option<DiskLevels>,
     pub groups: Option<GroupLevels>,
@@ -189,6 +190,14 @@ pub struct Limits {
     pub request_bytes_max: u64,
     pub fetch_bytes_max: u64,
     pub read_ahead_bytes_max: u64,
+}
+
+/// The operating system's limits on the process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MachineLevels {
+    pub memory_bytes_max: u64,
+    pub open_files: u64,
+    pub open_files_max: u64,
 }
 
 /// The data directory and its file system, in bytes.

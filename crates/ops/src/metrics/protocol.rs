@@ -5,7 +5,7 @@
 
 use super::{Counter, Gauge};
 use crate::histogram::Histogram;
-use contract::Served;
+use contract::{Activity, Served};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
@@ -20,8 +20,15 @@ pub struct ProtocolMetrics {
     /// Connections opened and ended since the start.
     pub opened: Counter,
     pub ended: Counter,
-    /// Open channels of multiplexed connections.
+    /// The sums of the sessions' [`Activity`].
     pub channels: Gauge,
+    pub publishers: Gauge,
+    pub channels_opened: Gauge,
+    pub confirms_requested: Gauge,
+    pub confirmed: Gauge,
+    pub returned: Gauge,
+    pub dropped: Gauge,
+    pub empty_polls: Gauge,
     /// Bytes read from and written to sockets.
     pub received: Counter,
     pub sent: Counter,
@@ -58,6 +65,24 @@ impl ProtocolMetrics {
     /// The number of open connections.
     pub fn connections(&self) -> u64 {
         self.opened.get().saturating_sub(self.ended.get())
+    }
+
+    /// Replaces one session's `reported` share of the sums.
+    pub fn update(&self, reported: &mut Activity, now: Activity) {
+        let before = std::mem::replace(reported, now);
+        self.channels.change(before.channels, now.channels);
+        self.publishers.change(before.publishers, now.publishers);
+        self.channels_opened.change(before.channels_opened, now.channels_opened);
+        self.confirms_requested.change(before.confirms_requested, now.confirms_requested);
+        self.confirmed.change(before.confirmed, now.confirmed);
+        self.returned.change(before.returned, now.returned);
+        self.dropped.change(before.dropped, now.dropped);
+        self.empty_polls.change(before.empty_polls, now.empty_polls);
+    }
+
+    /// The number of channels that have closed.
+    pub fn channels_closed(&self) -> u64 {
+        self.channels_opened.get().saturating_sub(self.channels.get())
     }
 
     /// Counts finished requests.

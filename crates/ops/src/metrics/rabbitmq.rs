@@ -40,18 +40,37 @@ pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Resul
         ("queue_messages_unacked", sum(|figures| figures.queue_unsettled)),
         ("queue_messages", sum(|figures| figures.queue_ready + figures.queue_unsettled)),
         ("process_resident_memory_bytes", levels.resident_bytes.unwrap_or(0)),
+        ("global_publishers", amqp.publishers.get()),
+        ("global_consumers", sum(|figures| figures.queue_consumers)),
+        ("resident_memory_limit_bytes", levels.machine.memory_bytes_max),
+        ("process_open_fds", levels.machine.open_files),
+        ("process_max_fds", levels.machine.open_files_max),
+        ("process_open_tcp_sockets", metrics.connections()),
+        ("process_max_tcp_sockets", levels.machine.open_files_max),
+        ("alarms_free_disk_space_watermark", sum(|figures| figures.storage_full.into()).min(1)),
+        // The node accepts publishes until the disk is full, because its reserve is already allocated.
+        ("disk_space_available_limit_bytes", 0),
         ("disk_space_available_bytes", levels.disk.map_or(0, |disk| disk.free_bytes)),
     ];
     for (name, value) in gauges {
         one(name, "gauge", "", value)?;
     }
-    one("connections_opened_total", "counter", "", amqp.opened.get())?;
-    one("connections_closed_total", "counter", "", amqp.ended.get())?;
+    let churn = [
+        ("connections_opened", amqp.opened.get()),
+        ("connections_closed", amqp.ended.get()),
+        ("channels_opened", amqp.channels_opened.get()),
+        ("channels_closed", amqp.channels_closed()),
+        ("queues_declared", sum(|figures| figures.queue_churn.declared)),
+        ("queues_created", sum(|figures| figures.queue_churn.created)),
+        ("queues_deleted", sum(|figures| figures.queue_churn.deleted)),
+    ];
+    for (name, value) in churn {
+        one(&format!("{name}_total"), "counter", "", value)?;
+    }
 
-    let counts: [(&str, Figure); 10] = [
+    let counts: [(&str, Figure); 9] = [
         ("received", |figures| figures.queue_received),
         ("routed", |figures| figures.queue_flow.published),
-        ("unroutable_dropped", |figures| figures.queue_unroutable),
         ("delivered", |figures| figures.queue_flow.delivered + figures.queue_flow.delivered_no_ack),
         ("delivered_consume_manual_ack", |figures| figures.queue_flow.delivered),
         ("delivered_consume_auto_ack", |figures| figures.queue_flow.delivered_no_ack),
@@ -60,8 +79,15 @@ pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Resul
         ("redelivered", |figures| figures.queue_flow.redelivered),
         ("acknowledged", |figures| figures.queue_flow.acked),
     ];
-    for (name, figure) in counts {
-        one(&format!("global_messages_{name}_total"), "counter", "{protocol=\"amqp091\"}", sum(figure))?;
+    let of_sessions = [
+        ("received_confirm", amqp.confirms_requested.get()),
+        ("confirmed", amqp.confirmed.get()),
+        ("unroutable_dropped", amqp.dropped.get()),
+        ("unroutable_returned", amqp.returned.get()),
+        ("get_empty", amqp.empty_polls.get()),
+    ];
+    for (name, value) in counts.map(|(name, figure)| (name, sum(figure))).into_iter().chain(of_sessions) {
+        one(&format!("global_messages_{name}_total"), "counter", "{protocol=\"amqp091\"}", value)?;
     }
     Ok(())
 }

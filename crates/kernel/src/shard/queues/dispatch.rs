@@ -27,7 +27,7 @@ use crate::shard::queues::{QueueOps, QueueWithRecords, VolatileQueue};
 use crate::subscription::{ConsumerId, Grant, Handle, Outcome, SettleReason, Step, Taken, room_bytes};
 use crate::survey::Flow;
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, Now, PartitionId};
+use model::{HolderId, Lsn, NamespaceId, Now, PartitionId};
 use std::collections::VecDeque;
 
 const TURN_RECORDS_MAX: usize = 128;
@@ -68,6 +68,23 @@ impl QueueOps<'_> {
             }
             can_deliver = self.can_deliver();
             if left == 0 || !can_deliver {
+                break;
+            }
+        }
+        self.journal.send_deliveries();
+    }
+
+    /// Runs a queue's pending turn before a command that counts or removes ready records.
+    ///
+    /// A record belongs to an idle consumer from its arrival, although deliveries usually wait for the drain to end.
+    pub(super) fn serve_consumers_first(&mut self, now: Now, namespace: NamespaceId, name: &str) {
+        let Some(id) = self.queue_id(namespace, name) else { return };
+        if !self.can_deliver() || self.queue(id).is_none_or(|live| !live.has_turn || live.ledger.consumer_count() == 0)
+        {
+            return;
+        }
+        for _ in 0..DRAIN_RECORDS_MAX / TURN_RECORDS_MAX {
+            if !self.turn(now, id, &mut TURN_RECORDS_MAX.clone()) {
                 break;
             }
         }

@@ -6,17 +6,19 @@
 
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::Ctx;
-use crate::figures::ShardFigures;
+use crate::figures::{Churn, ShardFigures};
 use crate::live_queue::{Counted, LiveQueue};
-use crate::queue::{BindTo, QueueError, Routed, VOLATILE_FROM};
+use crate::queue::{BindTo, QueueError, Route, Routed, VOLATILE_FROM};
 use crate::reply::Reply;
 use crate::routing::{Binding, BindingPosition, Destination};
 use crate::shard::queues::{QueueOps, Queues};
 use crate::state::State;
 use crate::subscription::Ledger;
-use crate::survey::{BindingFigures, ConsumerFigures, Flow, QueueFigures, QueueMeasure, Survey, Surveyed};
+use crate::survey::{BindingFigures, ConsumerFigures, Flow, QueueFigures, QueueMeasure, Survey, Surveyed, TopicFlow};
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 use model::batch::Batch;
-use model::{Now, PartitionId, Ticket};
+use model::{NamespaceId, Now, PartitionId, Ticket};
 use std::sync::Arc;
 
 /// Maximum ids scanned per page.
@@ -42,6 +44,8 @@ pub(super) struct Totals {
     received: u64,
     unroutable: u64,
     flow: Flow,
+    pub churn: Churn,
+    by_topic: HashMap<(NamespaceId, Arc<str>), TopicFlow, FixedState>,
     pub malformed_batches: u64,
 }
 
@@ -55,6 +59,7 @@ impl Queues {
         figures.queue_unsettled = self.totals.unsettled;
         figures.queue_received = self.totals.received;
         figures.queue_unroutable = self.totals.unroutable;
+        figures.queue_churn = self.totals.churn;
         figures.queue_flow = self.totals.flow;
         figures.malformed_batches += self.totals.malformed_batches;
     }
@@ -78,6 +83,24 @@ impl QueueOps<'_> {
         if routed.queues == 0 && routed.refused == 0 {
             self.queues.totals.unroutable += records;
         }
+    }
+
+    /// Counts a client's publish for its routed topic.
+    pub(super) fn count_publish(&mut self, namespace: NamespaceId, route: &Route, routed: Routed) {
+        let (by_topic, routes) = (&mut self.queues.totals.by_topic, &self.journal.state().routes);
+        // Many paths delete a routed topic, so one sweep here bounds the map.
+        if by_topic.len() > 2 * routes.len() + TOPICS_MAX {
+            by_topic.retain(|(namespace, name), _| name.is_empty() || routes.named(*namespace, name).is_some());
+        }
+        let records = route.batch.header().record_count as u64;
+        let flow = by_topic.entry((namespace, route.topic.clone())).or_default();
+        flow.received += records;
+        flow.routed += records * u64::from(routed.queues);
+    }
+
+    fn topic_flow(&self, ctx: &Ctx, name: &Arc<str>) -> TopicFlow {
+        let flow = self.queues.totals.by_topic.get(&(ctx.namespace, name.clone()));
+        flow.filter(|_| may_see(ctx, Resource::Topic { namespace: ctx.namespace, name })).copied().unwrap_or_default()
     }
 
     /// Updates the shard-wide depth totals. Called after each turn of a queue.
@@ -116,6 +139,10 @@ impl QueueOps<'_> {
                     .filter(|topic| may_see(ctx, Resource::Topic { namespace: ctx.namespace, name: &topic.name }));
                 Ok(Surveyed { topics: seen.take(TOPICS_MAX).cloned().collect(), ..Surveyed::default() })
             }
+            Survey::TopicFlows { names } => Ok(Surveyed {
+                flows: names.iter().map(|name| self.topic_flow(ctx, name)).collect(),
+                ..Surveyed::default()
+            }),
             Survey::Bindings { topic, behind } => self.piece_of_bindings(ctx, topic, behind.as_ref()),
             Survey::BindingsTo { destination } => self.bindings_to(ctx, destination),
         };

@@ -87,6 +87,7 @@ impl QueueOps<'_> {
                     None => self.append_to_each(now, &plan.queues, plan.load(), true),
                 };
                 self.received(&route.batch, routed);
+                self.count_publish(ctx.namespace, route, routed);
                 // A missing queue is an observation too: reply once its deletion is durable.
                 let is_missing = plan.queues.len() < route.keys.len();
                 let after = if is_missing { lsn.max(self.journal.state().queue_names.last_lsn) } else { lsn };

@@ -150,6 +150,12 @@ impl QueueOps<'_> {
     /// Carries out a command that has passed admission.
     pub(super) fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
         let now = self.queues.clock.at(now);
+        if let Command::Purge { queue: name }
+        | Command::DeleteQueue { name, .. }
+        | Command::DeclareQueue(DeclareQueue { name, .. }) = &command
+        {
+            self.serve_consumers_first(now, ctx.namespace, name);
+        }
         match command {
             Command::Route(route) => self.route(now, ctx, ticket, &route),
             Command::Atomic(atomic) => self.commit(now, ctx, ticket, &atomic),
@@ -322,6 +328,7 @@ impl QueueOps<'_> {
 
     fn declare_queue(&mut self, now: Now, ctx: &Ctx, declare: DeclareQueue) -> Outcome<Declared<Queue>> {
         let action = if declare.settings.is_some() { Action::Create } else { Action::Describe };
+        self.queues.totals.churn.declared += 1;
         match (self.find_queue(ctx, &declare.name, action), declare.settings) {
             (Ok(id), _) => {
                 let live = self.queue_for_change(id).ok_or(QueueError::NoQueue)?;
@@ -377,6 +384,7 @@ impl QueueOps<'_> {
             queues.volatile.insert(id, Box::new(VolatileQueue { live, held: VolatileRecords::default() }));
             (queue, Lsn(0))
         };
+        self.queues.totals.churn.created += 1;
         let expires = queue.settings.unused_ms_max.is_some();
         if let Some(live) = self.queue_for_change(queue.id) {
             live.used_us = now.mono_us;
@@ -453,6 +461,7 @@ impl QueueOps<'_> {
         } else {
             self.journal.unbind_queue(id, vec![Record::QueueDelete(id)])
         };
+        self.queues.totals.churn.deleted += 1;
         self.queues.pieces.remove(id);
         self.queues.leaving.remove(id);
         for consumer_entry in consumer_table {

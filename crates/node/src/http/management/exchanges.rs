@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `/api/exchanges`.
 
+use super::rates::Subject;
 use super::{Answer, Body, Request, done, merged, not_found, saved};
 use ops::admin::Result;
 use ops::admin::routes::{NewRoute, Route};
 use serde_json::{Value, json};
+use std::time::Instant;
 
 pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     let Request { admin, listing, .. } = request;
+    let row = |route: &Route| row(request, route);
     match (request.verb, path) {
         ("GET", [] | [_]) => {
             listing.list(&[], |query| async move { admin.routes(path.first().copied(), &query).await }, row).await
@@ -46,8 +49,13 @@ pub fn definition(route: &Route) -> Value {
     })
 }
 
-fn row(route: &Route) -> Value {
+fn row(request: &Request<'_>, route: &Route) -> Value {
     let mut row = merged(definition(route), json!({ "policy": route.policy }));
+    if route.received > 0 {
+        let subject = Subject::Exchange { vhost: route.namespace.clone(), name: route.name.clone() };
+        let counters = [("publish_in", route.received), ("publish_out", route.routed)];
+        row["message_stats"] = request.pages.rates.with_rates(subject, &counters, Instant::now());
+    }
     if route.name.is_empty() {
         row["user_who_performed_action"] = "rmq-internal".into();
     }

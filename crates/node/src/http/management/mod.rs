@@ -14,6 +14,7 @@ mod exchanges;
 mod limits;
 mod listing;
 mod messages;
+mod nodes;
 mod overview;
 mod permissions;
 mod policies;
@@ -93,6 +94,7 @@ impl Request<'_> {
             ["policies", rest @ ..] => policies::serve(self, PolicyKind::Regular, rest).await,
             ["operator-policies", rest @ ..] => policies::serve(self, PolicyKind::Operator, rest).await,
             ["definitions", rest @ ..] => definitions::serve(self, rest).await,
+            ["nodes" | "healthchecks" | "health", ..] => nodes::serve(self, path).await,
             _ => overview::serve(self, path).await,
         }
     }

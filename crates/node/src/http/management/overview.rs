@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The paths about the broker as a whole: overview, nodes, health checks, `whoami`.
+//! The paths about the broker as a whole: overview, `whoami`, and the empty lists of absent plugins.
 
 use super::connections::AMQP;
 use super::rates::Subject;
 use super::{Answer, Request, not_found};
-use crate::http::answer;
+use crate::http::{about, answer};
+use kernel::shard::Churn;
+use ops::admin::queues::Totals;
 use ops::admin::{Query, Result};
 use serde_json::{Value, json};
 use std::time::Instant;
@@ -17,11 +19,9 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
             let user = request.admin.whoami()?;
             json!({ "name": user.name, "tags": user.tags, "is_internal_user": true })
         }
-        ["nodes"] => json!([node(request)]),
-        ["nodes", name] if *name == request.node_name() => node(request),
         ["cluster-name"] => json!({ "name": request.node_name() }),
         ["extensions" | "parameters" | "global-parameters" | "feature-flags" | "deprecated-features", ..] => json!([]),
-        ["healthchecks", "node", ..] | ["health", "checks", ..] => json!({ "status": "ok" }),
+        ["federation-links" | "shovels", ..] => json!([]),
         _ => return Err(not_found()),
     }))
 }
@@ -53,25 +53,33 @@ async fn overview(request: &Request<'_>) -> Result<Value> {
             "exchanges": totals.routes,
             "queues": totals.queues,
         },
-        "queue_totals": {
-            "messages": totals.ready + totals.unacknowledged,
-            "messages_ready": totals.ready,
-            "messages_unacknowledged": totals.unacknowledged,
-        },
+        "queue_totals": queue_totals(&totals),
+        "churn_rates": churn(request),
+        "contexts": [{ "node": node, "description": "RabbitMQ Management", "path": "/" }],
         "message_stats": request.pages.rates.message_stats(subject, &totals.traffic, Instant::now()),
     }))
 }
 
-fn node(request: &Request<'_>) -> Value {
+pub fn queue_totals(totals: &Totals) -> Value {
     json!({
-        "name": request.node_name(),
-        "type": "disc",
-        "running": true,
-        "uptime": request.pages.about.started.elapsed().as_millis() as u64,
-        "mem_used": crate::process::machine::resident_bytes(),
-        "mem_alarm": false,
-        "disk_free_alarm": false,
-        "being_drained": false,
-        "partitions": [],
+        "messages": totals.ready + totals.unacknowledged,
+        "messages_ready": totals.ready,
+        "messages_unacknowledged": totals.unacknowledged,
     })
+}
+
+pub fn churn(request: &Request<'_>) -> Value {
+    let amqp = request.pages.metrics.protocol("amqp");
+    let shards = request.pages.node.get().map_or_else(Vec::new, about::figures);
+    let queues = |figure: fn(Churn) -> u64| shards.iter().map(|shard| figure(shard.queue_churn)).sum();
+    let counters = [
+        ("connection_created", amqp.opened.get()),
+        ("connection_closed", amqp.ended.get()),
+        ("channel_created", amqp.channels_opened.get()),
+        ("channel_closed", amqp.channels_closed()),
+        ("queue_declared", queues(|churn| churn.declared)),
+        ("queue_created", queues(|churn| churn.created)),
+        ("queue_deleted", queues(|churn| churn.deleted)),
+    ];
+    request.pages.rates.with_rates(Subject::Churn, &counters, Instant::now())
 }

@@ -74,7 +74,8 @@ fn row(request: &Request<'_>, queue: &Queue) -> Value {
         state["message_bytes_unacknowledged"] = queue.bytes.saturating_sub(queue.ready_bytes).into();
     }
     if let Some(since_ms) = queue.idle_since_ms {
-        state["idle_since"] = write_rfc3339(since_ms as i64).into();
+        // rabbitmq_exporter accepts only a numeric offset.
+        state["idle_since"] = write_rfc3339(since_ms as i64).map(|time| time.replace('Z', "+00:00")).into();
     }
     if let Some(traffic) = &queue.traffic {
         let subject = Subject::Queue { vhost: queue.namespace.clone(), name: queue.name.clone() };

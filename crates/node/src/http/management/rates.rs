@@ -21,6 +21,12 @@ pub enum Subject {
         vhost: String,
         name: String,
     },
+    Exchange {
+        vhost: String,
+        name: String,
+    },
+    Vhost(String),
+    Churn,
     /// The sum over the queues that this user sees.
     Overview {
         user: String,
@@ -48,10 +54,14 @@ impl Rates {
             ("redeliver", traffic.redelivered),
             ("ack", traffic.acked),
         ];
+        self.with_rates(subject, &counters, at)
+    }
+
+    /// Lists up to `COUNTERS` counters, each with its rate under `NAME_details`.
+    pub(super) fn with_rates(&self, subject: Subject, counters: &[(&str, u64)], at: Instant) -> Value {
+        let counts = std::array::from_fn(|index| counters.get(index).map_or(0, |(_, count)| *count));
         let mut stats = json!({});
-        for ((name, count), rate) in
-            counters.into_iter().zip(self.sample(subject, counters.map(|(_, count)| count), at))
-        {
+        for (&(name, count), rate) in counters.iter().zip(self.sample(subject, counts, at)) {
             stats[name] = count.into();
             stats[format!("{name}_details")] = json!({ "rate": rate });
         }
