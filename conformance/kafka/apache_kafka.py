@@ -23,7 +23,7 @@ SETTINGS = {
     "process.roles": "broker,controller",
     "node.id": "0",
     "controller.listener.names": "CONTROLLER",
-    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,SSL:SSL",
     "inter.broker.listener.name": "PLAINTEXT",
     "num.partitions": "4",
     "offsets.topic.replication.factor": "1",
@@ -49,8 +49,10 @@ class ApacheKafka(Served):
     jars = None
     stop_s_max = 60
 
-    def __init__(self, settings=None, data_dir=None):
+    def __init__(self, settings=None, data_dir=None, listeners=None, java_options=()):
+        """`listeners` maps the security protocols of further listeners to their addresses."""
         super().__init__(settings, data_dir)
+        self.listeners, self.java_options = listeners or {}, java_options
         # Kafka cannot report an ephemeral port, so pick ports that were just free.
         self.host_port, self.controller = ("127.0.0.1", free_port()), f"127.0.0.1:{free_port()}"
         self.start()
@@ -69,7 +71,7 @@ class ApacheKafka(Served):
                 done = subprocess.run(self.java("256m", *format_it), stdout=log, stderr=log, stdin=subprocess.DEVNULL, check=False)
                 expect(done.returncode == 0, lambda: f"formatting failed:\n{self.log()}")
             self.process = subprocess.Popen(
-                self.java("1g", "kafka.Kafka", properties), stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                self.java("1g", *self.java_options, "kafka.Kafka", properties), stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
         until(self.answers, READY_S_MAX, "Apache Kafka answers")
 
@@ -78,7 +80,7 @@ class ApacheKafka(Served):
         return ["java", f"-Xmx{heap}", "-XX:TieredStopAtLevel=1", quiet, "-cp", os.path.join(ApacheKafka.jars, "*"), *words]
 
     def properties(self):
-        kafka = self.address
+        kafka = self.address + "".join(f",{name}://{address}" for name, address in self.listeners.items())
         return {
             **SETTINGS,
             "controller.quorum.bootstrap.servers": self.controller,

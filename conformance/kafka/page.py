@@ -10,6 +10,7 @@ HEAD = """\
 
 `cargo xtask conformance kafka --write-page` generates this page. It runs unmodified client libraries against the real
 broker, with default storage and durability. `yes` means passed, `no` failed, and `–` that the client lacks the feature.
+The login cases run with five of the clients.
 
 The value after the slash is the result against Apache Kafka 4.3.1, or `?` if the case did not run there.
 `cargo xtask conformance kafka --peer` records those results in `apache-kafka.jsonl`.
@@ -32,8 +33,9 @@ def titles():
     """Names and titles of the features, without their clients being installed."""
     sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
     import features
+    import logins
 
-    return [(each.name, each.title) for each in features.ALL]
+    return [(each.name, each.title) for each in features.ALL] + [(name, title) for name, title, _ in logins.FEATURES]
 
 
 def read(path):

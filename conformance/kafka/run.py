@@ -21,6 +21,7 @@ import features
 import group_input
 import java_api
 import kafka_python_tests
+import logins
 import tools
 from apache_kafka import ApacheKafka
 from broker import Broker, Served
@@ -29,7 +30,7 @@ from group_wire import GroupWire
 
 
 # Modules with their own cases, listed by `cases(shared)`.
-MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, connect, command_line]
+MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, logins, connect, command_line]
 # Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 

@@ -9,7 +9,7 @@ from confluent_kafka.admin import (
     AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec, ResourceType,
 )
 
-from case import Refused, expect
+from case import Refused, expect, until
 from clients.adapter import HEARTBEAT_MS, Client, Producer, Reader
 from clients.line_program import LineMember, member_command
 from records import Record
@@ -29,6 +29,26 @@ class Confluent(Client):
     @classmethod
     def version(cls):
         return f"{confluent_kafka.version()}, librdkafka {confluent_kafka.libversion()[0]}".replace("(", "")
+
+    def log_in(self, login):
+        outcomes = []
+        settings = {"bootstrap.servers": login.address, "retries": 0, "log_level": 0}
+        settings["error_cb"] = lambda error: error.code() == KafkaError._AUTHENTICATION and outcomes.append(error)
+        if login.mechanism == "TLS":
+            settings |= {"security.protocol": "SSL", "ssl.ca.location": login.authority}
+            settings |= {"ssl.certificate.location": login.secret, "ssl.key.location": login.secret}
+        else:
+            settings |= {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": login.mechanism}
+            token = {"oauth_cb": lambda _: (login.secret, time.time() + 600)}
+            settings |= token if login.mechanism == "OAUTHBEARER" else {"sasl.username": login.user, "sasl.password": login.secret}
+        producer = confluent_kafka.Producer(settings)
+        for wait_ms in (0, login.wait_ms):
+            time.sleep(wait_ms / 1000)
+            producer.produce(login.topic, b"value", partition=0, on_delivery=lambda error, _: outcomes.append(error))
+            until(lambda: producer.poll(0.05) >= 0 and outcomes, 60, "the record has an outcome")
+            if error := outcomes.pop():
+                producer.purge()
+                raise Refused(error.code(), error.str())
 
     def producer(self, **settings):
         return ConfluentProducer(self.address, **settings)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """kafka-python: a pure Python client with its own fetch sessions and batch encoder."""
 
+import contextlib
 import re
 import time
 
@@ -12,6 +13,7 @@ from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
 from kafka.errors import InvalidConfigurationError, KafkaError
+from kafka.net.sasl.oauth import AbstractTokenProvider
 
 from case import Refused
 from clients.adapter import HEARTBEAT_MS, Client, Producer, Reader
@@ -35,6 +37,27 @@ class KafkaPython(Client):
     @classmethod
     def version(cls):
         return kafka.__version__
+
+    def log_in(self, login):
+        class Token(AbstractTokenProvider):
+            def token(self):
+                return login.secret
+
+        if login.mechanism == "TLS":
+            settings = {"security_protocol": "SSL", "ssl_cafile": login.authority}
+            settings |= {"ssl_certfile": login.secret, "ssl_keyfile": login.secret}
+        else:
+            settings = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": login.mechanism}
+            settings |= {"sasl_plain_username": login.user, "sasl_plain_password": login.secret}
+            settings |= {"sasl_oauth_token_provider": Token()}
+        try:
+            producer = KafkaProducer(bootstrap_servers=login.address, retries=0, enable_idempotence=False, **settings)
+            with contextlib.closing(producer):
+                for wait_ms in (0, login.wait_ms):
+                    time.sleep(wait_ms / 1000)
+                    producer.send(login.topic, b"value", partition=0).get(60)
+        except KafkaError as error:
+            raise Refused(getattr(error, "errno", -1), repr(error)) from None
 
     def producer(self, **settings):
         return KafkaPythonProducer(self.address, **settings)

@@ -36,6 +36,9 @@ class LineProgram(Client):
     def member(self, group, topics, **settings):
         return LineMember([*self.command, self.address], self.name, group, topics, **settings)
 
+    def log_in(self, login):
+        self.ask("log_in", **login._asdict())
+
     def handle(self, kind):
         self.count += 1
         return f"{kind}{self.count}"

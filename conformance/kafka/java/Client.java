@@ -126,6 +126,7 @@ public final class Client {
         ObjectNode answer = JSON.createObjectNode();
         switch (request.get("do").asText()) {
             case "version" -> answer.put("version", AppInfoParser.getVersion());
+            case "log_in" -> Login.run(request);
             case "create_topic" -> {
                 Map<String, String> settings = new HashMap<>();
                 request.get("settings").properties().forEach(each -> settings.put(each.getKey(), each.getValue().asText()));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Drives kafkajs with the JSON-lines protocol of clients/line_program.py.
 
+const fs = require('node:fs')
 const readline = require('node:readline')
 const { Kafka, CompressionTypes, CompressionCodecs, ConfigResourceTypes, logLevel } = require('kafkajs')
 const lz4 = require('lz4js')
@@ -175,6 +176,23 @@ class Program {
 
   async version() {
     return { version: require('kafkajs/package.json').version }
+  }
+
+  async log_in({ address, mechanism, user, secret, authority, topic, wait_ms }) {
+    const security = mechanism === 'TLS'
+      ? { ssl: { ca: fs.readFileSync(authority), cert: fs.readFileSync(secret), key: fs.readFileSync(secret) } }
+      : { sasl: { mechanism, username: user, password: secret, oauthBearerProvider: async () => ({ value: secret }) } }
+    const patience = { connectionTimeout: CALL_MS_MAX, reauthenticationThreshold: 1000, retry: { retries: 0 } }
+    const producer = new Kafka({ brokers: [address], logLevel: logLevel.NOTHING, ...patience, ...security }).producer()
+    try {
+      await producer.connect()
+      for (const pause of [0, wait_ms]) {
+        await new Promise(resume => setTimeout(resume, pause))
+        await producer.send({ topic, messages: [{ value: 'value', partition: 0 }] })
+      }
+    } finally {
+      await producer.disconnect()
+    }
   }
 
   async open_producer(asked) {

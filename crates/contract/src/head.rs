@@ -8,10 +8,9 @@ use crate::session::{Machine, Stream};
 use crate::settings::{Declaration, Values};
 use core::net::{IpAddr, Ipv4Addr};
 use kernel::Ctx;
-use kernel::auth::Principal;
 use kernel::coordinator::Coordinator;
 use kernel::origin::Origin;
-use model::{HolderId, NamespaceId, Now};
+use model::{HolderId, Now};
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
@@ -31,8 +30,6 @@ pub struct Protocol {
     ///
     /// Every protocol gets further listeners and TLS through `[[<name>.listener]]` in the settings file.
     pub settings: &'static [Declaration],
-    /// False if clients can act without a login. The node then refuses by default to listen beyond loopback.
-    pub requires_login: bool,
     /// True keeps the protocol out of `polylog settings` and `deploy/`.
     pub is_example: bool,
     /// Printed at start after each listener's address. The node fills in `{advertised}`.
@@ -91,6 +88,8 @@ pub struct Peer {
     /// The kernel's id for this client.
     pub holder: HolderId,
     pub address: IpAddr,
+    /// True if the node refuses `Proof::Absent` from this client, unless the client shows a certificate.
+    pub requires_credentials: bool,
     /// Seeds every random name and id of the session.
     pub seed: u64,
     pub now: Now,
@@ -99,12 +98,12 @@ pub struct Peer {
 impl Peer {
     /// A client on the broker's own machine.
     pub fn local(holder: HolderId, seed: u64, now: Now) -> Peer {
-        Peer { holder, address: Ipv4Addr::LOCALHOST.into(), seed, now }
+        Peer { holder, address: Ipv4Addr::LOCALHOST.into(), requires_credentials: false, seed, now }
     }
 
-    /// The context before any login: anonymous, in the default namespace.
+    /// The context before any login: without any right.
     pub fn anonymous(&self) -> Ctx {
-        Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder: self.holder }
+        crate::login::nobody(self.holder)
     }
 }
 

@@ -17,6 +17,7 @@ pub mod numbers;
 mod session;
 pub mod settings;
 mod tickets;
+pub mod users;
 pub mod view;
 
 pub use head::{Head, MachineHead, NodeInfo, Peer, Protocol, Volume};

@@ -7,21 +7,26 @@
 //! Login(proof)      -> Challenge -> Respond(bytes) -> Challenge -> ... -> LoggedIn | Refused
 //! Enter(namespace)  -> Granted(context of the connection) | Refused
 //! Request { proof } -> Granted(context of one request)    | Refused
+//! EditUser(request) -> Edited
 //! ```
 //! Invariants:
+//! - A session has no rights before `Granted`. The node closes a session that submits a command earlier.
 //! - A live connection may repeat `Login`, but only as the same user.
 //! - A refusal changes nothing: the connection keeps its earlier identity, and the head decides whether to close.
 //! - `Debug` output contains no secret.
 
+use crate::users::{EditError, EditUser};
 use bytes::Bytes;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::auth::{Access, Principal};
 use kernel::{Catalog, Ctx};
-use model::NamespaceId;
+use model::{HolderId, NamespaceId};
 use std::fmt;
 use std::sync::Arc;
 
-/// A question from a session to its driver. A namespace of `None` lets the node choose.
+/// A question from a session to its driver.
+///
+/// A namespace of `None` lets the node choose: by a login name `NAMESPACE:USER`, else by listener, else by user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
     /// Starts a login and abandons any unfinished one.
@@ -32,22 +37,31 @@ pub enum Question {
     Enter { namespace: Option<Arc<str>> },
     /// Authenticates one request in a single step. The connection's own identity stays unchanged.
     Request { proof: Proof, namespace: Option<Arc<str>> },
+    /// Creates, changes or deletes a user. The node hashes or encrypts the secrets.
+    EditUser(EditUser),
 }
 
 /// The evidence that a client offers for its identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
-    Password {
+    /// The client sent no credentials. The client's certificate names the user; without one, a local client is `guest`.
+    ///
+    /// The verdict comes at once, and [`Refusal::Credentials`] means that the listener requires credentials.
+    Absent,
+    /// The user's password, or the secret of one of the user's access keys.
+    Password { user: Arc<str>, password: Secret },
+    /// An HMAC-SHA1 under the secret of one of the user's access keys. The check is cheap enough for every request.
+    Signature {
         user: Arc<str>,
-        password: Secret,
+        /// The signature covers the concatenation of these parts.
+        signed: Vec<Secret>,
+        /// The 20 raw bytes.
+        signature: Secret,
     },
     /// The client certificate that the driver verified during the TLS handshake.
     Certificate,
     /// The client's first message of a SASL mechanism (RFC 4422).
-    Sasl {
-        mechanism: Mechanism,
-        message: Secret,
-    },
+    Sasl { mechanism: Mechanism, message: Secret },
 }
 
 /// The SASL mechanisms that the node implements.
@@ -56,10 +70,12 @@ pub enum Mechanism {
     Plain,
     ScramSha256,
     ScramSha512,
+    OauthBearer,
 }
 
 impl Mechanism {
-    pub const ALL: [Mechanism; 3] = [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512];
+    pub const ALL: [Mechanism; 4] =
+        [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512, Mechanism::OauthBearer];
 
     /// The name in the IANA registry.
     pub fn name(self) -> &'static str {
@@ -67,6 +83,7 @@ impl Mechanism {
             Mechanism::Plain => "PLAIN",
             Mechanism::ScramSha256 => "SCRAM-SHA-256",
             Mechanism::ScramSha512 => "SCRAM-SHA-512",
+            Mechanism::OauthBearer => "OAUTHBEARER",
         }
     }
 
@@ -93,10 +110,14 @@ pub enum Verdict {
     /// The login succeeded. `message` is the mechanism's last message to the client, and may be empty.
     LoggedIn {
         message: Secret,
+        /// The wall-clock time at which a bearer token expires. The head must then demand a new login, or close.
+        expires_at_ms: Option<u64>,
     },
     /// The session may submit commands with this context.
     Granted(Arc<Ctx>),
     Refused(Refusal),
+    /// The only answer to [`Question::EditUser`]. A successful edit is durable.
+    Edited(Result<(), EditError>),
 }
 
 /// The reason why the driver refused a [`Question`].
@@ -125,6 +146,16 @@ pub enum Revocation {
     AccessWithdrawn,
 }
 
+/// The context before any login: a nameless user without rights. The registry refuses that name.
+pub fn nobody(holder: HolderId) -> Ctx {
+    Ctx { principal: Principal::with_rules("", []), namespace: NamespaceId::DEFAULT, holder }
+}
+
+/// Whether [`nobody`] made `ctx`.
+pub fn is_nobody(ctx: &Ctx) -> bool {
+    matches!(&ctx.principal, Principal::User(user) if user.name.is_empty())
+}
+
 /// Returns `ctx` with the rights that its user has now.
 ///
 /// The driver renews the context of a connection. A head renews the context of a long-running signed request.
@@ -138,12 +169,16 @@ pub fn renew(ctx: &Arc<Ctx>, access: &Access) -> Result<Arc<Ctx>, Revocation> {
     Ok(Arc::new(Ctx { principal, ..**ctx }))
 }
 
-/// Accepts every proof, and grants the principal of `ctx` any namespace that exists.
+/// Accepts every proof, and grants the principal of `ctx` any namespace that exists. [`nobody`] gets all rights.
 ///
 /// Only for drivers without untrusted clients: tests, the simulator, and sessions that the node opens for itself.
 pub fn trust(question: &Question, ctx: &Ctx, catalog: &Catalog) -> Verdict {
-    let (Question::Enter { namespace } | Question::Request { namespace, .. }) = question else {
-        return Verdict::LoggedIn { message: Secret::default() };
+    let namespace = match question {
+        Question::Enter { namespace } | Question::Request { namespace, .. } => namespace,
+        Question::Login(_) | Question::Respond(_) => {
+            return Verdict::LoggedIn { message: Secret::default(), expires_at_ms: None };
+        }
+        Question::EditUser(_) => return Verdict::Edited(Err(EditError::Unavailable)),
     };
     let name = namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE);
     let namespace = match catalog.access.namespace(name) {
@@ -151,5 +186,6 @@ pub fn trust(question: &Question, ctx: &Ctx, catalog: &Catalog) -> Verdict {
         None if name == DEFAULT_NAMESPACE => NamespaceId::DEFAULT,
         None => return Verdict::Refused(Refusal::NoSuchNamespace),
     };
-    Verdict::Granted(Arc::new(Ctx { namespace, ..ctx.clone() }))
+    let principal = if is_nobody(ctx) { Principal::Anonymous } else { ctx.principal.clone() };
+    Verdict::Granted(Arc::new(Ctx { principal, namespace, ..*ctx }))
 }

@@ -38,7 +38,6 @@ use consumers::Consumers;
 use contract::login::{Proof, Question};
 use contract::{Activity, Served, Tickets};
 use driver::NACKED;
-use kernel::auth::Principal;
 use kernel::catalog::Topic;
 use kernel::command::{self};
 use kernel::error::PublishError;
@@ -48,7 +47,7 @@ use kernel::{Catalog, Command, Ctx, Reply};
 use logs::Logs;
 use model::batch::Batch;
 use model::random::Random;
-use model::{HolderId, NamespaceId, Now, ShardId, Ticket};
+use model::{HolderId, Now, ShardId, Ticket};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -154,7 +153,7 @@ impl Connection {
             tracer: trace::Tracer::new(&settings),
             policy_cache: settings.policy_cache.clone(),
             session: Session::new(settings, random.u64(), now),
-            ctx: Arc::new(Ctx { principal: Principal::Anonymous, namespace: NamespaceId::DEFAULT, holder }),
+            ctx: Arc::new(contract::login::nobody(holder)),
             has_entered: false,
             cell: ShardId::META,
             random,

@@ -28,7 +28,6 @@ impl Head for Amqp {
         title: "AMQP",
         origin: crate::ORIGIN,
         settings: Declared::LIST,
-        requires_login: true,
         is_example: false,
         start_note: "AMQP 0-9-1; user guest, password guest, from this machine",
         try_it: &[

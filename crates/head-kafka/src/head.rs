@@ -44,6 +44,8 @@ contract::declare_settings! {
         "Time that a request may take to arrive before the minimum rate applies.";
     idle_ms_max: u64 = "kafka.idle_ms_max", Kind::Time { min_ms: 10, max_ms: 30 * DAY }, "10m", None,
         "A connection without a request for this long is closed.";
+    login_lifetime_ms_max: u64 = "kafka.login_lifetime_ms_max", Kind::Time { min_ms: 0, max_ms: 24 * DAY }, "0", None,
+        "A SASL client must log in again within this time (connections.max.reauth.ms). 0 = only when a token expires.";
     group_session_timeout_ms_min: u64 = "kafka.group_session_timeout_ms_min",
         Kind::Time { min_ms: 1, max_ms: DAY }, "1s", None,
         "Minimum session timeout of a consumer group member (group.min.session.timeout.ms).";
@@ -73,7 +75,6 @@ impl Head for Kafka {
         title: "Kafka",
         origin: Origin::VERBATIM,
         settings: Declared::LIST,
-        requires_login: false,
         is_example: false,
         start_note: "clients are told: {advertised}",
         try_it: &[
@@ -102,7 +103,10 @@ impl Head for Kafka {
     }
 
     fn open(&self, peer: &Peer) -> Session {
-        Session::new(self.0.clone(), peer.anonymous(), client_host(peer.address), peer.seed, peer.now)
+        let mut session =
+            Session::new(self.0.clone(), peer.anonymous(), client_host(peer.address), peer.seed, peer.now);
+        session.login.is_stranger = peer.requires_credentials;
+        session
     }
 }
 
@@ -122,6 +126,7 @@ fn session_settings(declared: &Declared, values: &Values, node: &NodeInfo) -> Se
         request_grace_ms: declared.request_grace_ms as u32,
         unsent_bytes_max: declared.output_bytes_max as usize,
         idle_ms_max: declared.idle_ms_max,
+        login_lifetime_ms_max: Some(declared.login_lifetime_ms_max).filter(|ms| *ms > 0),
         log_dir: node.location.clone(),
         volume: node.volume.clone(),
         broker_config: broker_config(declared, values),

@@ -5,7 +5,7 @@
 //! cover producing, fetching, topics, configs and classic consumer groups. `errors.rs` maps error codes, and
 //! `docs/internals/kafka-head.md` gives an overview.
 //!
-//! Neither supported nor announced: transactions, share groups, KIP-848 groups, ACLs, SASL. Message sets (record
+//! Neither supported nor announced: transactions, share groups, KIP-848 groups, ACLs. Message sets (record
 //! formats 0 and 1) are rejected.
 //!
 //! Owns: the state machine of a connection ([`session::Session`]) and the state shared across connections
@@ -18,6 +18,7 @@ pub mod coordinator;
 mod errors;
 mod fetch_session;
 mod head;
+mod login;
 mod map;
 mod metadata_cache;
 mod random;
@@ -66,6 +67,8 @@ pub struct Settings {
     pub request_grace_ms: u32,
     /// A connection without any request for this long is closed.
     pub idle_ms_max: u64,
+    /// A SASL client must log in again within this time.
+    pub login_lifetime_ms_max: Option<u64>,
     /// Cached Metadata responses for all topics.
     pub metadata_cache: MetadataCache,
     /// The log directory reported to clients, and its volume.
@@ -95,6 +98,7 @@ impl Default for Settings {
             request_bytes_per_s_min: 1024,
             request_grace_ms: 30_000,
             idle_ms_max: 600_000,
+            login_lifetime_ms_max: None,
             metadata_cache: MetadataCache::default(),
             log_dir: Arc::from("/polylog-data"),
             volume: Arc::default(),

@@ -14,11 +14,13 @@
 //! `request_bytes_max`) or one response may exceed its byte limit.
 
 use crate::Settings;
+use crate::login::{Login, Phase};
 use crate::verbs::fetch::FetchState;
 use crate::verbs::{self, Cx, Outcome, Request, Running};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
 use bytes::{Bytes, BytesMut};
+use contract::login::{self, Question, Verdict};
 use contract::view::ClientView;
 use contract::{Close, Event, Served, Session as _, Stream, Submission};
 use kernel::{Catalog, Command, Ctx, Reply};
@@ -29,11 +31,14 @@ use std::sync::Arc;
 
 /// A session keeps this much of its client id; the protocol allows 32 KiB.
 const CLIENT_ID_CHARS_MAX: usize = 255;
+/// A client that still owes credentials may have this much in flight. More closes the connection.
+const STRANGER_BYTES_MAX: usize = 64 * 1024;
 
 /// The Kafka protocol state of one connection.
 pub struct Session {
     settings: Arc<Settings>,
     ctx: Arc<Ctx>,
+    pub(crate) login: Login,
     /// The client id of the first request, for operators.
     client_id: String,
     has_served: bool,
@@ -90,7 +95,7 @@ impl Stream for Session {
 
     fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut) {
         while self.wants_input() {
-            let frame = match frame::next(input, self.settings.request_bytes_max) {
+            let frame = match self.next_frame(input) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 Err(error) => return self.close(error.to_string()),
@@ -123,8 +128,14 @@ impl contract::Session for Session {
             Event::Disconnect(reason) => self.close(reason.to_string()),
             // Kafka clients consume from no queue.
             Event::Records(_) | Event::Notice(_) => {}
-            // Kafka clients stay anonymous.
-            Event::Certificate(_) | Event::Verdict(_) | Event::Access(_) => {}
+            Event::Certificate(_) => self.login.is_stranger = false,
+            Event::Verdict(verdict) => self.handle_verdict(now, catalog, verdict),
+            Event::Access(Ok(ctx)) => self.ctx = ctx,
+            Event::Access(Err(_)) => {
+                // A waiting fetch must not read on while the connection closes.
+                self.ctx = Arc::new(Ctx { namespace: self.ctx.namespace, ..login::nobody(self.ctx.holder) });
+                self.close("the user was deleted or lost access to the vhost".to_owned());
+            }
         }
     }
 
@@ -154,6 +165,10 @@ impl contract::Session for Session {
         }
     }
 
+    fn poll_question(&mut self) -> Option<Question> {
+        self.login.question.take()
+    }
+
     fn poll_command(&mut self) -> Option<Submission> {
         let (shard, ticket, command) = self.commands.pop_front()?;
         Some(Submission { shard, ctx: self.ctx.clone(), ticket, command })
@@ -181,11 +196,11 @@ impl contract::Session for Session {
     }
 
     fn wants_input(&self) -> bool {
-        self.closing.is_none() && !self.at_bound()
+        self.closing.is_none() && !self.at_bound() && self.login.phase != Phase::Implicit
     }
 
     fn is_established(&self) -> bool {
-        self.has_served
+        self.has_served && !self.login.is_stranger
     }
 
     fn view(&self) -> ClientView {
@@ -209,10 +224,12 @@ impl contract::Session for Session {
 
 impl Session {
     /// `client_host` appears in group descriptions, in Kafka's format: `/127.0.0.1`. `seed` determines topic ids,
-    /// member ids and fetch session ids, so the driver controls randomness.
+    /// member ids and fetch session ids, so the driver controls randomness. The client must log in if `ctx` is
+    /// [`login::nobody`].
     pub fn new(settings: Arc<Settings>, ctx: Ctx, client_host: Arc<str>, seed: u64, now: Now) -> Session {
         Session {
             settings,
+            login: Login::new(!login::is_nobody(&ctx)),
             ctx: Arc::new(ctx),
             client_id: String::new(),
             has_served: false,
@@ -239,6 +256,27 @@ impl Session {
         let at = sequence.wrapping_sub(self.front) as usize;
         self.step(now, catalog, at, |running, cx| running.reply(cx, part, reply));
         self.advance(now, catalog);
+    }
+
+    fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: Verdict) {
+        if let Verdict::Granted(ctx) = &verdict {
+            (self.ctx, self.login.is_stranger) = (ctx.clone(), false);
+        }
+        if self.login.phase != Phase::Implicit {
+            // A request that asks questions runs alone, at the front of the queue.
+            self.step(now, catalog, 0, |running, cx| running.verdict(cx, verdict));
+        } else if let Err(reason) = self.login.implicit_verdict(&verdict) {
+            self.close(reason);
+        }
+        self.advance(now, catalog);
+    }
+
+    fn next_frame(&self, input: &mut BytesMut) -> Result<Option<Frame>, frame::FrameError> {
+        let bytes_max = match self.login.is_stranger {
+            true => STRANGER_BYTES_MAX.saturating_sub(self.queue_bytes) as u32,
+            false => self.settings.request_bytes_max,
+        };
+        if self.login.is_bare() { frame::next_bare(input, bytes_max) } else { frame::next(input, bytes_max) }
     }
 
     /// Handles a fired watch, which may complete a waiting fetch.
@@ -347,7 +385,11 @@ impl Session {
             if !starts || self.closing.is_some() {
                 return;
             }
-            self.started += 1;
+            match self.login.admits(self.queue[at].key, now) {
+                Ok(true) => self.started += 1,
+                Ok(false) => return,
+                Err(reason) => return self.close(reason),
+            }
             self.start(now, catalog, at);
         }
     }
@@ -389,6 +431,10 @@ impl Session {
     fn finish(&mut self, now: Now, at: usize, outcome: Outcome) {
         let (pieces, error_code) = match outcome {
             Outcome::Answer { pieces, error_code } => (pieces, error_code),
+            Outcome::Farewell { pieces, error_code, reason } => {
+                self.close(reason);
+                (pieces, error_code)
+            }
             Outcome::Silent => (Vec::new(), 0),
             Outcome::Close(reason) => {
                 self.close(reason);
@@ -414,6 +460,7 @@ impl Session {
             settings: &self.settings,
             who: &self.ctx,
             client_host: &self.client_host,
+            login: &mut self.login,
             random: &mut self.random,
             fetches: &mut self.fetches,
             commands: &mut self.commands,

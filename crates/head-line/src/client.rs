@@ -172,7 +172,9 @@ impl Client {
         let verb = self.state.asking.take().filter(|_| self.state.calls.contains_key(&self.last_call));
         match (verdict, verb.ok_or("Cancelled")?) {
             (Verdict::Challenge(challenge), _) => Ok(Some(format!("MORE {}", String::from_utf8_lossy(&challenge.0)))),
-            (Verdict::LoggedIn { message }, verb) => {
+            // This head does not end a session when a token expires, and edits no users.
+            (Verdict::LoggedIn { expires_at_ms: Some(_), .. } | Verdict::Edited(_), _) => Err("Unsupported".into()),
+            (Verdict::LoggedIn { message, .. }, verb) => {
                 let answer = format!("HELLO {}", message.0.escape_ascii());
                 self.state.answers.push_back(Part { call: self.last_call, answer, is_last: false });
                 (self.state.question, self.state.asking) = (Some(Question::Enter { namespace: None }), Some(verb));

@@ -24,7 +24,6 @@ impl Head for Line {
         title: "Line",
         origin: kernel::origin::Origin::of_head(255),
         settings: Line::LIST,
-        requires_login: true,
         is_example: true,
         start_note: "an example protocol",
         try_it: &["echo 'AS guest guest NEW demo' | socat - TCP:{address}"],

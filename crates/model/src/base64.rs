@@ -51,6 +51,12 @@ pub fn read(text: &str) -> Option<Vec<u8>> {
     Some(out)
 }
 
+/// Decodes the output of [`write_id`]. Returns `None` for any other input.
+pub fn read_id(text: &str) -> Option<Vec<u8>> {
+    let padding = "=".repeat(text.len().next_multiple_of(4) - text.len());
+    read(&(text.replace('-', "+").replace('_', "/") + &padding)).filter(|bytes| write_id(bytes) == text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

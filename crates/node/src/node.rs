@@ -54,7 +54,7 @@ pub struct Parts {
 
 impl Node {
     /// Wraps each opened shard in a cell.
-    pub fn new(parts: Parts, shards: Vec<Shard>) -> Arc<Node> {
+    pub fn new(parts: Parts, logins: Logins, shards: Vec<Shard>) -> Arc<Node> {
         Arc::new(Node {
             clock: parts.clock,
             metrics: parts.metrics,
@@ -69,7 +69,7 @@ impl Node {
             looks: Jobs::default(),
             runtime: parts.runtime,
             loops: parts.loops,
-            logins: Logins::default(),
+            logins,
             connection_limits: Arc::default(),
         })
     }

@@ -67,6 +67,8 @@ func (p *program) Answer(ctx context.Context, asked *lines.Request, told lines.A
 	switch asked.Do {
 	case "version":
 		told["version"] = lines.Version("github.com/twmb/franz-go")
+	case "log_in":
+		return logIn(ctx, asked)
 	case "create_topic":
 		admin, err := p.administrator()
 		if err != nil {

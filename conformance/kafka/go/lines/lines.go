@@ -63,6 +63,11 @@ func (p *PartitionOffset) UnmarshalJSON(text []byte) error {
 // Request holds the fields of all requests.
 type Request struct {
 	Do             string             `json:"do"`
+	Address        string             `json:"address"`
+	Mechanism      string             `json:"mechanism"`
+	User           string             `json:"user"`
+	Secret         string             `json:"secret"`
+	Authority      string             `json:"authority"`
 	Topic          string             `json:"topic"`
 	Partition      int32              `json:"partition"`
 	Partitions     int32              `json:"partitions"`

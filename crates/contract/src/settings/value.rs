@@ -34,6 +34,8 @@ pub enum Kind {
     Host,
     /// A file or directory.
     Path,
+    /// Any text. Empty means not set.
+    Text,
 }
 
 /// A parsed value.
@@ -59,6 +61,7 @@ impl Kind {
             Kind::Address | Kind::AddressOrOff => "host:port",
             Kind::Host => "host[:port]",
             Kind::Path => "path",
+            Kind::Text => "text",
         }
     }
 
@@ -75,7 +78,7 @@ impl Kind {
             Kind::Address => "such as 127.0.0.1:9092; port 0 takes a free one".to_owned(),
             Kind::AddressOrOff => "off, or such as 127.0.0.1:5672; port 0 takes a free one".to_owned(),
             Kind::Host => "such as broker.example or broker.example:9092".to_owned(),
-            Kind::Path => "any".to_owned(),
+            Kind::Path | Kind::Text => "any".to_owned(),
         }
     }
 
@@ -120,7 +123,7 @@ impl Kind {
             Kind::Host if text.is_empty() => Ok(Value::Text(String::new())),
             Kind::Host => read_host(text).map(|_| Value::Text(text.to_owned())),
             Kind::Path if text.is_empty() => Err("must not be empty".to_owned()),
-            Kind::Path => Ok(Value::Text(text.to_owned())),
+            Kind::Path | Kind::Text => Ok(Value::Text(text.to_owned())),
         }
     }
 

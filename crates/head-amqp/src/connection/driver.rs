@@ -179,6 +179,8 @@ impl Connection {
     fn handle_verdict(&mut self, now: Now, catalog: &Catalog, verdict: Verdict) {
         let opened = match verdict {
             Verdict::LoggedIn { .. } => return self.session.handle_login(now, true),
+            // This head edits no users.
+            Verdict::Edited(_) => return,
             // No mechanism that this head announces has a challenge.
             Verdict::Challenge(_) | Verdict::Refused(login::Refusal::Credentials) => {
                 return self.session.handle_login(now, false);

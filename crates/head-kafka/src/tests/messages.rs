@@ -109,6 +109,12 @@ mod agree {
         sync_group: SyncGroup, SyncGroupRequest, SyncGroupResponse;
         describe_groups: DescribeGroups, DescribeGroupsRequest, DescribeGroupsResponse;
         list_groups: ListGroups, ListGroupsRequest, ListGroupsResponse;
+        sasl_handshake: SaslHandshake, SaslHandshakeRequest, SaslHandshakeResponse;
+        sasl_authenticate: SaslAuthenticate, SaslAuthenticateRequest, SaslAuthenticateResponse;
+        describe_user_scram_credentials:
+            DescribeUserScramCredentials, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse;
+        alter_user_scram_credentials:
+            AlterUserScramCredentials, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse;
         delete_records: DeleteRecords, DeleteRecordsRequest, DeleteRecordsResponse;
         offset_for_leader_epoch:
             OffsetForLeaderEpoch, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse;

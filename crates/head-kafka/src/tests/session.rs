@@ -35,7 +35,7 @@ fn another_protocol_is_rejected_at_its_first_bytes() {
 
 #[test]
 fn an_unknown_kind_or_version_ends_the_connection_before_its_body_came() {
-    assert!(closes(&head(1_000_000, 17, 1)).contains("API key 17"));
+    assert!(closes(&head(1_000_000, 4, 1)).contains("API key 4"));
     assert!(closes(&head(1_000_000, -1, 0)).contains("API key -1"));
     for version in [-1, 0, 1, 2, 14, i16::MAX] {
         assert!(closes(&head(1_000_000, 0, version)).contains("Produce version"), "announced from 0, taken from 3");

@@ -42,17 +42,21 @@ pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 mod partition_walk;
 pub mod produce;
+pub mod sasl;
+mod scram_credentials;
 mod sent;
 pub mod sync_group;
 pub mod topic_defaults;
 
 use crate::Settings;
 use crate::coordinator::messages::{Answer, Ask};
+use crate::login::Login;
 use crate::map;
 use crate::wire::messages as wire;
 use crate::wire::{ApiKey, ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
 use asks::GroupReply;
 use bytes::Bytes;
+use contract::login::Verdict;
 use fetch::FetchState;
 use kernel::error::CoordinatorError;
 use kernel::{Catalog, Command, Ctx, Reply};
@@ -68,6 +72,7 @@ pub struct Cx<'a> {
     pub who: &'a Ctx,
     /// The client's address.
     pub client_host: &'a str,
+    pub login: &'a mut Login,
     pub random: &'a mut Random,
     pub fetches: &'a mut FetchState,
     pub commands: &'a mut VecDeque<(ShardId, Ticket, Command)>,
@@ -82,6 +87,8 @@ pub struct Cx<'a> {
 pub enum Outcome {
     /// Send a response frame. `error_code` is its first error, for metrics.
     Answer { pieces: Vec<Bytes>, error_code: i16 },
+    /// Send a response frame, and then close the connection.
+    Farewell { pieces: Vec<Bytes>, error_code: i16, reason: String },
     /// Send nothing (`acks=0`).
     Silent,
     /// Close the connection.
@@ -125,6 +132,7 @@ pub enum Request {
     AlterConfigs(wire::alter_configs::AlterConfigsRequest),
     AlterPartitionReassignments(wire::alter_partition_reassignments::AlterPartitionReassignmentsRequest),
     AlterReplicaLogDirs(wire::alter_replica_log_dirs::AlterReplicaLogDirsRequest),
+    AlterUserScramCredentials(wire::alter_user_scram_credentials::AlterUserScramCredentialsRequest),
     ApiVersions(Option<wire::api_versions::ApiVersionsRequest>),
     CreatePartitions(wire::create_partitions::CreatePartitionsRequest),
     CreateTopics(wire::create_topics::CreateTopicsRequest),
@@ -138,6 +146,7 @@ pub enum Request {
     DescribeProducers(wire::describe_producers::DescribeProducersRequest),
     DescribeQuorum(wire::describe_quorum::DescribeQuorumRequest),
     DescribeTopicPartitions(wire::describe_topic_partitions::DescribeTopicPartitionsRequest),
+    DescribeUserScramCredentials(wire::describe_user_scram_credentials::DescribeUserScramCredentialsRequest),
     ElectLeaders(wire::elect_leaders::ElectLeadersRequest),
     Fetch(wire::fetch::FetchRequest),
     FindCoordinator(wire::find_coordinator::FindCoordinatorRequest),
@@ -156,6 +165,8 @@ pub enum Request {
     OffsetFetch(wire::offset_fetch::OffsetFetchRequest),
     OffsetForLeaderEpoch(wire::offset_for_leader_epoch::OffsetForLeaderEpochRequest),
     Produce(wire::produce::ProduceRequest),
+    SaslHandshake(wire::sasl_handshake::SaslHandshakeRequest),
+    SaslAuthenticate(wire::sasl_authenticate::SaslAuthenticateRequest),
     SyncGroup(wire::sync_group::SyncGroupRequest),
 }
 
@@ -178,6 +189,7 @@ impl Request {
             ApiKey::AlterConfigs => Request::AlterConfigs(Field::read(reader, format)?),
             ApiKey::AlterPartitionReassignments => Request::AlterPartitionReassignments(Field::read(reader, format)?),
             ApiKey::AlterReplicaLogDirs => Request::AlterReplicaLogDirs(Field::read(reader, format)?),
+            ApiKey::AlterUserScramCredentials => Request::AlterUserScramCredentials(Field::read(reader, format)?),
             ApiKey::CreatePartitions => Request::CreatePartitions(Field::read(reader, format)?),
             ApiKey::CreateTopics => Request::CreateTopics(Field::read(reader, format)?),
             ApiKey::DeleteGroups => Request::DeleteGroups(Field::read(reader, format)?),
@@ -190,6 +202,7 @@ impl Request {
             ApiKey::DescribeProducers => Request::DescribeProducers(Field::read(reader, format)?),
             ApiKey::DescribeQuorum => Request::DescribeQuorum(Field::read(reader, format)?),
             ApiKey::DescribeTopicPartitions => Request::DescribeTopicPartitions(Field::read(reader, format)?),
+            ApiKey::DescribeUserScramCredentials => Request::DescribeUserScramCredentials(Field::read(reader, format)?),
             ApiKey::ElectLeaders => Request::ElectLeaders(Field::read(reader, format)?),
             ApiKey::Fetch => Request::Fetch(Field::read(reader, format)?),
             ApiKey::FindCoordinator => Request::FindCoordinator(Field::read(reader, format)?),
@@ -208,6 +221,8 @@ impl Request {
             ApiKey::OffsetFetch => Request::OffsetFetch(Field::read(reader, format)?),
             ApiKey::OffsetForLeaderEpoch => Request::OffsetForLeaderEpoch(Field::read(reader, format)?),
             ApiKey::Produce => Request::Produce(Field::read(reader, format)?),
+            ApiKey::SaslHandshake => Request::SaslHandshake(Field::read(reader, format)?),
+            ApiKey::SaslAuthenticate => Request::SaslAuthenticate(Field::read(reader, format)?),
             ApiKey::SyncGroup => Request::SyncGroup(Field::read(reader, format)?),
         };
         Ok((request, reader.decoded_bytes()))
@@ -240,6 +255,8 @@ pub enum Running {
     OffsetFetch(offset_fetch::Running),
     OffsetForLeaderEpoch(offset_for_leader_epoch::Running),
     Produce(produce::Running),
+    SaslAuthenticate(sasl::Running),
+    ScramCredentials(scram_credentials::Running),
     SyncGroup,
 }
 
@@ -293,6 +310,12 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Runn
             offset_for_leader_epoch::start(cx, request).map(Running::OffsetForLeaderEpoch)
         }
         Request::Produce(request) => produce::start(cx, request).map(Running::Produce),
+        Request::SaslAuthenticate(request) => sasl::authenticate(cx, request).map(Running::SaslAuthenticate),
+        Request::SaslHandshake(request) => Err(sasl::handshake(cx, &request)),
+        Request::AlterUserScramCredentials(request) => {
+            scram_credentials::alter(cx, request).map(Running::ScramCredentials)
+        }
+        Request::DescribeUserScramCredentials(request) => Err(scram_credentials::describe(cx, request)),
         Request::SyncGroup(request) => sync_group::start(cx, request).map(|()| Running::SyncGroup),
     }
 }
@@ -319,6 +342,15 @@ impl Running {
             (Running::OffsetForLeaderEpoch(running), Reply::Located(result)) => running.reply(cx, part, result),
             (Running::Produce(running), Reply::Published(result)) => running.reply(cx, part, result),
             (running, Reply::Coordinated(result)) => running.coordinated(cx, part, result),
+            (_, _) => Some(unexpected_reply()),
+        }
+    }
+
+    /// Handles the driver's answer to this request's question.
+    pub fn verdict(&mut self, cx: &mut Cx<'_>, verdict: Verdict) -> Option<Outcome> {
+        match (self, verdict) {
+            (Running::SaslAuthenticate(running), verdict) => running.verdict(cx, verdict),
+            (Running::ScramCredentials(running), Verdict::Edited(result)) => running.edited(cx, result),
             (_, _) => Some(unexpected_reply()),
         }
     }

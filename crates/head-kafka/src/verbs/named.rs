@@ -31,6 +31,8 @@ impl Request {
             Request::ApiVersions(_)
             | Request::DescribeCluster(_)
             | Request::Heartbeat(_)
+            | Request::SaslAuthenticate(_)
+            | Request::SaslHandshake(_)
             | Request::InitProducerId(_) => 0,
             Request::AlterConfigs(request) => with(&request.resources, |resource| resource.configs.len()),
             Request::AlterPartitionReassignments(request) => with(&request.topics, |topic| {
@@ -58,6 +60,8 @@ impl Request {
             Request::DescribeProducers(request) => with(&request.topics, |topic| topic.partition_indexes.len()),
             Request::DescribeQuorum(request) => with(&request.topics, |topic| topic.partitions.len()),
             Request::DescribeTopicPartitions(request) => request.topics.len(),
+            Request::DescribeUserScramCredentials(request) => request.users.as_ref().map_or(0, Vec::len),
+            Request::AlterUserScramCredentials(request) => request.deletions.len() + request.upsertions.len(),
             Request::ElectLeaders(request) => {
                 request.topic_partitions.as_ref().map_or(0, |topics| with(topics, |topic| topic.partitions.len()))
             }

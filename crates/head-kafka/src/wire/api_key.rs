@@ -52,6 +52,7 @@ api_keys! {
     SyncGroup = 14, 0..=5, 4;
     DescribeGroups = 15, 0..=6, 5;
     ListGroups = 16, 0..=5, 3;
+    SaslHandshake = 17, 0..=1, 32767;
     ApiVersions = 18, 0..=4, 3;
     CreateTopics = 19, 2..=7, 5;
     DeleteTopics = 20, 1..=6, 4;
@@ -62,6 +63,7 @@ api_keys! {
     AlterConfigs = 33, 0..=2, 2;
     AlterReplicaLogDirs = 34, 1..=2, 2;
     DescribeLogDirs = 35, 1..=5, 2;
+    SaslAuthenticate = 36, 0..=2, 2;
     CreatePartitions = 37, 0..=3, 2;
     DeleteGroups = 42, 0..=2, 2;
     ElectLeaders = 43, 0..=2, 2;
@@ -69,6 +71,8 @@ api_keys! {
     AlterPartitionReassignments = 45, 0..=1, 0;
     ListPartitionReassignments = 46, 0..=0, 0;
     OffsetDelete = 47, 0..=0, 32767;
+    DescribeUserScramCredentials = 50, 0..=0, 0;
+    AlterUserScramCredentials = 51, 0..=0, 0;
     DescribeQuorum = 55, 0..=2, 0;
     DescribeCluster = 60, 0..=2, 0;
     DescribeProducers = 61, 0..=0, 0;
@@ -92,6 +96,7 @@ impl ApiKey {
         ApiKey::SyncGroup,
         ApiKey::DescribeGroups,
         ApiKey::ListGroups,
+        ApiKey::SaslHandshake,
         ApiKey::ApiVersions,
         ApiKey::CreateTopics,
         ApiKey::DeleteTopics,
@@ -102,6 +107,7 @@ impl ApiKey {
         ApiKey::AlterConfigs,
         ApiKey::AlterReplicaLogDirs,
         ApiKey::DescribeLogDirs,
+        ApiKey::SaslAuthenticate,
         ApiKey::CreatePartitions,
         ApiKey::DeleteGroups,
         ApiKey::ElectLeaders,
@@ -109,6 +115,8 @@ impl ApiKey {
         ApiKey::AlterPartitionReassignments,
         ApiKey::ListPartitionReassignments,
         ApiKey::OffsetDelete,
+        ApiKey::DescribeUserScramCredentials,
+        ApiKey::AlterUserScramCredentials,
         ApiKey::DescribeQuorum,
         ApiKey::DescribeCluster,
         ApiKey::DescribeProducers,

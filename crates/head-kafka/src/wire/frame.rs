@@ -93,6 +93,19 @@ pub fn next(input: &mut BytesMut, bytes_max: u32) -> Result<Option<Frame>, Frame
     Ok(Some(Frame { key, version, correlation_id, client_id, body, bytes }))
 }
 
+/// Like [`next`], for a SASL message without a header. The frame has the layout of a SaslAuthenticate body.
+pub fn next_bare(input: &mut BytesMut, bytes_max: u32) -> Result<Option<Frame>, FrameError> {
+    let Some(length) = input.first_chunk::<4>().map(|length| i32::from_be_bytes(*length)) else { return Ok(None) };
+    if length as u32 > bytes_max {
+        return Err(FrameError::TooLarge { bytes: length, bytes_max });
+    }
+    let bytes = 4 + length as usize;
+    Ok((input.len() >= bytes).then(|| {
+        let body = input.split_to(bytes).freeze();
+        Frame { key: ApiKey::SaslAuthenticate, version: 0, correlation_id: 0, client_id: Text::EMPTY, body, bytes }
+    }))
+}
+
 fn parts_of(rest: Bytes, key: ApiKey, version: i16) -> Result<(Text, Bytes), Malformed> {
     let mut reader = Reader::new(rest);
     let client_id = reader.string(Format { version, flexible: false })?;

@@ -1,44 +1,59 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Answers the login questions of one client, whatever its protocol. `contract::login` defines the dialogue.
 //!
-//! Owns: the client's proven identity, its slot under the connection limits, and the rule that `guest` stays local.
+//! Owns: the client's proven identity, the choice of its namespace, and its slot under the connection limits.
 //! Must not know: any wire format.
-//! Invariant: only a verified proof sets the user, and a connection's user never changes.
+//! Invariants:
+//! - Only a verified proof sets the user, and a connection's user never changes.
+//! - Every wrong proof gets its refusal after the same delay.
 
 use super::connection_limits::{self, ConnectionPermit, LimitReached};
-use super::logins::GUEST;
 use super::sasl::{self, ClientFirst, Scram, Verifier};
+use super::{edits, logins};
+use crate::net::listener::Endpoint;
+use crate::net::outbox::Checked;
 use crate::node::Node;
 use crate::process::random;
 use contract::login::{self, Mechanism, Proof, Question, Refusal, Revocation, Secret, Verdict};
+use contract::users::NAMESPACE_SETTING;
 use kernel::Ctx;
 use kernel::auth::Access;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
-use model::{HolderId, base64};
+use model::HolderId;
+use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 
 const REFUSED: Verdict = Verdict::Refused(Refusal::Credentials);
 
 pub struct Gate {
     holder: HolderId,
-    admits_guest: bool,
+    peer: IpAddr,
+    endpoint: Arc<Endpoint>,
     /// The common name of the verified client certificate.
     pub certificate: Option<Arc<str>>,
-    user: Option<Arc<str>>,
+    identity: Option<Identity>,
     scram: Option<Box<Scram>>,
-    /// The user whose password is being checked, and the purpose of the check.
-    checking: Option<(Arc<str>, Purpose)>,
+    is_busy: bool,
+    /// The claim whose password is being checked, and the purpose of the check.
+    checking: Option<Box<(Identity, Purpose)>>,
+    has_granted: bool,
     entered: Option<Entered>,
 }
 
 /// The outcome of [`Gate::ask`].
 pub enum Step {
     Done(Verdict),
-    /// Hashing is slow. The caller checks the password on another thread and then calls [`Gate::checked`].
-    Check {
-        user: Arc<str>,
-        password: Secret,
-    },
+    /// The caller runs this work as a task of its own, and then calls [`Gate::checked`].
+    Later(Pin<Box<dyn Future<Output = Checked> + Send>>),
+}
+
+/// The meaning of a login name.
+struct Identity {
+    user: Arc<str>,
+    /// The namespace that the name `NAMESPACE:USER` picks.
+    namespace: Option<Arc<str>>,
+    expires_at_ms: Option<u64>,
 }
 
 enum Purpose {
@@ -53,21 +68,52 @@ struct Entered {
     _slot: ConnectionPermit,
 }
 
+impl Identity {
+    fn of(user: Arc<str>) -> Identity {
+        Identity { user, namespace: None, expires_at_ms: None }
+    }
+
+    /// A user whose own name contains a colon takes precedence over `NAMESPACE:USER`.
+    fn parse(access: &Access, name: Arc<str>) -> Identity {
+        match name.split_once(':').filter(|_| access.user(&name).is_none()) {
+            Some((namespace, user)) => Identity { namespace: Some(namespace.into()), ..Identity::of(user.into()) },
+            None => Identity::of(name),
+        }
+    }
+}
+
 impl Gate {
-    pub fn new(holder: HolderId, admits_guest: bool) -> Gate {
-        Gate { holder, admits_guest, certificate: None, user: None, scram: None, checking: None, entered: None }
+    pub fn new(holder: HolderId, peer: IpAddr, endpoint: Arc<Endpoint>) -> Gate {
+        Gate {
+            holder,
+            peer,
+            endpoint,
+            certificate: None,
+            identity: None,
+            scram: None,
+            is_busy: false,
+            checking: None,
+            has_granted: false,
+            entered: None,
+        }
     }
 
     pub fn user(&self) -> Option<&Arc<str>> {
-        self.user.as_ref()
+        self.identity.as_ref().map(|identity| &identity.user)
     }
 
-    /// True while a password check runs. The next question must wait, so that verdicts keep their order.
+    /// True during a [`Step::Later`]. The next question must wait, so that verdicts keep their order.
     pub fn is_busy(&self) -> bool {
-        self.checking.is_some()
+        self.is_busy
     }
 
-    pub fn ask(&mut self, node: &Node, access: &Arc<Access>, question: Question) -> Step {
+    /// Whether the session ever received a context.
+    pub fn has_granted(&self) -> bool {
+        self.has_granted
+    }
+
+    pub fn ask(&mut self, node: &Arc<Node>, access: &Arc<Access>, question: Question) -> Step {
+        let refusal_time = node.logins.refusal_time();
         let step = match question {
             Question::Login(proof) => {
                 self.scram = None;
@@ -75,16 +121,29 @@ impl Gate {
             }
             Question::Request { proof, namespace } => self.prove(node, access, proof, Purpose::Request { namespace }),
             Question::Respond(message) => self.finish_scram(node, access, &message).map(Step::Done),
-            Question::Enter { namespace } => Some(Step::Done(verdict(self.enter(node, access, namespace.as_deref())))),
+            Question::Enter { namespace } => {
+                let ctx = self.enter(node, access, namespace.as_deref());
+                Some(Step::Done(self.verdict(ctx)))
+            }
+            Question::EditUser(request) => {
+                let node = node.clone();
+                Some(Step::Later(Box::pin(async move { Checked::Edited(edits::run(&node, request).await) })))
+            }
         };
-        step.unwrap_or(Step::Done(REFUSED))
+        let step = step.unwrap_or_else(|| Step::Later(Box::pin(refuse_at(refusal_time))));
+        self.is_busy = matches!(step, Step::Later(_));
+        step
     }
 
-    /// Takes the result of [`Step::Check`].
-    pub fn checked(&mut self, access: &Access, is_right: bool) -> Verdict {
-        match self.checking.take() {
-            Some((user, purpose)) if is_right => self.accept(access, user, purpose, Secret::default()),
-            _ => REFUSED,
+    /// Takes the result of [`Step::Later`].
+    pub fn checked(&mut self, access: &Access, checked: Checked) -> Verdict {
+        self.is_busy = false;
+        match (checked, self.checking.take().map(|claim| *claim)) {
+            (Checked::RightPassword, Some((identity, purpose))) => {
+                self.accept(access, identity, purpose, Secret::default()).unwrap_or(REFUSED)
+            }
+            (Checked::Edited(result), _) => Verdict::Edited(result),
+            (Checked::RightPassword | Checked::Refused, _) => REFUSED,
         }
     }
 
@@ -95,59 +154,97 @@ impl Gate {
         Some(login::renew(&entered.ctx, access))
     }
 
-    /// `None` means that the proof is malformed or unacceptable.
-    fn prove(&mut self, node: &Node, access: &Access, proof: Proof, purpose: Purpose) -> Option<Step> {
-        let (user, password) = match proof {
-            Proof::Password { user, password } => (user, password),
-            Proof::Sasl { mechanism: Mechanism::Plain, message } => sasl::plain(&message)?,
+    /// `None` means that the proof is malformed or wrong.
+    fn prove(&mut self, node: &Arc<Node>, access: &Access, proof: Proof, purpose: Purpose) -> Option<Step> {
+        let identity = match proof {
+            Proof::Absent if self.certificate.is_none() => {
+                let user = node.logins.implicit_user(access, self.peer, &self.endpoint.login);
+                // The client guessed nothing, so this refusal needs no delay.
+                let Some(user) = user else { return Some(Step::Done(REFUSED)) };
+                Identity::of(user.into())
+            }
+            Proof::Absent | Proof::Certificate => Identity::of(self.certificate.clone()?),
+            Proof::Password { user, password } => return self.check_password(node, access, (user, password), purpose),
+            Proof::Signature { user, signed, signature } => {
+                let identity = Identity::parse(access, user);
+                let account = access.user(&identity.user)?;
+                node.logins.keyring.has_signed(&identity.user, account, &signed, &signature.0).then_some(identity)?
+            }
+            Proof::Sasl { mechanism: Mechanism::Plain, message } => {
+                return self.check_password(node, access, sasl::plain(&message)?, purpose);
+            }
             Proof::Sasl { mechanism: mechanism @ (Mechanism::ScramSha256 | Mechanism::ScramSha512), message } => {
                 // A single request cannot answer a challenge.
                 let Purpose::Login = purpose else { return None };
-                let first = ClientFirst::parse(&message.0)?;
-                let verifier = verifier(node, access, &first.user, mechanism);
-                let (scram, challenge) =
-                    Scram::start(mechanism, &first, &verifier, &base64::write(&random::bytes::<18>()));
-                self.scram = Some(Box::new(scram));
-                return Some(Step::Done(Verdict::Challenge(challenge)));
+                return self.start_scram(node, access, mechanism, &message).map(Step::Done);
             }
-            Proof::Certificate => {
-                return Some(Step::Done(self.accept(access, self.certificate.clone()?, purpose, Secret::default())));
-            }
+            Proof::Sasl { mechanism: Mechanism::OauthBearer, message } => bearer(node, access, &message)?,
         };
-        if !self.admits(&user) {
-            return None;
+        self.accept(access, self.admitted(node, identity)?, purpose, Secret::default()).map(Step::Done)
+    }
+
+    fn check_password(
+        &mut self,
+        node: &Arc<Node>,
+        access: &Access,
+        (name, password): (Arc<str>, Secret),
+        purpose: Purpose,
+    ) -> Option<Step> {
+        let refusal_time = node.logins.refusal_time();
+        let identity = self.admitted(node, Identity::parse(access, name))?;
+        let (node, peer, user) = (node.clone(), self.peer, identity.user.clone());
+        if access.user(&user).is_some_and(|account| node.logins.is_known(&user, account, &password.0)) {
+            return self.accept(access, identity, purpose, Secret::default()).map(Step::Done);
         }
-        self.checking = Some((user.clone(), purpose));
-        Some(Step::Check { user, password })
+        self.checking = Some(Box::new((identity, purpose)));
+        Some(Step::Later(Box::pin(async move {
+            // A full queue delays its refusal too, or a flood could try access keys at full speed.
+            match logins::check(&node, peer, &user, &password.0).await {
+                Ok(true) => Checked::RightPassword,
+                Ok(false) | Err(_) => refuse_at(refusal_time).await,
+            }
+        })))
+    }
+
+    fn start_scram(&mut self, node: &Node, access: &Access, mechanism: Mechanism, message: &Secret) -> Option<Verdict> {
+        let first = ClientFirst::parse(&message.0)?;
+        let verifier = verifier(node, access, &Identity::parse(access, first.user.clone()).user, mechanism);
+        let (scram, challenge) = Scram::start(mechanism, &first, &verifier, &random::secret());
+        self.scram = Some(Box::new(scram));
+        Some(Verdict::Challenge(challenge))
     }
 
     fn finish_scram(&mut self, node: &Node, access: &Access, message: &Secret) -> Option<Verdict> {
         let scram = self.scram.take()?;
+        let identity = self.admitted(node, Identity::parse(access, scram.user.clone()))?;
         // The second lookup makes a password change between the two steps fail the login.
-        let signature = scram.finish(&message.0, &verifier(node, access, &scram.user, scram.mechanism))?;
-        Some(self.accept(access, scram.user, Purpose::Login, signature))
+        let signature = scram.finish(&message.0, &verifier(node, access, &identity.user, scram.mechanism))?;
+        self.accept(access, identity, Purpose::Login, signature)
+    }
+
+    fn admitted(&self, node: &Node, identity: Identity) -> Option<Identity> {
+        node.logins.admits(&identity.user, self.peer).then_some(identity)
     }
 
     /// Every verified proof ends here.
-    fn accept(&mut self, access: &Access, user: Arc<str>, purpose: Purpose, message: Secret) -> Verdict {
-        if !self.admits(&user) || access.user(&user).is_none() {
-            return REFUSED;
-        }
+    fn accept(&mut self, access: &Access, identity: Identity, purpose: Purpose, message: Secret) -> Option<Verdict> {
+        access.user(&identity.user)?;
         match purpose {
-            Purpose::Login if *self.user.get_or_insert(user.clone()) == user => Verdict::LoggedIn { message },
-            Purpose::Login => REFUSED,
+            Purpose::Login if self.user().is_some_and(|user| *user != identity.user) => None,
+            Purpose::Login => {
+                Some(Verdict::LoggedIn { message, expires_at_ms: self.identity.insert(identity).expires_at_ms })
+            }
             Purpose::Request { namespace } => {
-                verdict(self.context(access, &user, namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE)))
+                let namespace = namespace.as_deref().unwrap_or_else(|| namespace_of(&identity, &self.endpoint, access));
+                let ctx = self.context(access, &identity.user, namespace);
+                Some(self.verdict(ctx))
             }
         }
     }
 
-    fn admits(&self, user: &str) -> bool {
-        let admits = self.admits_guest || user != GUEST;
-        if !admits {
-            tracing::info!("{GUEST} may log in from this machine only: create a user for remote clients");
-        }
-        admits
+    fn verdict(&mut self, ctx: Result<Arc<Ctx>, Refusal>) -> Verdict {
+        self.has_granted |= ctx.is_ok();
+        ctx.map_or_else(Verdict::Refused, Verdict::Granted)
     }
 
     fn context(&self, access: &Access, user: &str, namespace: &str) -> Result<Arc<Ctx>, Refusal> {
@@ -157,8 +254,8 @@ impl Gate {
     }
 
     fn enter(&mut self, node: &Node, access: &Arc<Access>, namespace: Option<&str>) -> Result<Arc<Ctx>, Refusal> {
-        let user = self.user.as_ref().ok_or(Refusal::Credentials)?;
-        let namespace = namespace.unwrap_or(DEFAULT_NAMESPACE);
+        let identity @ Identity { user, .. } = self.identity.as_ref().ok_or(Refusal::Credentials)?;
+        let namespace = namespace.unwrap_or_else(|| namespace_of(identity, &self.endpoint, access));
         let ctx = self.context(access, user, namespace)?;
         if let Some(entered) = &self.entered {
             // A repeated login keeps its namespace and its slot.
@@ -176,8 +273,23 @@ impl Gate {
     }
 }
 
-fn verdict(ctx: Result<Arc<Ctx>, Refusal>) -> Verdict {
-    ctx.map_or_else(Verdict::Refused, Verdict::Granted)
+async fn refuse_at(time: tokio::time::Instant) -> Checked {
+    tokio::time::sleep_until(time).await;
+    Checked::Refused
+}
+
+/// Chooses the namespace of a client whose protocol names none.
+fn namespace_of<'a>(identity: &'a Identity, endpoint: &'a Endpoint, access: &'a Access) -> &'a str {
+    let of_user = || access.user(&identity.user)?.settings.get(NAMESPACE_SETTING).map(|name| &**name);
+    identity.namespace.as_deref().or(endpoint.login.namespace.as_deref()).or_else(of_user).unwrap_or(DEFAULT_NAMESPACE)
+}
+
+/// Verifies an OAUTHBEARER message. Its authorization id may pick a namespace, but no other user.
+fn bearer(node: &Node, access: &Access, message: &Secret) -> Option<Identity> {
+    let (authzid, token) = sasl::bearer(&message.0)?;
+    let (user, expires_at_ms) = node.logins.check_token(access, token, node.clock.now().wall_ms)?;
+    let claimed = if authzid.is_empty() { Identity::of(user.clone()) } else { Identity::parse(access, authzid.into()) };
+    (claimed.user == user).then_some(Identity { expires_at_ms: Some(expires_at_ms), ..claimed })
 }
 
 fn verifier(node: &Node, access: &Access, user: &str, mechanism: Mechanism) -> Verifier {

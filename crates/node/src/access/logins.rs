@@ -1,25 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Verifies passwords for every protocol that receives them.
+//! Verifies passwords and bearer tokens for every protocol that receives them.
 //!
-//! Owns: the verification threads, the cache of successful logins, the upgrade of weak credentials.
+//! Owns: the verification threads, the cache of successful logins, the upgrade of weak credentials, and the
+//! rules that keep `guest` and clients without credentials on loopback.
 //! Must not know: credential formats (`passwords.rs`), permissions.
 //!
 //! Verification is slow by design, so it runs on blocking threads, in the order that `login_queue.rs` sets. A
 //! successful login is cached as a keyed hash of user, credentials and password; the key never leaves this process.
-//! Clients that reconnect therefore skip the slow hash. The cache is bounded and is cleared when full.
+//! Clients that reconnect therefore skip the slow hash. The cache has one entry for each user.
 
+use crate::access::jwt::Issuer;
+use crate::access::keys::{self, Keyring, MASTER_KEY_FILE};
 use crate::access::login_queue::{LoginQueue, Overloaded};
 use crate::access::passwords;
 use crate::net::outbox::Delivery;
 use crate::node::Node;
 use crate::process::random;
+use crate::settings::{ListenerLogin, Settings};
 use crate::shards::asker::ShardClient;
+use contract::users::{self, GUEST};
 use hmac::{Hmac, KeyInit, Mac};
-use kernel::auth::access::ADMINISTRATOR;
-use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant, Namespace};
-use kernel::auth::registry::{self, ACCESS, Change, Changed, DEFAULT_NAMESPACE};
+use kernel::auth::Access;
+use kernel::auth::facts::{Account, Fact, FactKey};
+use kernel::auth::registry::{self, ACCESS, Change, Changed};
 use kernel::{Command, Reply};
-use model::{NamespaceId, ShardId};
+use model::ShardId;
 use ops::admin::AdminError;
 use parking_lot::Mutex;
 use sha2::Sha256;
@@ -27,29 +32,83 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
-const CACHED_USERS_MAX: usize = 10_000;
-/// Name and password of the initial user.
-pub const GUEST: &str = "guest";
+/// The user of remote clients without credentials, if the operator admits such clients. The name is Apache Kafka's.
+pub const ANONYMOUS: &str = "ANONYMOUS";
 /// Timeout for a change to users or permissions.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The cache of successful logins and the queue of slow verifications.
+/// The node's means and rules of authentication.
 pub struct Logins {
+    pub keyring: Keyring,
+    pub issuer: Option<Issuer>,
+    pub operator_token: String,
+    requires_login: bool,
+    admits_remote_guest: bool,
+    admits_remote_anonymous: bool,
+    failure_delay: Duration,
     key: [u8; 32],
     right: Mutex<HashMap<Arc<str>, [u8; 32]>>,
     queue: LoginQueue,
 }
 
-impl Default for Logins {
-    fn default() -> Logins {
-        Logins { key: random::bytes(), right: Mutex::default(), queue: LoginQueue::default() }
-    }
-}
-
 impl Logins {
-    /// Whether the cache holds a successful login with this password and the account's current credentials.
+    /// # Errors
+    /// The master key or the identity provider's keys are unusable.
+    pub fn open(settings: &Settings) -> Result<Logins, String> {
+        let key_file = match settings.auth_key_file.as_str() {
+            "" => (settings.storage != "memory").then(|| settings.data_dir.join(MASTER_KEY_FILE)),
+            path => Some(path.into()),
+        };
+        Ok(Logins {
+            keyring: Keyring::open(key_file)?,
+            issuer: Issuer::open(settings)?,
+            operator_token: random::secret(),
+            requires_login: settings.auth_require_login,
+            admits_remote_guest: settings.insecure_allow_remote_guest,
+            admits_remote_anonymous: settings.insecure_allow_anonymous,
+            failure_delay: Duration::from_millis(settings.auth_failure_delay_ms),
+            key: random::bytes(),
+            right: Mutex::default(),
+            queue: LoginQueue::default(),
+        })
+    }
+
+    /// Whether `user` may log in from `peer`, given a right proof.
+    pub fn admits(&self, user: &str, peer: IpAddr) -> bool {
+        user != GUEST || self.admits_remote_guest || peer.to_canonical().is_loopback()
+    }
+
+    /// The user of a client without credentials. `None` means that the client needs credentials.
+    pub fn implicit_user(&self, access: &Access, peer: IpAddr, listener: &ListenerLogin) -> Option<&'static str> {
+        if self.requires_login || listener.is_required {
+            return None;
+        }
+        let is_guest = peer.to_canonical().is_loopback() || (self.admits_remote_anonymous && self.admits_remote_guest);
+        let candidates = [(GUEST, is_guest), (ANONYMOUS, self.admits_remote_anonymous)];
+        candidates.into_iter().find(|(user, applies)| *applies && access.user(user).is_some()).map(|(user, _)| user)
+    }
+
+    /// The time at which a login that starts now gets its refusal, whatever the cause.
+    pub fn refusal_time(&self) -> Instant {
+        Instant::now() + self.failure_delay
+    }
+
+    /// Returns the user of a valid bearer token, and the token's expiry in Unix milliseconds.
+    pub fn check_token(&self, access: &Access, token: &str, now_ms: u64) -> Option<(Arc<str>, u64)> {
+        let (user, expires_at_ms) = match keys::token_user(token) {
+            Some(user) => self.keyring.token_expiry_ms(&user, access.user(&user)?, token).map(|at_ms| (user, at_ms))?,
+            None => self.issuer.as_ref()?.validate(token, now_ms)?,
+        };
+        (now_ms < expires_at_ms && access.user(&user).is_some()).then(|| (user.into(), expires_at_ms))
+    }
+
+    /// The quick check: whether `password` is an access key, or was right before under the current credentials.
     pub fn is_known(&self, name: &str, account: &Account, password: &[u8]) -> bool {
+        if self.keyring.is_access_key(name, account, password) {
+            return true;
+        }
         let seal = self.seal(name, account, password);
         self.right.lock().get(name).is_some_and(|right| passwords::is_same(right, &seal))
     }
@@ -69,10 +128,11 @@ impl Logins {
         mac.finalize().into_bytes().into()
     }
 
-    fn remember(&self, name: &str, seal: [u8; 32]) {
+    fn remember(&self, access: &Access, name: &str, seal: [u8; 32]) {
         let mut right = self.right.lock();
-        if right.len() >= CACHED_USERS_MAX {
-            right.clear();
+        // Deleted users leave before the map grows.
+        if right.len() == right.capacity() {
+            right.retain(|user, _| access.user(user).is_some());
         }
         right.insert(Arc::from(name), seal);
     }
@@ -84,6 +144,9 @@ impl Logins {
 /// Too many checks are waiting, from `peer` or in total.
 pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) -> Result<bool, Overloaded> {
     let logins = &node.logins;
+    if node.catalog.load().access.user(name).is_some_and(|account| logins.is_known(name, account, password)) {
+        return Ok(true);
+    }
     // An equal login ahead of this login fills the cache.
     let _member = logins.queue.behind_equals(logins.seal(name, &Account::default(), password)).await?;
     let account = node.catalog.load().access.user(name).cloned();
@@ -105,11 +168,12 @@ pub async fn check(node: &Arc<Node>, peer: IpAddr, name: &str, password: &[u8]) 
         }
     });
     let (Ok((true, better)), Some(account)) = (checking.await, account) else { return Ok(false) };
-    logins.remember(name, logins.seal(name, &account, password));
+    logins.remember(&node.catalog.load().access, name, logins.seal(name, &account, password));
     if let Some(credentials) = better {
         let seen = Account::clone(&account);
-        let account = Account { credentials, ..seen.clone() };
-        logins.remember(name, logins.seal(name, &account, password));
+        let mut account = seen.clone();
+        users::put_password(&mut account, &credentials);
+        logins.remember(&node.catalog.load().access, name, logins.seal(name, &account, password));
         upgrade(node.clone(), name.into(), seen, account);
     }
     Ok(true)
@@ -129,45 +193,6 @@ fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
             tracing::warn!(user = %name, %why, "cannot upgrade a password hash");
         }
     });
-}
-
-/// Seeds a new data directory as RabbitMQ does: one namespace, and the administrator `guest` with password `guest`.
-/// By default, `guest` can log in only from a loopback address.
-pub async fn set_up(node: &Arc<Node>) {
-    // A salvaged directory can hold other namespaces although its users are lost.
-    let needs_seed = || {
-        let catalog = node.catalog.load();
-        catalog.access.namespace(DEFAULT_NAMESPACE).is_none() && catalog.access.users().next().is_none()
-    };
-    if !needs_seed() {
-        return;
-    }
-    let account = Account {
-        credentials: vec![passwords::quick(GUEST.as_bytes())],
-        tags: vec![ADMINISTRATOR.into()],
-        ..Account::default()
-    };
-    let everything: Arc<str> = ".*".into();
-    let names = NameGrant {
-        change: everything.clone(),
-        write: everything.clone(),
-        read: everything,
-        nameless_topic: head_amqp::DEFAULT_EXCHANGE.into(),
-    };
-    let changes = [
-        (FactKey::Namespace(DEFAULT_NAMESPACE.into()), Some(Fact::Namespace(Namespace::default()))),
-        (FactKey::User(GUEST.into()), Some(Fact::User(account))),
-        (
-            FactKey::Grant(NamespaceId::DEFAULT, GUEST.into()),
-            Some(Fact::Grant(Grant { names: Some(names), keys: Vec::new() })),
-        ),
-    ];
-    let nothing = changes.each_ref().map(|(key, _)| (key.clone(), None));
-    if let Err(why) = change_access(node, &nothing, &changes).await
-        && needs_seed()
-    {
-        tracing::warn!(%why, "cannot create the initial user; logins will fail until the next start");
-    }
 }
 
 /// Changes users and permissions as the system, provided that the facts in `seen` still hold. On success the changes

@@ -4,8 +4,15 @@
 //! Must not know: the wire format of a login.
 
 pub mod connection_limits;
+mod edits;
+pub mod first_users;
 pub mod gate;
+pub mod jwks;
+mod jwt;
+pub mod keys;
 pub mod login_queue;
 pub mod logins;
+pub mod operator_token;
 pub mod passwords;
+mod private_file;
 mod sasl;

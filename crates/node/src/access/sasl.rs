@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The server side of the SASL mechanisms PLAIN and SCRAM, for every protocol.
+//! The server side of the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, for every protocol.
 //!
 //! A client cannot act as another user: an authorization id must equal the user name. Channel binding is not offered.
 //! Must not know: the frames that carry these messages.
-//! Source: RFC 4616 (PLAIN), RFC 5802 and RFC 7677 (SCRAM).
+//! Source: RFC 4616 (PLAIN), RFC 5802 and RFC 7677 (SCRAM), RFC 7628 (OAUTHBEARER).
 
 use super::passwords::{self, SCRAM_ROUNDS};
 use contract::login::{Mechanism, Secret};
@@ -23,6 +23,23 @@ pub fn plain(message: &Secret) -> Option<(Arc<str>, Secret)> {
     (authzid.is_empty() || authzid == user).then(|| (name.into(), Secret(message.0.slice_ref(password))))
 }
 
+/// Parses `n,[a=authzid],^Aauth=Bearer TOKEN^A…^A` into the authorization id, which may be empty, and the token.
+pub fn bearer(message: &[u8]) -> Option<(String, &str)> {
+    let (authzid, pairs) = split_header(str::from_utf8(message).ok()?)?;
+    let (scheme, token) = pairs.split('\x01').find_map(|pair| pair.strip_prefix("auth="))?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| (unescape(authzid), token.trim()))
+}
+
+/// Splits the GS2 header off a first message. Returns the authorization id, which may be empty, and the rest.
+fn split_header(text: &str) -> Option<(&str, &str)> {
+    let (authzid, rest) = text.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
+    Some((if authzid.is_empty() { authzid } else { authzid.strip_prefix("a=")? }, rest))
+}
+
+fn unescape(name: &str) -> String {
+    name.replace("=2C", ",").replace("=3D", "=")
+}
+
 /// The client's first SCRAM message.
 pub struct ClientFirst<'a> {
     pub user: Arc<str>,
@@ -34,12 +51,12 @@ pub struct ClientFirst<'a> {
 impl<'a> ClientFirst<'a> {
     pub fn parse(message: &'a [u8]) -> Option<ClientFirst<'a>> {
         let text = str::from_utf8(message).ok().filter(|text| text.len() <= FIRST_BYTES_MAX)?;
-        let (authzid, bare) = text.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
+        let (authzid, bare) = split_header(text)?;
         let mut fields = bare.split(',');
         let (name, nonce) = (fields.next()?.strip_prefix("n=")?, fields.next()?.strip_prefix("r=")?);
-        let is_own = authzid.is_empty() || authzid.strip_prefix("a=") == Some(name);
+        let is_own = authzid.is_empty() || authzid == name;
         let is_printable = !nonce.is_empty() && nonce.bytes().all(|byte| byte.is_ascii_graphic());
-        let user = name.replace("=2C", ",").replace("=3D", "=").into();
+        let user = unescape(name).into();
         (is_own && is_printable).then_some(ClientFirst { user, header: text.strip_suffix(bare)?, bare, nonce })
     }
 }
@@ -71,8 +88,9 @@ impl Verifier {
 pub struct Scram {
     pub user: Arc<str>,
     pub mechanism: Mechanism,
-    /// The channel binding and nonce with which the client's final message must begin, including the last comma.
+    /// The start of the client's final message: the channel binding, up to the nonce.
     expected: String,
+    nonce: String,
     /// The first two messages, which both signatures cover.
     transcript: String,
 }
@@ -87,20 +105,22 @@ impl Scram {
     ) -> (Scram, Secret) {
         let nonce = format!("{}{server_nonce}", first.nonce);
         let challenge = format!("r={nonce},s={},i={}", base64::write(&verifier.salt), verifier.rounds);
-        let expected = format!("c={},r={nonce},", base64::write(first.header.as_bytes()));
+        let expected = format!("c={},r=", base64::write(first.header.as_bytes()));
         let transcript = format!("{},{challenge}", first.bare);
-        (Scram { user: first.user.clone(), mechanism, expected, transcript }, Secret(challenge.into()))
+        (Scram { user: first.user.clone(), mechanism, expected, nonce, transcript }, Secret(challenge.into()))
     }
 
     /// Checks the client's proof and returns the server's signature. `None` means that the login failed.
     pub fn finish(&self, message: &[u8], verifier: &Verifier) -> Option<Secret> {
-        let text = str::from_utf8(message).ok().filter(|text| text.starts_with(&self.expected))?;
+        let text = str::from_utf8(message).ok()?;
+        // librdkafka before 2.6.1 repeats its own nonce in front of the whole nonce.
+        text.strip_prefix(&self.expected)?.split_once(',').filter(|(nonce, _)| nonce.ends_with(&self.nonce))?;
         let (without_proof, proof) = text.rsplit_once(",p=")?;
         let (signed, proof) = (format!("{},{without_proof}", self.transcript), base64::read(proof)?);
         let signature = match self.mechanism {
             Mechanism::ScramSha256 => verify::<Sha256, Hmac<Sha256>>(verifier, &signed, &proof),
             Mechanism::ScramSha512 => verify::<Sha512, Hmac<Sha512>>(verifier, &signed, &proof),
-            Mechanism::Plain => None,
+            Mechanism::Plain | Mechanism::OauthBearer => None,
         };
         Some(Secret(format!("v={}", base64::write(&signature?)).into()))
     }

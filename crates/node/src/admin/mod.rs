@@ -26,6 +26,7 @@ use ops::admin::{AdminError, Result};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
+use tokio::task::block_in_place;
 
 /// Shards and connections have this long to answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -83,6 +84,20 @@ impl Host for NodeHost {
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>> {
         let hashing = self.node.runtime.spawn_blocking(move || passwords::credentials(password.as_bytes()));
         Box::pin(async { hashing.await.map_err(|_| NoReply::Stopping.into()) })
+    }
+
+    fn import_hash(&self, hash: &str) -> Option<Arc<str>> {
+        passwords::from_mosquitto(hash)
+    }
+
+    fn make_access_key(&self, user: &str, name: &str, secret: Option<String>) -> Result<(String, Arc<str>)> {
+        let secret = secret.unwrap_or_else(random::secret);
+        let stored = block_in_place(|| self.node.logins.keyring.access_key(user, name, secret.as_bytes()))?;
+        Ok((secret, stored))
+    }
+
+    fn make_token(&self, user: &str, name: &str, expires_at_ms: u64) -> Result<(String, Arc<str>)> {
+        block_in_place(|| self.node.logins.keyring.token(user, name, expires_at_ms))
     }
 
     fn connections(&self) -> Pending<'_, Vec<ConnectionView>> {

@@ -4,9 +4,11 @@
 //! Owns: the flags that name the node and the user, paging, and the translation of statuses into exit codes.
 //! Must not know: the meaning of a request.
 
-use super::broker::{read_timeout, split_server};
+use super::broker::{LoginFlags, read_timeout, split_server};
 use super::outcome::{CommandError, FAILED, NOT_FOUND, UNREACHABLE};
 use super::output::{Column, Output, Table, plain};
+use crate::access::operator_token;
+use crate::client::credentials::Credentials;
 use crate::client::refusal::ClientError;
 use crate::client::{Client, http};
 use crate::http::query::encoded;
@@ -15,9 +17,14 @@ use clap::Args;
 use ops::api::shapes::NodeAnswer;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
 use std::time::Duration;
 
 const DEFAULT_PORT: u16 = 7070;
+/// The default data directory, and the data directory of the container and the systemd unit.
+const DATA_DIRS: [&str; 2] = ["polylog-data", "/var/lib/polylog"];
 
 /// The command line prints RabbitMQ's words, which the users of queues know. Each pair is `/v1`'s word and that word.
 const PRINTED_NAMES: [(&str, &str); 7] = [
@@ -35,15 +42,11 @@ pub struct Api {
     /// HTTP address of the node [default: 127.0.0.1:7070]
     #[arg(long, value_name = "HOST:PORT", env = "POLYLOG_API")]
     api: Option<String>,
-    /// User and password
-    #[arg(
-        long,
-        value_name = "USER:PASSWORD",
-        env = "POLYLOG_LOGIN",
-        default_value = "guest:guest",
-        hide_env_values = true
-    )]
-    login: String,
+    #[command(flatten)]
+    login: LoginFlags,
+    /// Data directory whose token replaces a login [default: ./polylog-data or /var/lib/polylog]
+    #[arg(long, value_name = "DIR", env = "POLYLOG_DATA_DIR")]
+    data_dir: Option<PathBuf>,
     /// Time limit of one request
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = read_timeout)]
     timeout: Duration,
@@ -73,7 +76,8 @@ impl NodeFlags {
         let (mut api, mut expected) = (self.api.clone(), None);
         if let Some(server) = &self.server {
             let (host, port) = split_server(server)?;
-            let metadata = Client::connect(&format!("{host}:{port}"), api.timeout)?.metadata(Some(&[]))?;
+            let metadata = Client::connect(&format!("{host}:{port}"), api.timeout, api.login.credentials())?
+                .metadata(Some(&[]))?;
             expected = Some((server, metadata.cluster_id.unwrap_or_default()));
             api.api.get_or_insert(format!("{host}:{DEFAULT_PORT}"));
         }
@@ -93,7 +97,7 @@ impl Api {
     pub fn call(&self, subject: &str, method: &str, path: &str, body: Option<&Value>) -> Result<Value, CommandError> {
         let (address, body) = (self.address(), body.map(Value::to_string));
         let body = body.as_ref().map(String::as_bytes);
-        let answer = http::ask(&address, &self.login, self.timeout, (method, &format!("/v1/{path}")), body);
+        let answer = self.ask(&address, (method, &format!("/v1/{path}")), body);
         let answer = answer.map_err(|error| {
             let text = format!("no response from http://{address}: {error}. Set the address with --api or POLYLOG_API");
             CommandError::new(UNREACHABLE, text)
@@ -180,8 +184,32 @@ impl Api {
         CommandError::all(errors)
     }
 
+    /// Logs in as the flags say, else with the token in the data directory, else as `guest`.
+    fn ask(&self, address: &str, request: (&str, &str), body: Option<&[u8]>) -> io::Result<http::Answer> {
+        let ask = |address: &str, credentials| http::ask(address, &credentials, self.timeout, request, body);
+        if let Some(credentials) = self.login.credentials() {
+            return ask(address, credentials);
+        }
+        if let Some((own, token)) = self.operator_token(address) {
+            let answer = ask(&own.to_string(), Credentials::Token(token))?;
+            // The file may be left over from an earlier node at the same address.
+            if answer.status != 401 {
+                return Ok(answer);
+            }
+        }
+        ask(address, Credentials::Password("guest:guest".to_owned()))
+    }
+
+    /// A token goes only to the address of the node that wrote the token.
+    fn operator_token(&self, address: &str) -> Option<(SocketAddr, String)> {
+        let dirs = self.data_dir.clone().into_iter().chain(DATA_DIRS.map(PathBuf::from));
+        let is_meant = |own: SocketAddr| address.to_socket_addrs().is_ok_and(|mut all| all.any(|one| one == own));
+        dirs.filter_map(|dir| operator_token::read(&dir)).find(|(own, _)| is_meant(*own))
+    }
+
     fn address(&self) -> String {
-        self.api.clone().unwrap_or_else(|| format!("127.0.0.1:{DEFAULT_PORT}"))
+        let of_data_dir = || Some(operator_token::read(self.data_dir.as_ref()?)?.0.to_string());
+        self.api.clone().or_else(of_data_dir).unwrap_or_else(|| format!("127.0.0.1:{DEFAULT_PORT}"))
     }
 }
 

@@ -17,12 +17,12 @@ pub fn confirm(question: &str) -> Result<(), CommandError> {
     if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(()) } else { Err(CommandError::failed("nothing was done")) }
 }
 
-/// Reads one line of standard input. A terminal shows a prompt and hides the input.
-pub fn read_password(of: &str) -> Result<String, CommandError> {
+/// Reads one line of standard input, which may be empty. A terminal shows a prompt and hides the input.
+pub fn read_secret(prompt: &str) -> Result<Option<String>, CommandError> {
     let stdin = std::io::stdin();
     let shown = tcgetattr(&stdin).ok().filter(|_| stdin.is_terminal());
     if let Some(shown) = &shown {
-        eprint!("Password of {of}: ");
+        eprint!("{prompt}: ");
         std::io::stderr().flush()?;
         let mut hidden = shown.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
@@ -35,8 +35,10 @@ pub fn read_password(of: &str) -> Result<String, CommandError> {
         eprintln!();
     }
     outcome.map_err(|error| CommandError::failed(format!("cannot read the password: {error}")))?;
-    match line.trim_end_matches(['\r', '\n']) {
-        "" => Err(CommandError::usage("standard input holds no password")),
-        password => Ok(password.to_owned()),
-    }
+    Ok(Some(line.trim_end_matches(['\r', '\n']).to_owned()).filter(|line| !line.is_empty()))
+}
+
+/// Like [`read_secret`], but refuses an empty line.
+pub fn require_secret(prompt: &str) -> Result<String, CommandError> {
+    read_secret(prompt)?.ok_or_else(|| CommandError::usage("standard input holds no password"))
 }

@@ -2,19 +2,27 @@
 //! `polylog user` manages users. Passwords come from standard input, never from arguments.
 //!
 //! JSON: `list` prints `{"users": [{name, tags, …}]}`; the other commands print `{"done": [name]}`.
+//! A command that makes a secret prints the secret alone on standard output, or adds `secret` to the JSON.
 
-use super::api::Api;
+use super::api::{Api, in_vhost, parse};
+use super::broker::read_timeout;
 use super::outcome::CommandError;
-use super::output::Column;
-use super::prompt::{confirm, read_password};
+use super::output::{Column, Output};
+use super::prompt::{confirm, read_secret, require_secret};
+use crate::access::passwords;
 use crate::http::query::encoded;
+use crate::process::random;
 use clap::{Args, Subcommand};
+use kernel::auth::access::ADMINISTRATOR;
+use ops::admin::keys::Issued;
 use ops::admin::users::User;
-use serde_json::json;
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::time::Duration;
 
 #[derive(Subcommand, Debug)]
 pub enum UserCommand {
-    /// Create a user; reads the password from standard input
+    /// Create a user; reads the password from standard input, or prints a random password
     Create(Create),
     /// List users
     List(List),
@@ -24,6 +32,55 @@ pub enum UserCommand {
     Tag(Tag),
     /// Delete users and their permissions
     Delete(Delete),
+    /// Create or revoke an access key, which works in place of the password
+    #[command(subcommand)]
+    Key(KeyCommand),
+    /// Print a new bearer token
+    Token(Token),
+    /// Create or update the users of a Mosquitto password file
+    ImportMosquitto(ImportMosquitto),
+}
+
+#[derive(Subcommand, Debug)]
+pub enum KeyCommand {
+    /// Create or replace an access key, and print its secret
+    Create {
+        #[command(flatten)]
+        key: Key,
+        /// Read an existing secret from standard input
+        #[arg(long)]
+        import: bool,
+    },
+    /// Revoke an access key or a token
+    Delete(Key),
+}
+
+#[derive(Args, Debug)]
+pub struct Key {
+    user: String,
+    /// Name of the key
+    name: String,
+    #[command(flatten)]
+    api: Api,
+}
+
+#[derive(Args, Debug)]
+pub struct Token {
+    user: String,
+    /// Name of the token; replaces a token or key of that name [default: a new name]
+    name: Option<String>,
+    /// Time until the token expires
+    #[arg(long, value_name = "TIME", default_value = "30d", value_parser = read_timeout)]
+    lifetime: Duration,
+    #[command(flatten)]
+    api: Api,
+}
+
+#[derive(Args, Debug)]
+pub struct ImportMosquitto {
+    file: PathBuf,
+    #[command(flatten)]
+    api: Api,
 }
 
 #[derive(Args, Debug)]
@@ -32,6 +89,15 @@ pub struct Create {
     /// Tag, such as administrator or monitoring; repeatable
     #[arg(long, short, value_name = "TAG")]
     tag: Vec<String>,
+    /// Add the tag administrator, and every permission in the user's vhost
+    #[arg(long)]
+    admin: bool,
+    /// Vhost for protocols that cannot name one [default: /]
+    #[arg(long)]
+    vhost: Option<String>,
+    /// Set no password: the user logs in with an access key, a token or a certificate
+    #[arg(long)]
+    no_password: bool,
     #[command(flatten)]
     api: Api,
 }
@@ -76,24 +142,23 @@ fn path(name: &str) -> String {
 impl UserCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
-            UserCommand::Create(Create { name, tag, api }) => {
-                if api.find::<User>(name, &path(name))?.is_some() {
-                    return Err(CommandError::failed(format!("user {name:?} already exists")));
-                }
-                let body = json!({ "password": read_password(name)?, "tags": tag });
-                api.call(name, "PUT", &path(name), Some(&body))?;
-                api.say("created", std::slice::from_ref(name))?;
-                if !api.json {
-                    eprintln!("The user has no permission yet: polylog permission set {name}");
-                }
-                Ok(())
+            UserCommand::Create(create) => create.run(),
+            UserCommand::Key(command) => command.run(),
+            UserCommand::Token(Token { user, name, lifetime, api }) => {
+                let name = name.clone().unwrap_or_else(|| format!("token-{:08x}", random::seed() as u32));
+                let body = json!({ "lifetime_ms": lifetime.as_millis() as u64 });
+                let issued: Issued = parse(api.call(user, "PUT", &key_path(user, "tokens", &name), Some(&body))?)?;
+                created(api, &name, Some(issued.secret))
             }
-            UserCommand::List(List { api }) => {
-                api.list("users", "", &[(Column::Text("NAME"), "name"), (Column::Text("TAGS"), "tags")])
-            }
+            UserCommand::ImportMosquitto(import) => import.run(),
+            UserCommand::List(List { api }) => api.list(
+                "users",
+                "",
+                &[(Column::Text("NAME"), "name"), (Column::Text("TAGS"), "tags"), (Column::Text("KEYS"), "keys")],
+            ),
             UserCommand::Password(Password { name, api }) => {
                 api.call(name, "GET", &path(name), None)?;
-                let body = json!({ "password": read_password(name)? });
+                let body = json!({ "password": require_secret(&format!("Password of {name}"))? });
                 api.call(name, "PUT", &path(name), Some(&body))?;
                 api.say("changed", std::slice::from_ref(name))
             }
@@ -113,4 +178,79 @@ impl UserCommand {
             }
         }
     }
+}
+
+impl Create {
+    fn run(&self) -> Result<(), CommandError> {
+        let Create { name, vhost, api, .. } = self;
+        if api.find::<User>(name, &path(name))?.is_some() {
+            return Err(CommandError::failed(format!("user {name:?} already exists")));
+        }
+        let prompt = format!("Password of {name} (empty for a random one)");
+        let given = if self.no_password { None } else { read_secret(&prompt)? };
+        let made = (given.is_none() && !self.no_password).then(random::secret);
+        let tags: Value = self.tag.iter().map(String::as_str).chain(self.admin.then_some(ADMINISTRATOR)).collect();
+        let body = json!({ "password": given.or(made.clone()), "tags": tags, "namespace": vhost });
+        api.call(name, "PUT", &path(name), Some(&body))?;
+        created(api, name, made)?;
+        if self.admin {
+            let path = format!("permissions/{}?{}", encoded(name), in_vhost(vhost.as_ref()));
+            api.call(name, "PUT", &path, Some(&json!({ "configure": ".*", "write": ".*", "read": ".*" })))?;
+        } else if !api.json {
+            eprintln!("The user has no permission yet: polylog permission set {name}");
+        }
+        Ok(())
+    }
+}
+
+impl KeyCommand {
+    fn run(&self) -> Result<(), CommandError> {
+        match self {
+            KeyCommand::Create { key: Key { user, name, api }, import } => {
+                let body = json!({ "secret": import.then(|| require_secret("Secret")).transpose()? });
+                let issued: Issued = parse(api.call(user, "PUT", &key_path(user, "keys", name), Some(&body))?)?;
+                created(api, name, (!import).then_some(issued.secret))
+            }
+            KeyCommand::Delete(Key { user, name, api }) => {
+                api.call(user, "DELETE", &key_path(user, "keys", name), None)?;
+                api.say("deleted", std::slice::from_ref(name))
+            }
+        }
+    }
+}
+
+impl ImportMosquitto {
+    /// Checks the whole file before the first change.
+    fn run(&self) -> Result<(), CommandError> {
+        let file = self.file.display();
+        let text =
+            std::fs::read_to_string(&self.file).map_err(|error| CommandError::usage(format!("{file}: {error}")))?;
+        let mut users = Vec::new();
+        for (line, number) in
+            text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
+        {
+            let user = line.split_once(':').filter(|(_, hash)| passwords::from_mosquitto(hash).is_some());
+            users.push(
+                user.ok_or_else(|| CommandError::usage(format!("{file}:{number}: expected USER:$6$… or USER:$7$…")))?,
+            );
+        }
+        for (name, hash) in &users {
+            self.api.call(name, "PUT", &path(name), Some(&json!({ "password_hash": hash })))?;
+        }
+        self.api.say("imported", &users.iter().map(|(name, _)| (*name).to_owned()).collect::<Vec<_>>())
+    }
+}
+
+fn key_path(user: &str, kind: &str, name: &str) -> String {
+    format!("{}/{kind}/{}", path(user), encoded(name))
+}
+
+/// Reports a new user, key or token, with its secret if the caller does not know that secret yet.
+fn created(api: &Api, name: &str, secret: Option<String>) -> Result<(), CommandError> {
+    let Some(secret) = secret else { return api.say("created", &[name.to_owned()]) };
+    if !api.json {
+        eprintln!("created: {name}. The secret appears only this once:");
+    }
+    let document = json!({ "done": [name], "secret": secret });
+    Output::new(api.json).document_or_texts(&document, std::iter::once(format!("{secret}\n")))
 }

@@ -8,11 +8,14 @@
 //!
 //! An error in the middle of a frame marks the connection as broken for good.
 
+use super::credentials::Credentials;
 use super::refusal::ClientError;
 use super::request::Request;
 use crate::process::interrupt;
 use bytes::Bytes;
 use head_kafka::wire::messages::api_versions::{ApiVersion, ApiVersionsRequest};
+use head_kafka::wire::messages::sasl_authenticate::SaslAuthenticateRequest;
+use head_kafka::wire::messages::sasl_handshake::SaslHandshakeRequest;
 use head_kafka::wire::{ApiKey, ErrorCode, Field, Format, Writer, frame};
 use std::io::{ErrorKind, IoSlice, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -54,8 +57,8 @@ pub struct PendingRequest {
 }
 
 impl Connection {
-    /// Connects and negotiates API versions.
-    pub fn open(server: &str, timeout: Duration) -> Result<Connection, ClientError> {
+    /// Connects, negotiates API versions, and logs in.
+    pub fn open(server: &str, timeout: Duration, credentials: Option<&Credentials>) -> Result<Connection, ClientError> {
         let stream = connect(server, timeout.min(Duration::from_millis(CONNECT_MS_MAX)))
             .map_err(|why| ClientError::Unreachable { server: server.to_owned(), why })?;
         let mut connection = Connection {
@@ -68,6 +71,9 @@ impl Connection {
             broken: false,
         };
         connection.negotiate()?;
+        if let Some(credentials) = credentials {
+            connection.log_in(credentials)?;
+        }
         Ok(connection)
     }
 
@@ -102,6 +108,20 @@ impl Connection {
             return Ok(());
         }
         Err(ClientError::Unsupported { server: self.server.clone(), what: ApiKey::ApiVersions })
+    }
+
+    fn log_in(&mut self, credentials: &Credentials) -> Result<(), ClientError> {
+        let (mechanism, message) = credentials.sasl();
+        let handshake = self.call(&SaslHandshakeRequest { mechanism: mechanism.name().into() })?;
+        if handshake.error_code != 0 {
+            return Err(ClientError::refused("login", handshake.error_code));
+        }
+        let answer = self.call(&SaslAuthenticateRequest { auth_bytes: message.into() })?;
+        let message = answer.error_message.map(|text| text.to_string());
+        match answer.error_code {
+            0 => Ok(()),
+            error_code => Err(ClientError::Refused { what: "login".to_owned(), error_code, message }),
+        }
     }
 
     /// The newest version that both sides support.

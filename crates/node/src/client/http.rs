@@ -5,7 +5,7 @@
 //! Must not know: endpoints.
 //! Bounds: `ANSWER_BYTES_MAX`, and the caller's timeout for each read and write.
 
-use model::base64;
+use super::credentials::Credentials;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -19,13 +19,13 @@ pub struct Answer {
     pub body: Vec<u8>,
 }
 
-/// Sends one request to `server` (`host:port`) as `login` (`user:password`).
+/// Sends one request to `server` (`host:port`).
 ///
 /// # Errors
 /// The server is unreachable, or its response is not HTTP.
 pub fn ask(
     server: &str,
-    login: &str,
+    login: &Credentials,
     time_limit: Duration,
     (method, path): (&str, &str),
     body: Option<&[u8]>,
@@ -42,17 +42,17 @@ pub fn ask(
 
 fn talk(
     mut stream: TcpStream,
-    (server, login, time_limit): (&str, &str, Duration),
+    (server, login, time_limit): (&str, &Credentials, Duration),
     (method, path): (&str, &str),
     body: Option<&[u8]>,
 ) -> io::Result<Answer> {
     stream.set_read_timeout(Some(time_limit))?;
     stream.set_write_timeout(Some(time_limit))?;
     let body = body.unwrap_or_default();
-    let (credentials, length) = (base64::write(login.as_bytes()), body.len());
+    let (credentials, length) = (login.authorization(), body.len());
     write!(
         stream,
-        "{method} {path} HTTP/1.1\r\nHost: {server}\r\nAuthorization: Basic {credentials}\r\nConnection: close\r\n\
+        "{method} {path} HTTP/1.1\r\nHost: {server}\r\nAuthorization: {credentials}\r\nConnection: close\r\n\
          Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
     )?;
     stream.write_all(body)?;

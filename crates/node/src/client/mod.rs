@@ -9,6 +9,7 @@
 
 pub mod connection;
 pub mod consumer_protocol;
+pub mod credentials;
 pub mod fetcher;
 pub mod groups;
 pub mod http;
@@ -19,6 +20,7 @@ pub mod request;
 pub mod topics;
 
 use connection::Connection;
+use credentials::Credentials;
 use head_kafka::wire::ErrorCode;
 use head_kafka::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use refusal::ClientError;
@@ -32,6 +34,7 @@ const PAUSE_MS: u64 = 100;
 /// A client of one cluster, reached through a bootstrap broker.
 pub struct Client {
     timeout: Duration,
+    credentials: Option<Credentials>,
     /// The bootstrap connection. It carries the requests that any broker can serve.
     named: Connection,
     others: BTreeMap<i32, Connection>,
@@ -44,9 +47,9 @@ impl Client {
     ///
     /// # Errors
     /// The broker is unreachable, or its response is malformed.
-    pub fn connect(server: &str, timeout: Duration) -> Result<Client, ClientError> {
-        let named = Connection::open(server, timeout)?;
-        Ok(Client { timeout, named, others: BTreeMap::new(), brokers: BTreeMap::new() })
+    pub fn connect(server: &str, timeout: Duration, credentials: Option<Credentials>) -> Result<Client, ClientError> {
+        let named = Connection::open(server, timeout, credentials.as_ref())?;
+        Ok(Client { timeout, credentials, named, others: BTreeMap::new(), brokers: BTreeMap::new() })
     }
 
     /// Sends a request to the bootstrap broker.
@@ -65,7 +68,7 @@ impl Client {
             let Some(address) = self.brokers.get(&id) else {
                 return Err(ClientError::NoLeader { what: format!("broker {id}") });
             };
-            self.others.insert(id, Connection::open(address, self.timeout)?);
+            self.others.insert(id, Connection::open(address, self.timeout, self.credentials.as_ref())?);
         }
         self.others.get_mut(&id).ok_or_else(|| ClientError::NoLeader { what: format!("broker {id}") })
     }
@@ -94,7 +97,7 @@ impl Client {
             if !self.named.is_broken() {
                 break;
             }
-            match Connection::open(server, self.timeout) {
+            match Connection::open(server, self.timeout, self.credentials.as_ref()) {
                 Ok(connection) => self.named = connection,
                 Err(error) if error.is_lost_connection() && tries.again() => {}
                 Err(error) => return Err(error),

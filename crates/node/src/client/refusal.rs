@@ -50,7 +50,7 @@ impl fmt::Display for ClientError {
         match self {
             ClientError::Unreachable { server, why } => {
                 write!(f, "cannot reach a broker at {server}: {why}. Start a broker with `polylog serve`, ")?;
-                f.write_str("or set the address with --server or POLYLOG_SERVER")
+                f.write_str("or set the address with --server or POLYLOG_SERVER. A secured broker also needs --login")
             }
             ClientError::Silent { server, what, waited } => {
                 write!(f, "the broker at {server} did not answer {what:?} within {} s", waited.as_secs_f64())

@@ -3,7 +3,7 @@
 
 use head_kafka::wire::messages::{
     api_versions, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group, list_offsets,
-    metadata, offset_commit, offset_fetch, produce, sync_group,
+    metadata, offset_commit, offset_fetch, produce, sasl_authenticate, sasl_handshake, sync_group,
 };
 use head_kafka::wire::{ApiKey, Field};
 
@@ -39,5 +39,7 @@ requests! {
     OffsetCommit: offset_commit::OffsetCommitRequest => OffsetCommitResponse [..=9],
     OffsetFetch: offset_fetch::OffsetFetchRequest => OffsetFetchResponse [..=9],
     Produce: produce::ProduceRequest => ProduceResponse,
+    SaslAuthenticate: sasl_authenticate::SaslAuthenticateRequest => SaslAuthenticateResponse,
+    SaslHandshake: sasl_handshake::SaslHandshakeRequest => SaslHandshakeResponse,
     SyncGroup: sync_group::SyncGroupRequest => SyncGroupResponse,
 }

@@ -25,7 +25,6 @@ pub struct About {
     /// Limit per shard.
     pub tail_bytes_max: u64,
     pub limits: Limits,
-    pub admits_remote_guest: bool,
 }
 
 /// Builds the response.

@@ -6,7 +6,7 @@
 //! ```
 //! The listener opens before recovery, so that `/readyz` can report the node's progress.
 //!
-//! Owns: the router, the login, and the bounds on requests, bodies and concurrent operations.
+//! Owns: the router, and the bounds on requests, bodies and concurrent operations.
 //! Must not know: rights, or how an operation works.
 
 mod about;
@@ -14,13 +14,13 @@ mod answer;
 mod guard;
 mod lag;
 mod listener;
+mod login;
 mod management;
 pub mod query;
 mod v1;
 
 pub use about::About;
 
-use crate::access::logins;
 use crate::admin::{KafkaDialect, NodeHost};
 use crate::net::accept;
 use crate::node::Node;
@@ -37,9 +37,8 @@ use axum::routing::{any, get};
 use bytes::Bytes;
 use lag::Lag;
 use listener::{BoundedListener, CONNECTIONS_MAX, Client};
-use model::base64;
 use ops::admin::host::Host;
-use ops::admin::{Admin, AdminError, ErrorKind};
+use ops::admin::{Admin, AdminError};
 use ops::api::shapes::ListenerShape;
 use ops::health::Phase;
 use ops::metrics::{self, DiskLevels, Levels};
@@ -108,25 +107,12 @@ impl Pages {
         });
     }
 
-    /// Verifies the request's credentials. A request without credentials gets an anonymous handle.
+    /// Verifies the request's credentials.
     async fn log_in(&self, head: &Parts) -> Result<Admin, AdminError> {
         let Some((node, host)) = self.node.get().zip(self.host.get()) else {
             return Err(AdminError::unavailable(self.health.phase().to_string()));
         };
-        let Some(header) = head.headers.get(header::AUTHORIZATION) else { return Ok(Admin::new(host.clone(), None)) };
-        let encoded = header.to_str().ok().and_then(|header| header.strip_prefix("Basic "));
-        let login = encoded.and_then(|encoded| String::from_utf8(base64::read(encoded.trim())?).ok());
-        let peer = head.extensions.get::<ConnectInfo<Client>>().map(|client| client.0.peer.ip());
-        if let Some((user, password)) = login.as_deref().and_then(|login| login.split_once(':'))
-            && let Some(peer) = peer
-            && (user != logins::GUEST || self.about.admits_remote_guest || peer.to_canonical().is_loopback())
-            && logins::check(node, peer, user, password.as_bytes())
-                .await
-                .map_err(|_| AdminError::unavailable("too many logins are waiting; try again later"))?
-        {
-            return Ok(Admin::new(host.clone(), Some(user.into())));
-        }
-        Err(AdminError::new(ErrorKind::Unauthenticated, "Login failed"))
+        login::log_in(node, host.clone(), head).await
     }
 
     async fn turn(&self) -> Result<SemaphorePermit<'_>, AdminError> {
@@ -149,7 +135,7 @@ pub fn start(address: SocketAddr, pages: Arc<Pages>) -> Result<SocketAddr, Strin
     if !is_loopback {
         tracing::warn!(
             address = %bound,
-            "HTTP is not bound to a loopback address: any peer can read topic names, groups and metrics"
+            "HTTP is not bound to a loopback address: passwords and tokens cross the network in clear text"
         );
     }
     let listener = BoundedListener::new(listener, pages.metrics.clone());
@@ -256,7 +242,7 @@ async fn levels(pages: &Pages) -> Levels {
     let disk = pages.disk.look().await;
     let node = pages.node.get();
     let groups = match pages.host.get() {
-        Some(host) => pages.lag.look(&Admin::new(host.clone(), None)).await,
+        Some(host) => pages.lag.look(&Admin::operator(host.clone())).await,
         None => None,
     };
     Levels {

@@ -41,7 +41,6 @@ pub struct Shared {
     pub fetch_memory: Arc<FetchMemory>,
     pub info: NodeInfo,
     pub write_stall_us: u64,
-    pub admits_remote_guest: bool,
     pub fault_log: LogLimit,
     /// Turns true when the listeners must close.
     pub stop: watch::Sender<bool>,
@@ -150,9 +149,11 @@ fn admit<S: Session>(
     // Nagle's algorithm would delay small answers.
     let _ = stream.set_nodelay(true);
     let now = node.clock.now();
-    let session = open(local.ip(), &Peer { holder, address: peer.ip(), seed: random::seed(), now });
-    let admits_guest = shared.admits_remote_guest || peer.ip().to_canonical().is_loopback();
-    let arrival = Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms, admits_guest };
+    let requires_credentials =
+        node.logins.implicit_user(&node.catalog.load().access, peer.ip(), &endpoint.login).is_none();
+    let session =
+        open(local.ip(), &Peer { holder, address: peer.ip(), requires_credentials, seed: random::seed(), now });
+    let arrival = Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms };
     Some(Accepted { stream, driver: Driver::new(node.clone(), session, outbox, arrival), counted })
 }
 

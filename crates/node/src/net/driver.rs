@@ -6,7 +6,6 @@
 //! Invariant: dropping the driver releases everything that the client holds in the shards, even after a panic.
 
 use crate::access::gate::{Gate, Step};
-use crate::access::logins;
 use crate::net::listener::Endpoint;
 use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
@@ -26,7 +25,6 @@ pub struct Arrival {
     pub peer: SocketAddr,
     pub local: SocketAddr,
     pub since_ms: u64,
-    pub admits_guest: bool,
 }
 
 pub struct Driver<S: Session> {
@@ -36,7 +34,7 @@ pub struct Driver<S: Session> {
     node: Arc<Node>,
     arrival: Arrival,
     gate: Gate,
-    /// The running password check, which ends with the connection.
+    /// The slow part of a login question, which ends with the connection.
     check: Option<JoinHandle<()>>,
     /// The shards that received commands since the last flush.
     mailed: Vec<ShardId>,
@@ -50,7 +48,7 @@ impl<S: Session> Driver<S> {
     pub fn new(node: Arc<Node>, session: S, outbox: Arc<Outbox>, arrival: Arrival) -> Driver<S> {
         let metrics = node.metrics.protocol(arrival.endpoint.protocol.name);
         metrics.opened.add(1);
-        let gate = Gate::new(session.ctx().holder, arrival.admits_guest);
+        let gate = Gate::new(session.ctx().holder, arrival.peer.ip(), arrival.endpoint.clone());
         Driver {
             session,
             outbox,
@@ -80,9 +78,9 @@ impl<S: Session> Driver<S> {
             Delivery::Wake(watch) => Event::Wake(watch),
             Delivery::Records(records) => Event::Records(records),
             Delivery::Notice(notice) => Event::Notice(notice),
-            Delivery::Checked(is_right) => {
+            Delivery::Checked(checked) => {
                 self.check = None;
-                Event::Verdict(self.gate.checked(&catalog.access, is_right))
+                Event::Verdict(self.gate.checked(&catalog.access, checked))
             }
             Delivery::Close(reason) => Event::Disconnect(reason),
             Delivery::Access => return,
@@ -98,7 +96,7 @@ impl<S: Session> Driver<S> {
         self.session.handle_event(now, &self.node.catalog.load(), Event::Certificate(name));
     }
 
-    /// Answers the session's questions, up to the first one that needs a password check.
+    /// Answers the session's questions, up to the first one that takes time.
     pub fn answer_questions(&mut self, now: Now) {
         while !self.gate.is_busy()
             && let Some(question) = self.session.poll_question()
@@ -106,12 +104,10 @@ impl<S: Session> Driver<S> {
             let catalog = self.node.catalog.load();
             match self.gate.ask(&self.node, &catalog.access, question) {
                 Step::Done(verdict) => self.session.handle_event(now, &catalog, Event::Verdict(verdict)),
-                Step::Check { user, password } => {
-                    let (node, outbox, peer) = (self.node.clone(), self.outbox.clone(), self.arrival.peer.ip());
-                    self.check = Some(self.node.runtime.spawn(async move {
-                        let outcome = logins::check(&node, peer, &user, &password.0).await;
-                        outbox.tell(Delivery::Checked(outcome == Ok(true)));
-                    }));
+                Step::Later(work) => {
+                    let outbox = self.outbox.clone();
+                    self.check =
+                        Some(self.node.runtime.spawn(async move { outbox.tell(Delivery::Checked(work.await)) }));
                 }
             }
         }
@@ -119,6 +115,13 @@ impl<S: Session> Driver<S> {
 
     /// Puts a command into its shard's mailbox. [`Driver::flush`] runs the command.
     pub fn submit(&mut self, Submission { shard, ctx, ticket, command }: Submission) {
+        if !self.gate.has_granted() {
+            tracing::error!(
+                protocol = self.arrival.endpoint.protocol.name,
+                "a head submitted a command before a login"
+            );
+            return self.outbox.ask_close();
+        }
         let Some(cell) = self.node.shard(shard) else {
             if let Some(reply) = Reply::not_owner(&command) {
                 self.outbox.tell(Delivery::Reply(ticket, reply));

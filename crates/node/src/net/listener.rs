@@ -4,7 +4,7 @@
 //! Must not know: any particular protocol.
 
 use crate::net::{accept, tls};
-use crate::settings::Listener;
+use crate::settings::{Listener, ListenerLogin};
 use contract::{Head, Protocol};
 use rustls::ServerConfig;
 use std::collections::HashMap;
@@ -28,6 +28,7 @@ pub struct Endpoint {
     pub name: Arc<str>,
     pub address: SocketAddr,
     pub tls: Option<Arc<ServerConfig>>,
+    pub login: ListenerLogin,
     /// `None` advertises the address that each client connected to.
     advertised_host: Option<String>,
     advertised_port: u16,
@@ -53,6 +54,7 @@ impl Bound {
             name: listener.name.as_str().into(),
             address,
             tls: listener.tls.as_ref().map(tls::config).transpose()?,
+            login: listener.login.clone(),
             advertised_host: host.or_else(|| (!is_wildcard).then(|| address.ip().to_string())),
             advertised_port: port.flatten().unwrap_or(address.port()),
         };
@@ -111,6 +113,7 @@ mod tests {
             name: "default".into(),
             address: "[::]:9092".parse().unwrap(),
             tls: None,
+            login: ListenerLogin::default(),
             advertised_host: None,
             advertised_port: 9092,
         };

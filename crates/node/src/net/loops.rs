@@ -292,8 +292,15 @@ mod tests {
         let Rig { runtime, node } = rig_with(Loops::start(2).unwrap());
         let _entered = runtime.enter();
         let bind = "127.0.0.1:0".parse().unwrap();
-        let listener =
-            Listener { protocol: "kafka", name: String::new(), bind, advertise: None, is_wanted: true, tls: None };
+        let listener = Listener {
+            protocol: "kafka",
+            name: String::new(),
+            bind,
+            advertise: None,
+            is_wanted: true,
+            tls: None,
+            login: Default::default(),
+        };
         let listener = Bound::bind(Kafka::PROTOCOL, &listener).unwrap();
         let mut client = TcpStream::connect(listener.endpoint.address).unwrap();
         let shared = Shared {
@@ -303,7 +310,6 @@ mod tests {
             fetch_memory: FetchMemory::new(1 << 20, node.metrics.clone()),
             info: NodeInfo::default(),
             write_stall_us: u64::MAX,
-            admits_remote_guest: false,
             fault_log: Default::default(),
             stop: watch::Sender::new(false),
         };

@@ -9,6 +9,7 @@
 //! their credit.
 
 use crate::net::loops::{LoopId, Sleeper};
+use contract::users::EditError;
 use contract::view::ConnectionView;
 use kernel::Reply;
 use kernel::queue::{self, Notice};
@@ -27,14 +28,22 @@ pub enum Delivery {
     /// Queue records for the connection's consumers.
     Records(Vec<queue::Delivery>),
     Notice(Notice),
-    /// The result of a password check.
-    Checked(bool),
+    /// The result of a login question that took time.
+    Checked(Checked),
     /// Users or permissions changed. Wakes idle connections, so they check their access again.
     Access,
     /// An operator requests a snapshot of the connection.
     Look(UnboundedSender<ConnectionView>),
     /// An operator closes the connection with this reason.
     Close(Arc<str>),
+}
+
+/// The result of the slow part of a login question.
+#[derive(Debug)]
+pub enum Checked {
+    RightPassword,
+    Refused,
+    Edited(Result<(), EditError>),
 }
 
 #[derive(Debug, Default)]

@@ -121,6 +121,7 @@ pub fn run(source: &Path, target: &Path) -> Result<SalvageReport, CannotRun> {
     for shard in &shards {
         prove(&mut LocalBlobs::new(open()?), shard)?;
     }
+    crate::access::keys::copy_master_key(source, target).map_err(CannotRun)?;
     drop(lock);
     report.topics = shards.iter().map(|shard| shard.state.topics.all().count() as u64).sum();
     report.partitions = shards.iter().map(|shard| shard.state.partitions.len() as u64).sum();

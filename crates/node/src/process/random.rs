@@ -27,3 +27,8 @@ pub fn bytes<const N: usize>() -> [u8; N] {
 pub fn seed() -> u64 {
     u64::from_ne_bytes(bytes())
 }
+
+/// Returns 128 random bits as 32 hexadecimal digits, which need no quoting in a shell, a URL or a settings file.
+pub fn secret() -> String {
+    format!("{:032x}", u128::from_ne_bytes(bytes()))
+}

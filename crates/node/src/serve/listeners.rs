@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Opens the listeners of every protocol in the table of heads.
 //!
-//! Owns: the rule that anonymous clients stay on loopback, and the limits that all listeners share.
+//! Owns: the limits that all listeners share.
 
 use crate::heads::{self, HEADS};
 use crate::net::accept::Shared;
@@ -10,7 +10,7 @@ use crate::net::fetch_memory::FetchMemory;
 use crate::net::listener::{Bound, Endpoint};
 use crate::net::request_memory::RequestMemory;
 use crate::node::Node;
-use crate::settings::{Listener, Loaded, Settings};
+use crate::settings::{Loaded, Settings};
 use contract::{NodeInfo, Protocol};
 use ops::api::shapes::ListenerShape;
 use ops::metrics::Limits;
@@ -39,30 +39,6 @@ impl Listening {
     }
 }
 
-/// Rejects non-loopback listeners that admit anonymous clients, unless the operator allows them.
-pub fn check_bind_rule(loaded: &Loaded) -> Result<(), String> {
-    let settings = &loaded.settings;
-    if settings.insecure_allow_anonymous {
-        return Ok(());
-    }
-    // A client certificate counts as authentication.
-    let is_vouched = |listener: &&Listener| listener.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
-    let named = heads::protocols().filter(|protocol| !protocol.requires_login).flat_map(|protocol| {
-        let open = loaded.listeners_of(protocol.name).filter(|listener| !is_vouched(listener));
-        open.map(|listener| (format!("{} listener {:?}", protocol.title, listener.name), listener.bind))
-    });
-    let management = settings.amqp_management_bind.map(|address| ("RabbitMQ's management API".to_owned(), address));
-    for (what, address) in named.chain([("HTTP".to_owned(), settings.http_bind)]).chain(management) {
-        if !address.ip().to_canonical().is_loopback() {
-            return Err(format!(
-                "{what} would accept unauthenticated clients on {address}: bind to a loopback address, or pass \
-                 --insecure-allow-anonymous if the network is trusted"
-            ));
-        }
-    }
-    Ok(())
-}
-
 /// Sets up the connection limits and memory budgets of all listeners.
 pub fn share(
     node: &Arc<Node>,
@@ -82,7 +58,6 @@ pub fn share(
         fetch_memory: FetchMemory::new(limits.fetch_bytes_max, node.metrics.clone()),
         info,
         write_stall_us: settings.connections_write_stall_ms * 1000,
-        admits_remote_guest: settings.insecure_allow_remote_guest,
         fault_log: Default::default(),
         stop: watch::Sender::new(false),
     })

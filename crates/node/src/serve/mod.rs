@@ -11,7 +11,8 @@ mod report;
 mod stop;
 mod threads;
 
-use crate::access::logins;
+use crate::access::logins::Logins;
+use crate::access::{first_users, jwks, operator_token};
 use crate::http::{self, About, Pages};
 use crate::net::loops::Loops;
 use crate::node::{Node, Parts};
@@ -46,7 +47,6 @@ const PRODUCER_BYTES: u64 = 350;
 pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let started = Instant::now();
     let settings = &loaded.settings;
-    listeners::check_bind_rule(loaded)?;
     let notify = Arc::new(Notify::from_env());
     let open_files_max = machine::raise_open_files();
     let runtime = runtime()?;
@@ -65,18 +65,19 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         data_dir: (storage.mode() == "local").then(|| settings.data_dir.clone()),
         tail_bytes_max: storage.shard_tail_bytes_max(),
         limits,
-        admits_remote_guest: settings.insecure_allow_remote_guest,
     };
     let (pages, http) = start_http(settings, &parts, about)?;
 
+    let logins = Logins::open(settings)?;
     let recovered = storage.recover(&parts.health, parts.clock)?;
-    let node = Node::new(parts, recovered.shards);
+    let node = Node::new(parts, logins, recovered.shards);
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
     start_tasks(&node);
     if storage.mode() == "local" {
         directory_watch::start(&node, &settings.data_dir);
+        operator_token::publish(&settings.data_dir, http, &node.logins.operator_token);
     }
-    runtime.block_on(logins::set_up(&node));
+    runtime.block_on(first_users::create(&node, settings))?;
     pages.attach(&node, loaded.values.get::<u64>("kafka.default_partitions") as u32);
 
     let shared = listeners::share(&node, settings, info, limits, open_files_max);
@@ -190,6 +191,9 @@ fn start_http(settings: &Settings, parts: &Parts, about: About) -> Result<(Arc<P
 fn start_tasks(node: &Arc<Node>) {
     timers::start(node);
     spare_memory::start(node);
+    if let Some(issuer) = &node.logins.issuer {
+        node.runtime.spawn(jwks::refresh(issuer.keys.clone()));
+    }
     node.runtime.spawn(node.clock.log_jumps());
     let balanced = node.clone();
     node.runtime.spawn(async move { balanced.loops.balance().await });

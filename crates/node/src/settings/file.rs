@@ -38,7 +38,8 @@ pub struct File {
     pub listeners: Vec<ListenerTable>,
 }
 
-const LISTENER_KEYS: [&str; 5] = ["name", "bind", "tls_certificate", "tls_key", "tls_client_ca"];
+const LISTENER_KEYS: [&str; 7] =
+    ["name", "bind", "namespace", "require_login", "tls_certificate", "tls_key", "tls_client_ca"];
 
 /// Parses the file's text. `path` appears only in errors.
 ///
@@ -110,7 +111,8 @@ impl Reader<'_> {
                 let names = keys().map(|known| format!("{name}.{known}"));
                 return Err(self.unknown(line, "setting", &format!("{name}.{}", key.get_ref()), names));
             };
-            let text = self.scalar(line, &format!("{name}.{known}"), Kind::Path, value.get_ref())?;
+            let kind = if known == "require_login" { Kind::Switch } else { Kind::Text };
+            let text = self.scalar(line, &format!("{name}.{known}"), kind, value.get_ref())?;
             found.entries.push((known, text, line));
         }
         self.file.listeners.push(found);
@@ -121,9 +123,16 @@ impl Reader<'_> {
         match (kind, value) {
             (_, DeValue::String(text)) => Ok(text.to_string()),
             (Kind::Switch, DeValue::Boolean(on)) => Ok(on.to_string()),
-            (Kind::Switch | Kind::Path | Kind::Choice(_) | Kind::Address | Kind::AddressOrOff | Kind::Host, _) => {
-                Err(self.error(line, format!("{name} must be {}, not {}", wanted(kind), value.type_str())))
-            }
+            (
+                Kind::Switch
+                | Kind::Path
+                | Kind::Text
+                | Kind::Choice(_)
+                | Kind::Address
+                | Kind::AddressOrOff
+                | Kind::Host,
+                _,
+            ) => Err(self.error(line, format!("{name} must be {}, not {}", wanted(kind), value.type_str()))),
             (_, DeValue::Integer(number)) if number.radix() == 10 => Ok(number.as_str().to_owned()),
             _ => Err(self.error(line, format!("{name} must be {}, not {}", wanted(kind), value.type_str()))),
         }
@@ -156,7 +165,7 @@ fn wanted(kind: Kind) -> &'static str {
         Kind::CountOrAuto { .. } => "a number or \"auto\"",
         Kind::Size { .. } | Kind::SizeOrAuto { .. } => "a size in quotes, such as \"64MiB\"",
         Kind::Time { .. } => "a time in quotes, such as \"5s\"",
-        Kind::Choice(_) | Kind::Address | Kind::AddressOrOff | Kind::Host | Kind::Path => "text in quotes",
+        Kind::Choice(_) | Kind::Address | Kind::AddressOrOff | Kind::Host | Kind::Path | Kind::Text => "text in quotes",
     }
 }
 

@@ -32,9 +32,29 @@ contract::declare_settings! {
          Topics that span several shards cannot be bound to queues.";
     insecure_allow_anonymous: bool = "insecure_allow_anonymous",
         Kind::Switch, "false", Some(("insecure-allow-anonymous", "")),
-        "Allow unauthenticated clients from other machines.";
+        "Let clients on other machines act without credentials, as the user ANONYMOUS.";
     insecure_allow_remote_guest: bool = "insecure_allow_remote_guest", Kind::Switch, "false", None,
         "Allow the user guest, whose initial password is public, to log in from other machines.";
+
+    admin_user: String = "admin.user", Kind::Text, "", None,
+        "The first administrator of a new data directory, in place of guest. The password comes from \
+         admin.password_file or POLYLOG_ADMIN_PASSWORD.";
+    admin_password_file: String = "admin.password_file", Kind::Text, "", None,
+        "File that holds the password of admin.user.";
+    auth_require_login: bool = "auth.require_login", Kind::Switch, "false", None,
+        "Refuse clients without credentials on every listener, even on loopback.";
+    auth_failure_delay_ms: u64 = "auth.failure_delay_ms", Kind::Time { min_ms: 0, max_ms: 5 * SECOND }, "250ms", None,
+        "The node answers every failed login this long after the attempt.";
+    auth_key_file: String = "auth.key_file", Kind::Text, "", None,
+        "File of the master key that protects access keys and tokens. Created on first use. Empty = master.key in \
+         data_dir.";
+    oauth_jwks: String = "oauth.jwks", Kind::Text, "", None,
+        "File or https address of the keys that sign bearer tokens. The node contacts no other address.";
+    oauth_ca_file: String = "oauth.ca_file", Kind::Text, "", None,
+        "PEM file of the authorities that may certify the oauth.jwks server. Empty = the public authorities.";
+    oauth_issuer: String = "oauth.issuer", Kind::Text, "", None, "The iss claim that a bearer token must have.";
+    oauth_audience: String = "oauth.audience", Kind::Text, "", None, "The aud claim that a bearer token must have.";
+    oauth_user_claim: String = "oauth.user_claim", Kind::Text, "sub", None, "The claim that names the user.";
 
     connections_max: u64 = "connections.max", Kind::Count { min: 1, max: 10_000_000 }, "10000", None,
         "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts the oldest \
@@ -46,8 +66,7 @@ contract::declare_settings! {
         "The node disconnects a client that reads none of its pending output for this long.";
 
     http_bind: SocketAddr = "http.bind", Kind::Address, "127.0.0.1:7070", Some(("http", "ADDR")),
-        "Address of the HTTP server. /v1/node, /v1/topics, /v1/groups, /metrics and /readyz are read-only and \
-         unauthenticated. The RabbitMQ management API requires a login.";
+        "Address of the HTTP server. Only health checks and, from loopback, /metrics need no login.";
     amqp_management_bind: Option<SocketAddr> = "amqp.management_bind", Kind::AddressOrOff, "127.0.0.1:15672", None,
         "Additional address for the RabbitMQ management API, which the HTTP server also offers under /api/. Skipped \
          if the port is in use. off = disabled.";

@@ -19,9 +19,19 @@ use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
+/// Holds the first administrator's password. This variable is no setting, because `polylog settings` prints settings.
+pub const ADMIN_PASSWORD: &str = "POLYLOG_ADMIN_PASSWORD";
+
 /// `POLYLOG_` variables that are not settings.
-const OTHER_VARIABLES: [&str; 5] =
-    ["POLYLOG_API", "POLYLOG_CONFIG", "POLYLOG_LOGIN", "POLYLOG_PLANTED", "POLYLOG_SERVER"];
+const OTHER_VARIABLES: [&str; 7] = [
+    ADMIN_PASSWORD,
+    "POLYLOG_API",
+    "POLYLOG_CONFIG",
+    "POLYLOG_LOGIN",
+    "POLYLOG_PLANTED",
+    "POLYLOG_SERVER",
+    "POLYLOG_TOKEN",
+];
 
 /// Variables that Kubernetes and Docker inject for a service named `polylog`.
 const FOREIGN_PREFIXES: [&str; 2] = ["POLYLOG_SERVICE_", "POLYLOG_PORT"];
@@ -74,6 +84,16 @@ pub struct Listener {
     pub is_wanted: bool,
     /// `None` means plaintext.
     pub tls: Option<TlsFiles>,
+    pub login: ListenerLogin,
+}
+
+/// A listener's part in the login of its clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ListenerLogin {
+    /// The namespace of clients that name none.
+    pub namespace: Option<String>,
+    /// Refuses clients without credentials, even on loopback.
+    pub is_required: bool,
 }
 
 /// Paths of PEM files.
@@ -194,6 +214,7 @@ impl Loaded {
                 advertise: None,
                 is_wanted: is_given(setting) || setting.kind == Kind::Address,
                 tls: None,
+                login: ListenerLogin::default(),
             }),
         }
         if let Some(advertise) = protocol.setting("advertise").filter(|setting| is_given(setting)) {
@@ -230,6 +251,7 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
         let place = |line: usize| format!("{}:{line}", path.unwrap_or_else(|| Path::new("")).display());
         let (mut name, mut bind, mut advertise) = (None, None, None);
         let (mut certificate, mut key_file, mut client_ca) = (None, None, None);
+        let mut login = ListenerLogin::default();
         for (key, text, line) in &table.entries {
             let wrong =
                 |why: String| SettingsError { place: place(*line), why: format!("{section}.listener.{key} {why}") };
@@ -241,6 +263,8 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
                         bind = Some(address);
                     }
                 }
+                "namespace" => login.namespace = Some(text.clone()),
+                "require_login" => login.is_required = Kind::Switch.read(text).map_err(wrong)? == Value::Switch(true),
                 "tls_certificate" => certificate = Some(PathBuf::from(text)),
                 "tls_key" => key_file = Some(PathBuf::from(text)),
                 "tls_client_ca" => client_ca = Some(PathBuf::from(text)),
@@ -267,7 +291,7 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
             (None, None) if client_ca.is_some() => return Err(missing("tls_certificate")),
             (None, None) => None,
         };
-        listeners.push(Listener { protocol: section, name, bind, advertise, is_wanted: true, tls });
+        listeners.push(Listener { protocol: section, name, bind, advertise, is_wanted: true, tls, login });
     }
     Ok(listeners)
 }

@@ -433,7 +433,9 @@ pub mod tests {
             runtime: runtime.handle().clone(),
             loops,
         };
-        let node = Node::new(parts, vec![shard]);
+        let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults());
+        settings.storage = "memory".to_owned();
+        let node = Node::new(parts, crate::access::logins::Logins::open(&settings).unwrap(), vec![shard]);
         node.health.ready();
         Rig { runtime, node }
     }

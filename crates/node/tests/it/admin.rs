@@ -116,7 +116,8 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
         let [user, request, status, expected] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
             panic!("{line}")
         };
-        for weaker in WEAKEST_FIRST.into_iter().take_while(|weaker| *weaker != user && status.starts_with('2')) {
+        let (user, is_weakest) = (user.trim_end_matches('+'), status.starts_with('2') && !user.ends_with('+'));
+        for weaker in WEAKEST_FIRST.into_iter().take_while(|weaker| *weaker != user && is_weakest) {
             let refusals: &[u16] = match weaker {
                 "" => &[401],
                 "untagged" => &[403],
@@ -143,7 +144,7 @@ fn every_operation_works_follows_the_document_and_refuses_weaker_users() {
     }
     for operation in document["paths"].as_object().unwrap().values().flat_map(|at| at.as_object().unwrap().values()) {
         let id = operation["operationId"].to_string();
-        assert!(operation["security"] == json!([]) || succeeded.contains(&id), "the script lacks {id}");
+        assert!(operation["security"][0].get("basic").is_none() || succeeded.contains(&id), "the script lacks {id}");
     }
 }
 
@@ -266,7 +267,9 @@ fn concurrent_changes_of_one_record_all_hold() {
         });
         assert_eq!(broker.ok(&format!("GET /v1/permissions?user={user}"))["total"], 1);
         assert_eq!(broker.ok(&format!("GET /v1/key-permissions?user={user}"))["total"], 1);
-        let expected = json!({ "name": user, "tags": ["monitoring"], "limits": { "connections_max": 3 } });
+        let expected = json!({
+            "name": user, "tags": ["monitoring"], "namespace": null, "keys": [], "limits": { "connections_max": 3 },
+        });
         assert_eq!(broker.ok(&format!("GET /v1/users/{user}")), expected);
     }
 }

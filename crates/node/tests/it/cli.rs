@@ -98,12 +98,12 @@ fn users_are_created_authorized_and_disconnected() {
     let made = cli.run_with("user create ann --tag monitoring", "first\n");
     assert_eq!((made.code, made.err.lines().next()), (0, Some("created: ann")), "{}", made.err);
     assert_eq!(cli.run_with("user create ann", "other\n").code, 1);
-    assert_eq!(cli.run("user create bob").code, 2, "no password was given");
+    assert_eq!(cli.run("user password ann").code, 2, "no password was given");
     assert!(log_in("ann", "first") && !log_in("ann", "other"));
     cli.run_with("user password ann", "second\n").ok();
     cli.run("user tag ann management").ok();
     assert!(log_in("ann", "second") && !log_in("ann", "first"));
-    assert_eq!(cli.run("user list").ok(), "NAME   TAGS\nann    management\nguest  administrator\n");
+    assert_eq!(cli.run("user list").ok(), "NAME   TAGS           KEYS\nann    management\nguest  administrator\n");
 
     cli.run("vhost create shop").ok();
     cli.run("permission set ann --vhost shop --configure ^ann- --write .* --read ^ann-").ok();

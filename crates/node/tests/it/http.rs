@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The reads of `/v1` that need no login: their answers follow the OpenAPI document and are true.
+//! The reads of `/v1`: their answers follow the OpenAPI document and are true.
 
 use crate::client::Client;
-use crate::process::{LONG, Node, TestDir, serve};
+use crate::process::{AS_GUEST, LONG, Node, TestDir, serve};
 use crate::schema;
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -50,20 +50,16 @@ fn every_route_is_in_the_document_and_answers_what_it_says() {
     for (path, operations) in paths.iter().filter(|(_, operations)| operations.get("get").is_some()) {
         let answers = &operations["get"]["responses"];
         let asked = path.replace("{name}", "t").replace("{id}", "404");
-        let (status, body) = node.get(&asked);
-        let needs_login = operations["get"]["security"] == json!([{ "basic": [] }]);
-        let expected = if needs_login {
-            401
-        } else if path.contains("{id}") {
-            404
-        } else {
-            200
-        };
+        let answer = raw(&node, &format!("GET {asked} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"));
+        let (status, body): (u16, _) = (answer[9..12].parse().unwrap(), answer.split_once("\r\n\r\n").unwrap().1);
+        let needs_login = operations["get"]["security"] == json!([{ "basic": [] }, { "bearer": [] }]);
+        assert_eq!(needs_login, path.starts_with("/v1/"), "{path}");
+        let expected = if needs_login { 401 } else { 200 };
         assert_eq!(status, expected, "{asked}: {body}");
         let content = &answers[if status == 200 { "200" } else { "default" }]["content"];
         assert!(content.is_object(), "{asked} answered {status}, which the document does not know:\n{body}");
         if let Some(json) = content.get("application/json").or(content.get("application/problem+json")) {
-            schema::check(&document, &json["schema"], &serde_json::from_str(&body).unwrap());
+            schema::check(&document, &json["schema"], &serde_json::from_str(body).unwrap());
         } else {
             assert_eq!(content["text/plain"]["schema"]["type"], "string");
         }
@@ -185,7 +181,8 @@ fn errors_use_the_problem_details_format() {
     }
     let text = raw(&node, "DELETE /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     assert!(text.starts_with("HTTP/1.1 405 ") && text.contains("content-type: application/problem+json"), "{text}");
-    let text = raw(&node, "GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    let text =
+        raw(&node, &format!("GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n{AS_GUEST}\r\nConnection: close\r\n\r\n"));
     assert!(text.starts_with("HTTP/1.1 200 ") && text.contains("content-type: application/json"), "{text}");
 }
 
@@ -315,7 +312,7 @@ fn a_public_http_address_logs_a_warning() {
     for (address, is_warned_of) in [("127.0.0.1:0", false), ("0.0.0.0:0", true)] {
         let dir = TestDir::new();
         let mut command = serve(&dir.data());
-        command.args(["--http", address, "--insecure-allow-anonymous"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.args(["--http", address]).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let mut ready = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut ready).unwrap();

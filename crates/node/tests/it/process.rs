@@ -12,6 +12,9 @@ use std::time::Duration;
 /// A timeout that only a real failure reaches, even on a busy machine.
 pub const LONG: Duration = Duration::from_secs(60);
 
+/// The HTTP header that logs in with `guest:guest`.
+pub const AS_GUEST: &str = "Authorization: Basic Z3Vlc3Q6Z3Vlc3Q=";
+
 /// A temporary directory, removed on drop.
 pub struct TestDir(PathBuf);
 
@@ -158,7 +161,7 @@ impl Node {
     pub fn get(&self, path: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(self.http).unwrap();
         stream.set_read_timeout(Some(LONG)).unwrap();
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+        write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n{AS_GUEST}\r\nConnection: close\r\n\r\n").unwrap();
         let mut text = String::new();
         stream.read_to_string(&mut text).unwrap();
         let status = text.split(' ').nth(1).unwrap().parse().unwrap();

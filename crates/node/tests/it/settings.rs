@@ -64,25 +64,6 @@ fn a_wrong_setting_stops_the_start_and_names_its_place() {
 }
 
 #[test]
-fn a_public_anonymous_listener_needs_an_explicit_flag() {
-    let dir = TestDir::new();
-    let open = |arguments: &[&str]| {
-        let mut command = serve(&dir.data());
-        command.args(["--kafka", "0.0.0.0:0"]);
-        command.args(arguments);
-        command
-    };
-    let (code, error) = refused(&open(&[]).output().unwrap());
-    assert_eq!(code, 1);
-    assert!(error.contains("0.0.0.0:0") && error.contains("--insecure-allow-anonymous"), "{error}");
-    assert_eq!(error.lines().count(), 1);
-    assert!(!dir.data().exists(), "nothing was made");
-
-    let node = Node::from(open(&["--insecure-allow-anonymous"]));
-    assert!(node.kafka.ip().is_unspecified());
-}
-
-#[test]
 fn listeners_of_the_file_are_bound_and_told_to_clients() {
     let dir = TestDir::new();
     let file = dir.path().join("polylog.toml");

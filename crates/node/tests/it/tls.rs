@@ -76,7 +76,6 @@ fn both_protocols_work_over_tls_and_enforce_client_certificates() {
         "--ready-json",
         "1",
     ]);
-    // Client certificates allow a public address without `--insecure-allow-anonymous`.
     command.arg("--config").arg(&settings);
     let node = Node::from(command);
 

@@ -162,7 +162,7 @@ impl Admin {
     /// Asks a connection to close. The client sees `reason` if its protocol can carry a reason.
     pub async fn close_connection(&self, id: u64, reason: &str) -> Result<()> {
         let view = self.view(id).await?;
-        if view.user != self.user {
+        if view.user.as_ref() != Some(&self.user) {
             self.require(Right::Administer)?;
         }
         self.host.close_connection(view.holder, reason);
@@ -195,7 +195,7 @@ impl Admin {
     }
 
     fn may_see(&self, view: &ConnectionView) -> bool {
-        view.user == self.user || self.has(Right::Monitor)
+        view.user.as_ref() == Some(&self.user) || self.has(Right::Monitor)
     }
 
     async fn view(&self, id: u64) -> Result<ConnectionView> {

@@ -119,7 +119,7 @@ impl Commit {
 
 impl Admin {
     pub async fn groups(&self, namespace: &str, query: &Query) -> Result<Page<GroupSummary>> {
-        let system = self.enter_for_figures(namespace)?.acting_as(Principal::System);
+        let system = self.enter(namespace)?.acting_as(Principal::System);
         let mut selector = Selector::new(query)?;
         let groups = self.host.log_dialect().groups(&system).await?;
         groups.iter().for_each(|group| selector.offer(Key::named(&group.group_id), group));
@@ -127,7 +127,7 @@ impl Admin {
     }
 
     pub async fn group(&self, namespace: &str, id: &str) -> Result<GroupAnswer> {
-        let scope = self.enter_for_figures(namespace)?;
+        let scope = self.enter(namespace)?;
         let mut group = self.host.log_dialect().group(&scope.acting_as(Principal::System), id).await?;
         for member in &mut group.members {
             member.assigned.retain(|topic, _| topics::find(&scope, topic).is_ok());
@@ -157,7 +157,7 @@ impl Admin {
 
     /// Counts the lag of every group, and asks each partition only once.
     pub async fn lags(&self, namespace: &str) -> Result<Lags> {
-        let scope = self.enter_for_figures(namespace)?;
+        let scope = self.enter(namespace)?;
         let system = scope.acting_as(Principal::System);
         let (mut lags, mut found) = (Lags::default(), Vec::new());
         for chunk in self.groups(namespace, &Query::all()).await?.rows.chunks(LAG_GROUPS_MAX) {

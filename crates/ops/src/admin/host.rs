@@ -45,6 +45,15 @@ pub trait Host: Send + Sync {
     /// Derives the stored credentials of a password, away from the threads that serve clients.
     fn hash_password(&self, password: String) -> Pending<'_, Result<Vec<Arc<str>>>>;
 
+    /// Converts a password hash of another broker. Returns `None` for an unknown form.
+    fn import_hash(&self, hash: &str) -> Option<Arc<str>>;
+
+    /// Returns the secret of an access key and its stored form. Without a `secret`, the host makes a random one.
+    fn make_access_key(&self, user: &str, name: &str, secret: Option<String>) -> Result<(String, Arc<str>)>;
+
+    /// Returns a new bearer token and its stored form.
+    fn make_token(&self, user: &str, name: &str, expires_at_ms: u64) -> Result<(String, Arc<str>)>;
+
     /// Returns the open client connections of all protocols.
     fn connections(&self) -> Pending<'_, Vec<ConnectionView>>;
 

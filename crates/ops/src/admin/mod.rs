@@ -20,6 +20,7 @@ pub mod dialect;
 mod error;
 pub mod groups;
 pub mod host;
+pub mod keys;
 pub mod limits;
 pub mod listing;
 pub mod messages;
@@ -50,15 +51,25 @@ pub type Fields = serde_json::Map<String, serde_json::Value>;
 /// One caller's handle on the broker.
 pub struct Admin {
     host: Arc<dyn Host>,
-    user: Option<Arc<str>>,
-    /// Only [`Admin::unrestricted`] sets this flag.
+    /// Empty for the operator. No user has that name.
+    user: Arc<str>,
+    /// Only [`Admin::unrestricted`] and [`Admin::operator`] set this flag.
     skips_permissions: bool,
 }
 
 impl Admin {
-    /// Acts as `user`, whose credentials the HTTP layer has verified. `None` is a caller without credentials.
-    pub fn new(host: Arc<dyn Host>, user: Option<Arc<str>>) -> Admin {
+    /// Acts as `user`, whose credentials the HTTP layer has verified.
+    pub fn new(host: Arc<dyn Host>, user: Arc<str>) -> Admin {
         Admin { host, user, skips_permissions: false }
+    }
+
+    /// Acts with every right and without an account: for the node itself, and for the owner of the data directory.
+    pub fn operator(host: Arc<dyn Host>) -> Admin {
+        Admin { host, user: "".into(), skips_permissions: true }
+    }
+
+    fn is_operator(&self) -> bool {
+        self.skips_permissions && self.user.is_empty()
     }
 }
 

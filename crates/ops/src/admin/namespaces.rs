@@ -10,6 +10,8 @@ use super::listing::{Key, Row, Selector};
 use super::permissions::NewPermission;
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope, registry};
 use crate::api::shape::{objects, requests};
+use contract::users::GUEST;
+use kernel::auth::access::is_administrator;
 use kernel::auth::facts::{self, FactKey};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::queue::QueueError;
@@ -105,7 +107,9 @@ impl Admin {
             Ok(Saved { created })
         };
         let saved = registry::update(&*self.host, FactKey::Namespace(name.into()), edit).await?;
-        if saved.created {
+        // The operator has no account. On a developer's machine, `guest` stands in.
+        let user = if self.is_operator() { GUEST } else { user };
+        if saved.created && self.account(user).is_ok_and(|account| is_administrator(&account)) {
             let everything = NewPermission { configure: ".*".into(), write: ".*".into(), read: ".*".into() };
             self.set_permission(name, user, &everything).await?;
         }

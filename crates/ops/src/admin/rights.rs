@@ -7,10 +7,8 @@
 //! Owns: the meaning of tags, and the only way for a caller to obtain a [`Scope`].
 //! Must not know: how a user logged in.
 
-use super::{Admin, AdminError, ErrorKind, Result, Scope};
-use kernel::auth::Principal;
+use super::{Admin, AdminError, Result, Scope};
 use kernel::auth::access::ADMINISTRATOR;
-use kernel::auth::registry::DEFAULT_NAMESPACE;
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,14 +39,12 @@ impl Admin {
     /// Returns the caller's user name if the caller has `right`.
     ///
     /// # Errors
-    /// `Unauthenticated` without a user, `Forbidden` without a fitting tag.
+    /// `Forbidden` without a fitting tag.
     pub fn require(&self, right: Right) -> Result<&Arc<str>> {
-        let Some(user) = &self.user else {
-            return Err(AdminError::new(ErrorKind::Unauthenticated, "this request needs a user and a password"));
-        };
+        let user = &self.user;
         let catalog = self.host.catalog();
         let mut tags = catalog.access.user(user).into_iter().flat_map(|account| &account.tags);
-        match tags.any(|tag| right.tags().contains(&&**tag)) {
+        match self.is_operator() || tags.any(|tag| right.tags().contains(&&**tag)) {
             true => Ok(user),
             false => Err(AdminError::forbidden(format!("user {user:?} needs the tag {}", right.tags()[0]))),
         }
@@ -89,15 +85,5 @@ impl Admin {
             Some(namespace) => Ok(vec![self.enter(namespace)?]),
             None => Ok(self.host.catalog().access.namespaces().filter_map(|(name, _)| self.enter(name).ok()).collect()),
         }
-    }
-
-    /// Enters a namespace to read the figures of topics and groups.
-    ///
-    /// The default namespace shows these figures without a login, as the metrics page does.
-    pub(super) fn enter_for_figures(&self, namespace: &str) -> Result<Scope> {
-        if self.user.is_none() && namespace == DEFAULT_NAMESPACE {
-            return Ok(Scope::system(&self.host, namespace)?.acting_as(Principal::Anonymous));
-        }
-        self.enter(namespace)
     }
 }

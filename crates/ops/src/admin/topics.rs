@@ -99,7 +99,7 @@ impl Row for TopicSummary {
 
 impl Admin {
     pub async fn topics(&self, namespace: &str, query: &Query) -> Result<Page<TopicSummary>> {
-        let scope = self.enter_for_figures(namespace)?;
+        let scope = self.enter(namespace)?;
         let catalog = scope.catalog();
         let mut selector = Selector::new(query)?;
         catalog.topics(&scope.ctx).for_each(|topic| selector.offer(Key::named(&topic.name), topic));
@@ -119,7 +119,7 @@ impl Admin {
 
     /// Returns a topic with up to `limit` partitions that follow the partition `after`.
     pub async fn topic(&self, namespace: &str, name: &str, after: Option<u32>, limit: usize) -> Result<TopicAnswer> {
-        let scope = self.enter_for_figures(namespace)?;
+        let scope = self.enter(namespace)?;
         let topic = find(&scope, name)?;
         let from = after.map_or(0, |after| after as usize + 1);
         let until = topic.partitions.len().min(from.saturating_add(limit.max(1)));

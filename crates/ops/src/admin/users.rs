@@ -8,6 +8,7 @@ use super::limits::Limits;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use crate::api::shape::{objects, requests};
+use contract::users::{self, NAMESPACE_SETTING};
 use kernel::auth::facts::{Account, FactKey};
 use std::sync::Arc;
 
@@ -18,6 +19,10 @@ objects! {
         name: String,
         /// The tags `management`, `monitoring`, `policymaker` and `administrator` give administrative rights.
         tags: Vec<String>,
+        /// The namespace for protocols that cannot name one. Null means `/`.
+        namespace: Option<String>,
+        /// The names of the user's access keys and tokens.
+        keys: Vec<String>,
         /// The user's limits.
         limits: Limits,
     }
@@ -26,8 +31,12 @@ objects! {
 requests! {
     /// Creates or changes a user. An absent field keeps its value.
     UserChange {
-        /// A new user needs a password.
+        /// A user without a password logs in with an access key, a token or a certificate.
         password: Option<String>,
+        /// A hash from Mosquitto's password file (`$6$` or `$7$`), in place of `password`.
+        password_hash: Option<String>,
+        /// The namespace for protocols that cannot name one.
+        namespace: Option<String>,
         /// Replaces all tags.
         tags: Option<Vec<String>>,
     }
@@ -46,7 +55,9 @@ pub enum Secret {
 
 fn row(name: &str, account: &Account) -> User {
     let tags = account.tags.iter().map(ToString::to_string).collect();
-    User { name: name.to_owned(), tags, limits: Limits::of(&account.settings) }
+    let keys = account.credentials.iter().filter_map(|key| users::key_name(key)).map(str::to_owned).collect();
+    let namespace = account.settings.get(NAMESPACE_SETTING).map(ToString::to_string);
+    User { name: name.to_owned(), tags, namespace, keys, limits: Limits::of(&account.settings) }
 }
 
 impl Admin {
@@ -69,15 +80,43 @@ impl Admin {
         self.account(name).map(|account| row(name, &account))
     }
 
-    /// Returns a user's password hashes for an export.
+    /// Returns a user's password hashes for an export. Keys are left out, because they depend on the master key.
     pub fn credentials(&self, name: &str) -> Result<Vec<Arc<str>>> {
         self.require(Right::Administer)?;
-        Ok(self.account(name)?.credentials.clone())
+        Ok(self.account(name)?.credentials.iter().filter(|text| users::key_name(text).is_none()).cloned().collect())
     }
 
     /// Creates or changes a user. `None` keeps the current value, and a new user needs a secret.
     pub async fn save_user(&self, name: &str, secret: Option<Secret>, tags: Option<Vec<String>>) -> Result<Saved> {
         self.require(Right::Administer)?;
+        if secret.is_none() && self.account(name).is_err() {
+            return Err(AdminError::invalid("a new user needs a password"));
+        }
+        self.store_user(name, secret, tags, None).await
+    }
+
+    /// Creates or changes a user, who may stay without a password.
+    pub async fn change_user(&self, name: &str, change: UserChange) -> Result<Saved> {
+        self.require(Right::Administer)?;
+        let secret = match (change.password, change.password_hash.map(|hash| self.host.import_hash(&hash))) {
+            (password, None) => password.map(Secret::Password),
+            (None, Some(Some(credential))) => Some(Secret::Credentials(vec![credential])),
+            (None, Some(None)) => return Err(AdminError::invalid("the hash is no $6$ or $7$ hash of Mosquitto")),
+            (Some(_), Some(_)) => return Err(AdminError::invalid("password and password_hash exclude each other")),
+        };
+        if let Some(namespace) = &change.namespace {
+            self.namespace(namespace)?;
+        }
+        self.store_user(name, secret, change.tags, change.namespace.as_deref()).await
+    }
+
+    async fn store_user(
+        &self,
+        name: &str,
+        secret: Option<Secret>,
+        tags: Option<Vec<String>>,
+        namespace: Option<&str>,
+    ) -> Result<Saved> {
         let credentials = match secret {
             Some(Secret::Password(password)) if password.is_empty() => {
                 return Err(AdminError::invalid("a password cannot be empty"));
@@ -89,10 +128,11 @@ impl Admin {
         let edit = |account: &mut Option<Account>| {
             let created = account.is_none();
             let account = account.get_or_insert_default();
-            match &credentials {
-                Some(credentials) => account.credentials.clone_from(credentials),
-                None if created => return Err(AdminError::invalid("a new user needs a password")),
-                None => {}
+            if let Some(credentials) = &credentials {
+                users::put_password(account, credentials);
+            }
+            if let Some(namespace) = namespace {
+                account.settings.insert(NAMESPACE_SETTING.into(), namespace.into());
             }
             if let Some(tags) = &tags {
                 account.tags = tags.iter().map(|tag| tag.as_str().into()).collect();

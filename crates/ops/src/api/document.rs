@@ -23,7 +23,13 @@ pub fn document<'a>(version: &str, operations: impl Iterator<Item = &'a Operatio
         "openapi": "3.1.1",
         "info": { "title": "Polylog", "version": version, "description": ABOUT },
         "paths": paths,
-        "components": { "schemas": definitions, "securitySchemes": { "basic": { "type": "http", "scheme": "basic" } } },
+        "components": {
+            "schemas": definitions,
+            "securitySchemes": {
+                "basic": { "type": "http", "scheme": "basic" },
+                "bearer": { "type": "http", "scheme": "bearer" },
+            },
+        },
     })
 }
 
@@ -51,8 +57,8 @@ fn describe(operation: &Operation, definitions: &mut Map<String, Value>) -> Valu
         "responses": responses,
         "security": match operation.login {
             Login::Ignored => json!([]),
-            Login::Optional => json!([{}, { "basic": [] }]),
-            Login::Required => json!([{ "basic": [] }]),
+            Login::Remote => json!([{}, { "basic": [] }, { "bearer": [] }]),
+            Login::Required => json!([{ "basic": [] }, { "bearer": [] }]),
         },
     });
     if let Some(content) = media(operation.request, definitions) {

@@ -26,8 +26,8 @@ pub struct Operation {
 pub enum Login {
     /// The operation ignores credentials and also answers during recovery.
     Ignored,
-    /// The default namespace needs no login.
-    Optional,
+    /// A client on loopback needs no login. Any other client needs the right to monitor.
+    Remote,
     Required,
 }
 

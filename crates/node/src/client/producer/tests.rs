@@ -197,7 +197,7 @@ const WANTED: ProducerOptions = ProducerOptions { acks: -1, compression: Compres
 
 /// Writes ten batches of ten records, one request each.
 fn write_hundred(broker: &Broker) -> (Result<(), ProduceError>, Written) {
-    let mut client = Client::connect(&broker.address, Duration::from_secs(60)).unwrap();
+    let mut client = Client::connect(&broker.address, Duration::from_secs(60), None).unwrap();
     let topic = client.topic("t").unwrap();
     let mut producer = Producer::new(&mut client, topic, WANTED).unwrap();
     let mut write = || {
@@ -262,7 +262,7 @@ fn a_permanent_error_stops_the_producer_and_names_the_lines() {
 #[test]
 fn records_before_an_invalid_line_are_written() {
     let broker = Broker::start(Vec::new(), usize::MAX);
-    let mut client = Client::connect(&broker.address, Duration::from_secs(60)).unwrap();
+    let mut client = Client::connect(&broker.address, Duration::from_secs(60), None).unwrap();
     let topic = client.topic("t").unwrap();
     let mut producer = Producer::new(&mut client, topic, WANTED).unwrap();
     let record = |line: u64| NewRecord { value: Some(Bytes::from(line.to_string())), ..NewRecord::default() };
@@ -277,7 +277,7 @@ fn records_before_an_invalid_line_are_written() {
 fn retries_keep_the_order_without_idempotence() {
     // The broker appends unsequenced batches in arrival order.
     let broker = Broker::start(vec![Fate::Well, Fate::Refused(19)], usize::MAX);
-    let mut client = Client::connect(&broker.address, Duration::from_secs(60)).unwrap();
+    let mut client = Client::connect(&broker.address, Duration::from_secs(60), None).unwrap();
     let topic = client.topic("t").unwrap();
     let mut producer = Producer::new(&mut client, topic, ProducerOptions { acks: 1, ..WANTED }).unwrap();
     for line in 1..=100u64 {
@@ -295,7 +295,7 @@ fn retries_keep_the_order_without_idempotence() {
 fn an_answer_is_not_awaited_on_another_connection() {
     use head_kafka::wire::messages::metadata::MetadataRequest;
     let broker = Broker::start(Vec::new(), usize::MAX);
-    let mut first = Connection::open(&broker.address, Duration::from_secs(20)).unwrap();
+    let mut first = Connection::open(&broker.address, Duration::from_secs(20), None).unwrap();
     let request = MetadataRequest {
         topics: None,
         allow_auto_topic_creation: false,
@@ -304,7 +304,7 @@ fn an_answer_is_not_awaited_on_another_connection() {
     };
     let sent = first.send(&request).unwrap();
     drop(first);
-    let mut second = Connection::open(&broker.address, Duration::from_secs(20)).unwrap();
+    let mut second = Connection::open(&broker.address, Duration::from_secs(20), None).unwrap();
     let answer = second.receive::<MetadataRequest>(sent, Duration::ZERO);
     assert!(matches!(answer, Err(ClientError::Unreachable { .. })), "{answer:?}");
     assert!(!second.is_broken());

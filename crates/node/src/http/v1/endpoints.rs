@@ -12,6 +12,7 @@ use axum::response::IntoResponse;
 use ops::admin::bindings::{Binding, Ends, NewBinding};
 use ops::admin::connections::{Connection, Consumer};
 use ops::admin::groups::{GroupAnswer, GroupSummary};
+use ops::admin::keys::{Issued, NewAccessKey, NewToken};
 use ops::admin::limits::{Limited, NewLimits};
 use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
 use ops::admin::namespaces::{Namespace, NamespaceChange};
@@ -21,7 +22,7 @@ use ops::admin::policies::{NewPolicy, Policy};
 use ops::admin::queues::{NewQueue, Queue, Totals};
 use ops::admin::routes::{NewRoute, Route};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
-use ops::admin::users::{Secret, User, UserChange};
+use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Result, Saved};
 use ops::api::operation::{Content, Login};
 use ops::api::shapes::{Imported, NodeAnswer};
@@ -64,19 +65,19 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Answers 200 while the node serves clients, else 503 with the node's phase.
     ready: GET "/readyz", Ignored, [] -> Text = Ok(Text(readyz(call.pages)));
     /// Returns the metrics in the text format of Prometheus.
-    metrics: GET "/metrics", Ignored, [] -> Text = Ok(Text(metrics_text(call.pages).await));
+    metrics: GET "/metrics", Remote, [] -> Text = Ok(Text(metrics_text(call.pages).await));
     /// Returns this document.
-    openapi: GET "/v1/openapi.json", Ignored, [] -> Value = Ok(openapi());
+    openapi: GET "/v1/openapi.json", Required, [] -> Value = Ok(openapi());
     /// Describes the node: identity, listeners, disk and memory.
-    node: GET "/v1/node", Ignored, [] -> NodeAnswer = Ok(about::node(call.pages).await);
+    node: GET "/v1/node", Required, [] -> NodeAnswer = Ok(about::node(call.pages).await);
     /// Sums the figures of all visible objects.
     totals: GET "/v1/totals", Required, [ANY_NAMESPACE] -> Totals = call.admin()?.totals(call.any_namespace()).await;
 
     /// Lists topics.
-    topics: GET "/v1/topics", Optional, [NAMESPACE, LIST] -> Page<TopicSummary> =
+    topics: GET "/v1/topics", Required, [NAMESPACE, LIST] -> Page<TopicSummary> =
         call.admin()?.topics(call.namespace(), &call.query()?).await;
     /// Describes a topic with one page of its partitions.
-    topic: GET "/v1/topics/{name}", Optional, [NAMESPACE, PARTITIONS] -> TopicAnswer =
+    topic: GET "/v1/topics/{name}", Required, [NAMESPACE, PARTITIONS] -> TopicAnswer =
         call.admin()?.topic(call.namespace(), call.name(), call.parsed("after")?, call.limit()?).await;
     /// Creates a topic, or answers 409 if the topic exists.
     create_topic: PUT "/v1/topics/{name}", Required, [NAMESPACE] (change: TopicChange) -> () =
@@ -97,10 +98,10 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     };
 
     /// Lists consumer groups.
-    groups: GET "/v1/groups", Optional, [NAMESPACE, LIST] -> Page<GroupSummary> =
+    groups: GET "/v1/groups", Required, [NAMESPACE, LIST] -> Page<GroupSummary> =
         call.admin()?.groups(call.namespace(), &call.query()?).await;
     /// Describes a group with its members, committed offsets and lag.
-    group: GET "/v1/groups/{id}", Optional, [NAMESPACE] -> GroupAnswer =
+    group: GET "/v1/groups/{id}", Required, [NAMESPACE] -> GroupAnswer =
         call.admin()?.group(call.namespace(), call.name()).await;
     /// Deletes a group without members.
     delete_group: DELETE "/v1/groups/{id}", Required, [NAMESPACE] -> () =
@@ -180,7 +181,16 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     user: GET "/v1/users/{name}", Required, [] -> User = call.admin()?.user(call.name());
     /// Creates or changes a user.
     save_user: PUT "/v1/users/{name}", Required, [] (change: UserChange) -> Saved =
-        call.admin()?.save_user(call.name(), change.password.map(Secret::Password), change.tags).await;
+        call.admin()?.change_user(call.name(), change).await;
+    /// Creates or replaces an access key.
+    create_key: PUT "/v1/users/{name}/keys/{key}", Required, [] (new: NewAccessKey) -> Issued =
+        call.admin()?.create_access_key(call.name(), &call.names[1], new).await;
+    /// Creates or replaces a bearer token.
+    create_token: PUT "/v1/users/{name}/tokens/{key}", Required, [] (new: NewToken) -> Issued =
+        call.admin()?.create_token(call.name(), &call.names[1], new).await;
+    /// Revokes an access key or a token.
+    delete_key: DELETE "/v1/users/{name}/keys/{key}", Required, [] -> () =
+        call.admin()?.delete_key(call.name(), &call.names[1]).await;
     /// Deletes a user with the user's permissions.
     delete_user: DELETE "/v1/users/{name}", Required, [] -> () = call.admin()?.delete_user(call.name()).await;
     /// Replaces the limits of a user.
@@ -266,9 +276,13 @@ mod tests {
     }
 
     #[test]
-    fn every_change_requires_a_login() {
+    fn only_health_checks_and_metrics_can_do_without_a_login() {
         for Endpoint { operation, .. } in ENDPOINTS {
-            assert!(operation.method == "GET" || operation.login == Login::Required, "{}", operation.id);
+            assert!(
+                ["alive", "ready", "metrics"].contains(&operation.id) || operation.login == Login::Required,
+                "{}",
+                operation.id
+            );
         }
     }
 }

@@ -11,7 +11,7 @@ mod endpoints;
 pub use endpoints::ENDPOINTS;
 
 use super::answer::{self, Refused};
-use super::{Pages, read_body};
+use super::{Pages, login, read_body};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -69,18 +69,19 @@ pub async fn serve(pages: &Pages, path: &'static str, request: Request) -> Respo
 
 async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Response> {
     let operation = &endpoint.operation;
-    if operation.login == Login::Ignored {
+    let (head, body) = request.into_parts();
+    if operation.login == Login::Remote && !login::peer(&head).to_canonical().is_loopback() {
+        pages.log_in(&head).await?.require(Right::Monitor)?;
+    }
+    if operation.login != Login::Required {
         return (endpoint.run)(&Call::bare(pages)).await;
     }
-    let (head, body) = request.into_parts();
     let admin = pages.log_in(&head).await?;
+    // The operation checks its own right later. This check keeps users without a tag from filling memory with bodies.
+    admin.require(Right::Manage)?;
     let body = match operation.request {
         Content::Empty => Default::default(),
-        Content::Text | Content::Json { .. } => {
-            // The operation checks its own right later. This check keeps strangers from filling memory with bodies.
-            admin.require(Right::Manage)?;
-            read_body(body).await?
-        }
+        Content::Text | Content::Json { .. } => read_body(body).await?,
     };
     let call = Call::new(pages, admin, operation, &head.uri, body)?;
     let _turn = pages.turn().await?;

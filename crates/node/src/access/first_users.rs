@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Creates the users that a node needs before any administrator has logged in.
+//!
+//! A new data directory gets one namespace and one administrator: `admin.user`, or else `guest` as in RabbitMQ.
+//! Invariant: a start never changes a user that exists.
+
+use super::logins::{ANONYMOUS, change_access};
+use super::passwords;
+use crate::node::Node;
+use crate::settings::{ADMIN_PASSWORD, Settings};
+use contract::users::GUEST;
+use kernel::auth::access::ADMINISTRATOR;
+use kernel::auth::facts::{Account, Fact, FactKey, Grant, NameGrant, Namespace};
+use kernel::auth::registry::{Change, DEFAULT_NAMESPACE};
+use model::NamespaceId;
+use std::sync::Arc;
+
+/// # Errors
+/// The settings give only half of the first administrator.
+pub async fn create(node: &Arc<Node>, settings: &Settings) -> Result<(), String> {
+    let access = || node.catalog.load().access.clone();
+    // A salvaged directory can hold other namespaces although its users are lost.
+    if access().namespace(DEFAULT_NAMESPACE).is_none() && access().users().next().is_none() {
+        let (name, credentials) = administrator(settings)?;
+        let namespace = (FactKey::Namespace(DEFAULT_NAMESPACE.into()), Some(Fact::Namespace(Namespace::default())));
+        add(
+            node,
+            name,
+            Account { credentials, tags: vec![ADMINISTRATOR.into()], ..Account::default() },
+            vec![namespace],
+        )
+        .await;
+    }
+    if settings.insecure_allow_anonymous && access().user(ANONYMOUS).is_none() {
+        add(node, ANONYMOUS, Account::default(), Vec::new()).await;
+    }
+    Ok(())
+}
+
+fn administrator(settings: &Settings) -> Result<(&str, Vec<Arc<str>>), String> {
+    let password = match settings.admin_password_file.as_str() {
+        "" => std::env::var(ADMIN_PASSWORD).unwrap_or_default(),
+        path => std::fs::read_to_string(path).map_err(|error| format!("cannot read {path}: {error}"))?,
+    };
+    match (settings.admin_user.as_str(), password.trim_end_matches(['\r', '\n'])) {
+        ("", "") => Ok((GUEST, passwords::well_known(GUEST.as_bytes()))),
+        ("", _) | (_, "") => {
+            Err(format!("set both admin.user and a password ({ADMIN_PASSWORD} or admin.password_file)"))
+        }
+        (name, password) => Ok((name, passwords::credentials(password.as_bytes()))),
+    }
+}
+
+/// Applies `changes`, and adds a user with every permission in the default namespace.
+async fn add(node: &Arc<Node>, name: &str, account: Account, mut changes: Vec<Change>) {
+    let [change, write, read] = [".*"; 3].map(Arc::from);
+    let names = NameGrant { change, write, read, nameless_topic: head_amqp::DEFAULT_EXCHANGE.into() };
+    let grant = Grant { names: Some(names), keys: Vec::new() };
+    changes.push((FactKey::User(name.into()), Some(Fact::User(account))));
+    changes.push((FactKey::Grant(NamespaceId::DEFAULT, name.into()), Some(Fact::Grant(grant))));
+    let nothing: Vec<Change> = changes.iter().map(|(key, _)| (key.clone(), None)).collect();
+    if let Err(why) = change_access(node, &nothing, &changes).await
+        && node.catalog.load().access.user(name).is_none()
+    {
+        tracing::warn!(user = name, %why, "cannot create an initial user");
+    }
+}

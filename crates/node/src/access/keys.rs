@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Access keys and bearer tokens: secrets that the node verifies in microseconds.
+//!
+//! Owns: the master key, its file, and these stored forms:
+//! ```text
+//! key$NAME$hash$base64(nonce 12 B, AES-256-GCM(secret))    a signature check needs the secret itself
+//! token$NAME$hash$expiry in Unix ms                        the client sends plt.base64url(USER).SECRET
+//! ```
+//! Must not know: passwords, or who may create a key.
+//! Invariants:
+//! - `hash` is an HMAC under the master key, so the log alone allows no guessing of a weak imported secret.
+//! - Hash and encryption both cover the user's name, so a credential is useless in another account.
+//! - The master key is durable before the first credential depends on that key.
+
+use super::passwords::is_same;
+use super::private_file;
+use crate::process::random;
+use contract::login::Secret;
+use contract::users::{ACCESS_KEY, TOKEN};
+use kernel::auth::facts::Account;
+use model::base64;
+use ops::admin::AdminError;
+use parking_lot::Mutex;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The default name of the master key's file in the data directory.
+pub const MASTER_KEY_FILE: &str = "master.key";
+const TOKEN_PREFIX: &str = "plt.";
+const NAME_BYTES_MAX: usize = 64;
+const SECRET_BYTES_MAX: usize = 512;
+
+/// The keys that derive from the master key.
+pub struct Keyring {
+    hashing: hmac::Key,
+    encryption: LessSafeKey,
+    /// The path and the text of a new master key that no credential needs yet.
+    unsaved: Mutex<Option<(PathBuf, String)>>,
+}
+
+impl Keyring {
+    /// Reads the master key, or makes a new one. Without a `path`, the key ends with the process.
+    ///
+    /// # Errors
+    /// The file exists, but is unreadable or malformed.
+    pub fn open(path: Option<PathBuf>) -> Result<Keyring, String> {
+        let stored = path.as_deref().map(read_master_key).transpose()?.flatten();
+        let master = stored.unwrap_or_else(random::bytes);
+        let derive = |purpose: &[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &master), purpose);
+        let encryption =
+            UnboundKey::new(&AES_256_GCM, derive(b"encryption").as_ref()).expect("SHA-256 yields 32 bytes");
+        Ok(Keyring {
+            hashing: hmac::Key::new(hmac::HMAC_SHA256, derive(b"hashing").as_ref()),
+            encryption: LessSafeKey::new(encryption),
+            unsaved: Mutex::new(path.filter(|_| stored.is_none()).map(|path| (path, base64::write(&master)))),
+        })
+    }
+
+    /// Returns the stored form of an access key. The first call blocks on the disk.
+    ///
+    /// # Errors
+    /// The name or the secret is invalid, or the master key cannot be saved.
+    pub fn access_key(&self, user: &str, name: &str, secret: &[u8]) -> Result<Arc<str>, AdminError> {
+        let invalid = || AdminError::invalid(format!("a secret has 1 to {SECRET_BYTES_MAX} bytes"));
+        if !(1..=SECRET_BYTES_MAX).contains(&secret.len()) {
+            return Err(invalid());
+        }
+        self.prepare(name)?;
+        let (nonce, mut sealed) = (random::bytes(), secret.to_vec());
+        self.encryption
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(user), &mut sealed)
+            .map_err(|_| invalid())?;
+        let sealed = base64::write(&[&nonce[..], &sealed].concat());
+        Ok(format!("{ACCESS_KEY}${name}${}${sealed}", self.hash(user, secret)).into())
+    }
+
+    /// Returns a new bearer token and its stored form. Blocks and fails like [`Keyring::access_key`].
+    pub fn token(&self, user: &str, name: &str, expires_at_ms: u64) -> Result<(String, Arc<str>), AdminError> {
+        self.prepare(name)?;
+        let token = format!("{TOKEN_PREFIX}{}.{}", base64::write_id(user.as_bytes()), random::secret());
+        let stored = format!("{TOKEN}${name}${}${expires_at_ms}", self.hash(user, token.as_bytes()));
+        Ok((token, stored.into()))
+    }
+
+    /// Whether `secret` belongs to one of the user's access keys.
+    pub fn is_access_key(&self, user: &str, account: &Account, secret: &[u8]) -> bool {
+        self.find(ACCESS_KEY, user, account, secret).is_some()
+    }
+
+    /// Returns the expiry of one of the user's tokens, in Unix milliseconds.
+    pub fn token_expiry_ms(&self, user: &str, account: &Account, token: &str) -> Option<u64> {
+        self.find(TOKEN, user, account, token.as_bytes())?.parse().ok()
+    }
+
+    /// Whether `signature` is the HMAC-SHA1 of the parts under one of the user's access keys.
+    pub fn has_signed(&self, user: &str, account: &Account, parts: &[Secret], signature: &[u8]) -> bool {
+        stored(ACCESS_KEY, account).filter_map(|(_, sealed)| self.signing_key(user, sealed)).any(|key| {
+            let mut mac = hmac::Context::with_key(&key);
+            parts.iter().for_each(|part| mac.update(&part.0));
+            is_same(mac.sign().as_ref(), signature)
+        })
+    }
+
+    fn signing_key(&self, user: &str, sealed: &str) -> Option<hmac::Key> {
+        let mut bytes = base64::read(sealed)?;
+        let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
+        let secret =
+            self.encryption.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(user), sealed).ok()?;
+        Some(hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret))
+    }
+
+    /// Returns the last field of the credential that matches `secret`.
+    fn find<'a>(&self, kind: &'static str, user: &str, account: &'a Account, secret: &[u8]) -> Option<&'a str> {
+        let wanted = self.hash(user, secret);
+        stored(kind, account).find(|(hash, _)| is_same(hash.as_bytes(), wanted.as_bytes())).map(|(_, last)| last)
+    }
+
+    fn hash(&self, user: &str, secret: &[u8]) -> String {
+        let mut mac = hmac::Context::with_key(&self.hashing);
+        mac.update(&(user.len() as u64).to_le_bytes());
+        mac.update(user.as_bytes());
+        mac.update(secret);
+        base64::write(mac.sign().as_ref())
+    }
+
+    /// Checks the name of a new credential, and saves a new master key.
+    fn prepare(&self, name: &str) -> Result<(), AdminError> {
+        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+        if !is_plain || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+            return Err(AdminError::invalid(format!("a key's name has 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ -")));
+        }
+        let mut unsaved = self.unsaved.lock();
+        if let Some((path, text)) = &*unsaved {
+            write_master_key(path, text).map_err(AdminError::unavailable)?;
+        }
+        *unsaved = None;
+        Ok(())
+    }
+}
+
+/// Returns the user that one of the node's own tokens claims to belong to.
+pub fn token_user(token: &str) -> Option<String> {
+    String::from_utf8(base64::read_id(token.strip_prefix(TOKEN_PREFIX)?.split_once('.')?.0)?).ok()
+}
+
+/// Copies the master key, if one exists, from one data directory to another.
+pub fn copy_master_key(source: &Path, target: &Path) -> Result<(), String> {
+    let Some(key) = read_master_key(&source.join(MASTER_KEY_FILE))? else { return Ok(()) };
+    write_master_key(&target.join(MASTER_KEY_FILE), &base64::write(&key))
+}
+
+fn read_master_key(path: &Path) -> Result<Option<[u8; 32]>, String> {
+    match std::fs::read_to_string(path) {
+        Ok(text) => base64::read(text.trim()).and_then(|key| key.try_into().ok()).map(Some).ok_or_else(|| {
+            format!("{} must hold 32 bytes in base64: restore the file, or delete it and lose all keys", path.display())
+        }),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+    }
+}
+
+fn write_master_key(path: &Path, text: &str) -> Result<(), String> {
+    private_file::write(path, text, true).map_err(|error| format!("cannot write {}: {error}", path.display()))
+}
+
+/// The hash and the last field of each credential of one kind.
+fn stored<'a>(kind: &'static str, account: &'a Account) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let fields =
+        move |text: &'a Arc<str>| text.strip_prefix(kind)?.strip_prefix('$')?.split_once('$')?.1.split_once('$');
+    account.credentials.iter().filter_map(fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_works_only_for_its_user_and_under_its_master_key() {
+        let [keyring, other] = [None, None].map(|path| Keyring::open(path).unwrap());
+        let account =
+            Account { credentials: vec![keyring.access_key("ann", "k", b"Jefe").unwrap()], ..Account::default() };
+        // RFC 2202, test case 2.
+        let parts = ["what do ya ", "want for nothing?"].map(|part| Secret(part.into()));
+        let signature = base64::read("7/zfauXrL6LSdBbV8YTfnCWafHk=").unwrap();
+        for (keyring, user, is_right) in [(&keyring, "ann", true), (&keyring, "bob", false), (&other, "ann", false)] {
+            assert_eq!(keyring.is_access_key(user, &account, b"Jefe"), is_right);
+            assert_eq!(keyring.has_signed(user, &account, &parts, &signature), is_right);
+        }
+        assert!(!keyring.is_access_key("ann", &account, b"Jeff"));
+        assert!(!keyring.has_signed("ann", &account, &parts[..1], &signature));
+        assert!(!keyring.has_signed("ann", &account, &parts, b""));
+    }
+
+    #[test]
+    fn a_token_is_no_password_and_so_cannot_outlive_its_expiry() {
+        let keyring = Keyring::open(None).unwrap();
+        let (token, stored) = keyring.token("a.b", "ci", 7).unwrap();
+        let account = Account { credentials: vec![stored], ..Account::default() };
+        assert_eq!(token_user(&token).as_deref(), Some("a.b"));
+        assert_eq!(keyring.token_expiry_ms("a.b", &account, &token), Some(7));
+        assert!(!keyring.is_access_key("a.b", &account, token.as_bytes()));
+        assert!(keyring.token("a.b", "c$i", 7).is_err());
+    }
+}

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Finds the caller of an HTTP request from its `Authorization` header.
+//!
+//! A request without the header never acts as `guest`, because any web page can make a browser send such a request.
+//! Must not know: rights, or how a secret is verified. Source: RFC 7617 (Basic), RFC 6750 (Bearer).
+
+use super::listener::Client;
+use crate::access::login_queue::Overloaded;
+use crate::access::{logins, passwords};
+use crate::node::Node;
+use axum::extract::ConnectInfo;
+use axum::http::header;
+use axum::http::request::Parts;
+use model::base64;
+use ops::admin::host::Host;
+use ops::admin::{Admin, AdminError, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+/// # Errors
+/// `Unauthenticated` for missing or wrong credentials, `Unavailable` while too many password checks wait.
+pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Result<Admin, AdminError> {
+    let Some(header) = head.headers.get(header::AUTHORIZATION) else {
+        return Err(AdminError::new(ErrorKind::Unauthenticated, "this request needs a user and a password"));
+    };
+    let refusal_time = node.logins.refusal_time();
+    let (scheme, secret) = header.to_str().ok().and_then(|header| header.split_once(' ')).unwrap_or_default();
+    let user = match (scheme.to_ascii_lowercase().as_str(), secret.trim()) {
+        ("bearer", token) if passwords::is_same(token.as_bytes(), node.logins.operator_token.as_bytes()) => {
+            return Ok(Admin::operator(host));
+        }
+        ("bearer", token) => Ok(bearer(node, peer(head), token)),
+        ("basic", encoded) => basic(node, peer(head), encoded).await,
+        _ => Ok(None),
+    };
+    let error = match user {
+        Ok(Some(user)) => return Ok(Admin::new(host, user)),
+        Ok(None) => AdminError::new(ErrorKind::Unauthenticated, "Login failed"),
+        Err(Overloaded) => AdminError::unavailable("too many logins are waiting; try again later"),
+    };
+    tokio::time::sleep_until(refusal_time).await;
+    Err(error)
+}
+
+/// The client's address. An unknown address counts as remote.
+pub fn peer(head: &Parts) -> IpAddr {
+    head.extensions.get::<ConnectInfo<Client>>().map_or(Ipv4Addr::UNSPECIFIED.into(), |client| client.0.peer.ip())
+}
+
+fn bearer(node: &Node, peer: IpAddr, token: &str) -> Option<Arc<str>> {
+    let (user, _) = node.logins.check_token(&node.catalog.load().access, token, node.clock.now().wall_ms)?;
+    node.logins.admits(&user, peer).then_some(user)
+}
+
+async fn basic(node: &Arc<Node>, peer: IpAddr, encoded: &str) -> Result<Option<Arc<str>>, Overloaded> {
+    let login = base64::read(encoded).and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
+    let Some((user, password)) = login.split_once(':') else { return Ok(None) };
+    let is_right = node.logins.admits(user, peer) && logins::check(node, peer, user, password.as_bytes()).await?;
+    Ok(is_right.then(|| user.into()))
+}
