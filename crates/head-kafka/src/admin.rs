@@ -48,5 +48,5 @@ pub fn topic_settings(
     });
     let given = change::apply(&given, &changes.collect::<Vec<_>>(), false, &topic::RULES).map_err(|(_, text)| text)?;
     let config = TopicConfig::of(&given)?.under(&defaults);
-    Ok(map::topic_settings(&config, current.is_some_and(|settings| settings.is_queue)))
+    Ok(map::topic_settings(&config, current))
 }

@@ -468,14 +468,14 @@ pub fn declare(
         topic: TopicId::from_random(random.bytes()),
         name: Arc::from(name),
         partition_count,
-        settings: topic_settings(config, false),
+        settings: topic_settings(config, None),
         validate_only,
     };
     (catalog.cell(who.namespace), Command::DeclareTopic(declare))
 }
 
-/// The kernel's settings for a topic config. Kafka clients cannot change `is_queue`.
-pub fn topic_settings(config: &TopicConfig, is_queue: bool) -> TopicSettings {
+/// The kernel's settings for a topic config. Kafka clients cannot change `is_queue` or `is_indexed`.
+pub fn topic_settings(config: &TopicConfig, current: Option<&TopicSettings>) -> TopicSettings {
     let (lag_ms_min, lag_ms_max) = config.compaction_lag_ms();
     TopicSettings {
         retention_ms: config.retention_ms(),
@@ -488,7 +488,8 @@ pub fn topic_settings(config: &TopicConfig, is_queue: bool) -> TopicSettings {
             tombstone_ms: config.delete_retention_ms(),
             dirty_permille_min: config.dirty_permille_min(),
         }),
-        is_queue,
+        is_queue: current.is_some_and(|settings| settings.is_queue),
+        is_indexed: current.is_some_and(|settings| settings.is_indexed),
         stored: config.given().clone(),
     }
 }
@@ -502,14 +503,13 @@ pub fn alter(
     validate_only: bool,
 ) -> (ShardId, Command) {
     let alter =
-        AlterTopic { settings: topic_settings(config, topic.settings.is_queue), validate_only, ..unaltered(topic) };
+        AlterTopic { settings: topic_settings(config, Some(&topic.settings)), validate_only, ..unaltered(topic) };
     (catalog.cell(who.namespace), Command::AlterTopic(alter))
 }
 
 /// The shard and command that apply changed broker defaults to a topic. `None` if the topic is unaffected.
 pub fn follow(catalog: &Catalog, who: &Ctx, topic: &Topic, config: &TopicConfig) -> Option<(ShardId, Command)> {
-    (topic_settings(config, topic.settings.is_queue) != topic.settings)
-        .then(|| alter(catalog, who, topic, config, false))
+    (topic_settings(config, Some(&topic.settings)) != topic.settings).then(|| alter(catalog, who, topic, config, false))
 }
 
 /// The shard and command that raise a topic's partition count.

@@ -4,6 +4,8 @@
 //! Each command gets exactly one reply (`reply.rs`) unless its documentation says otherwise.
 
 use crate::auth::{self, Action, Principal, Resource, Verdict};
+use crate::find::Find;
+use crate::lease::{Acquire, Manage, Resolve};
 use crate::queue::{
     Alter, Atomic, Bind, Consume, Credit, DeclareQueue, DeclareRoutedTopic, Handshake, QueueSettings, Recall, Route,
     RoutedTopicSettings, Settle,
@@ -79,6 +81,18 @@ pub enum Command {
     PublishVia { which: u8, input: Bytes },
     /// The holder has disconnected: ends its watches, releases its leases and deletes its exclusive queues. No reply.
     Gone,
+    /// Finds records by key or message id. Replies with [`crate::Reply::Found`].
+    Find(Box<Find>),
+
+    // These commands concern timed leases (`lease.rs`) and go to the shard of their partitions.
+    /// Leases records to a group. Replies with [`crate::Reply::Acquired`].
+    Acquire(Box<Acquire>),
+    /// Makes the holder's waiting polls with this number reply without records. No reply of its own.
+    CancelPoll { poll: u64 },
+    /// Ends or extends leases. Replies with [`crate::Reply::Resolved`].
+    Resolve(Box<Resolve>),
+    /// Creates, resets, deletes or describes groups' ledgers. Replies with [`crate::Reply::Ledgers`].
+    Ledgers(Box<Manage>),
 
     // The remaining commands concern queues (`queue.rs`) and go to the namespace's cell.
     /// Creates or finds a routed topic. Replies with [`crate::Reply::RoutedTopic`].
@@ -141,6 +155,11 @@ impl Command {
             | Command::Locate(_)
             | Command::Trim(_)
             | Command::Describe(_)
+            | Command::Find(_)
+            | Command::Acquire(_)
+            | Command::CancelPoll { .. }
+            | Command::Resolve(_)
+            | Command::Ledgers(_)
             | Command::Gone
             | Command::Cancel { .. }
             | Command::Credit(_)
@@ -174,7 +193,7 @@ impl Command {
 
     /// True if the command gets a reply.
     pub fn is_answered(&self) -> bool {
-        !matches!(self, Command::Gone | Command::Credit(_) | Command::Settle(_))
+        !matches!(self, Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_))
     }
 }
 
@@ -302,6 +321,8 @@ pub struct TopicSettings {
     /// The topic was declared as a stream: a queue that retains its records. A stream is bound to routed topics like a
     /// queue. Any other topic joins the routed topic of the same name.
     pub is_queue: bool,
+    /// New segments index the keys and message ids of the records, which makes [`Command::Find`] cheap.
+    pub is_indexed: bool,
     /// Opaque name-value pairs as the user wrote them, sorted by name.
     pub stored: Arc<[(Arc<str>, Arc<str>)]>,
 }
@@ -344,6 +365,7 @@ impl Default for TopicSettings {
             batch_bytes_max: 1024 * 1024 + 12,
             compaction: None,
             is_queue: false,
+            is_indexed: false,
             stored: Arc::from([]),
         }
     }

@@ -421,7 +421,7 @@ pub enum QueueError {
     Denied {
         what: Denied,
     },
-    /// The queue is exclusive to another holder.
+    /// The queue is exclusive to another holder, or a group leases its records.
     Locked,
     /// The object does not support the operation: a default, internal or kernel-owned topic, or a consumers-only queue.
     /// Also returned when an atomic group settles a lease that has ended.

@@ -6,6 +6,8 @@ use crate::error::{
     AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, LocateError, ProducerError, PublishError,
     ReadError, TrimError,
 };
+use crate::find::{FindError, Found};
+use crate::lease::{Acquired, LeaseError, LedgerFigures, Resolved};
 use crate::queue::{self, Queue, QueueError, Routed, RoutedTopic, TakenRecord};
 use crate::survey::Surveyed;
 use bytes::Bytes;
@@ -17,6 +19,10 @@ pub enum Reply {
     Published(Result<Published, PublishError>),
     Read(Result<ReadReply, ReadError>),
     Located(Result<Located, LocateError>),
+    Found(Result<Found, FindError>),
+    Acquired(Result<Acquired, LeaseError>),
+    Resolved(Result<Resolved, LeaseError>),
+    Ledgers(Result<Vec<LedgerFigures>, LeaseError>),
     Trimmed(Result<Trimmed, TrimError>),
     Declared(Result<Declared, DeclareError>),
     Altered(Result<Altered, AlterError>),
@@ -48,6 +54,10 @@ impl Reply {
             Command::Publish(_) | Command::PublishIf { .. } => Reply::Published(Err(PublishError::NotOwner)),
             Command::Read(_) => Reply::Read(Err(ReadError::NotOwner)),
             Command::Locate(_) => Reply::Located(Err(LocateError::NotOwner)),
+            Command::Find(_) => Reply::Found(Err(FindError::NotOwner)),
+            Command::Acquire(_) => Reply::Acquired(Err(LeaseError::NotOwner)),
+            Command::Resolve(_) => Reply::Resolved(Err(LeaseError::NotOwner)),
+            Command::Ledgers(_) => Reply::Ledgers(Err(LeaseError::NotOwner)),
             Command::Trim(_) => Reply::Trimmed(Err(TrimError::NotOwner)),
             Command::DeclareTopic(_) => Reply::Declared(Err(DeclareError::NotOwner)),
             Command::AlterTopic(_) => Reply::Altered(Err(AlterError::NotOwner)),
@@ -74,7 +84,7 @@ impl Reply {
             Command::Atomic(_) => Reply::Committed(Err(QueueError::NotOwner)),
             Command::Take { .. } => Reply::Taken(Err(QueueError::NotOwner)),
             Command::Survey(_) => Reply::Surveyed(Err(QueueError::NotOwner)),
-            Command::Gone | Command::Credit(_) | Command::Settle(_) => return None,
+            Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_) => return None,
         })
     }
 }
@@ -165,6 +175,10 @@ pub(crate) fn log_failed(reply: &Reply) -> Reply {
         Reply::Published(_) => Reply::Published(Err(PublishError::LogFailed)),
         Reply::Read(_) => Reply::Read(Err(ReadError::Storage)),
         Reply::Located(_) => Reply::Located(Err(LocateError::Storage)),
+        Reply::Found(_) => Reply::Found(Err(FindError::Storage)),
+        Reply::Acquired(_) => Reply::Acquired(Err(LeaseError::LogFailed)),
+        Reply::Resolved(_) => Reply::Resolved(Err(LeaseError::LogFailed)),
+        Reply::Ledgers(_) => Reply::Ledgers(Err(LeaseError::LogFailed)),
         Reply::Trimmed(_) => Reply::Trimmed(Err(TrimError::LogFailed)),
         Reply::Declared(_) => Reply::Declared(Err(DeclareError::LogFailed)),
         Reply::Altered(_) => Reply::Altered(Err(AlterError::LogFailed)),

@@ -6,7 +6,7 @@
 //! Must not know: any protocol, clock, file or thread.
 //!
 //! ```text
-//! submit -> owner? -> admission -> dispatch -> producers | queues | peers | coordinators
+//! submit -> owner? -> admission -> dispatch -> producers | queues | leases | peers | coordinators
 //!        -> journal: log, reply after the frame
 //! finish -> parked commands, deliveries, catalog -> journal: close the frame, spill
 //! handle_wal(Durable) -> journal: watermarks move, watches fire, replies leave
@@ -17,6 +17,7 @@
 
 mod admission;
 mod coordinators;
+mod leases;
 mod peers;
 mod producers;
 mod queues;
@@ -39,6 +40,7 @@ use crate::reply::Reply;
 use crate::spill::WorkDone;
 use admission::{Gate, Verdict};
 use coordinators::CoordinatorOps;
+use leases::{LeaseOps, Leases};
 use model::media::{BlobDone, BlobTag, WalDone, WalOpened};
 use model::planted::{Bug, planted};
 use model::{HolderId, Now, ShardEpoch, ShardId, Ticket};
@@ -53,6 +55,7 @@ pub struct Shard {
     gate: Gate,
     producers: Producers,
     queues: Queues,
+    leases: Leases,
     peers: Peers,
 }
 
@@ -71,6 +74,7 @@ impl Shard {
             gate: Gate::new(journal.config().tail_bytes_max),
             producers: Producers::new(journal.state()),
             queues: Queues::default(),
+            leases: Leases::default(),
             peers: Peers::default(),
             journal,
         };
@@ -122,6 +126,11 @@ impl Shard {
             Command::InitProducer => self.producers().init_producer(ctx, ticket),
             Command::Read(read) => self.journal.read(now, ctx, ticket, read),
             Command::Locate(locate) => self.journal.locate(ctx, ticket, &locate),
+            Command::Find(find) => self.journal.find(ctx, ticket, *find),
+            Command::Acquire(acquire) => self.leases(now).acquire(ctx, ticket, acquire),
+            Command::CancelPoll { poll } => self.leases(now).cancel(ctx.holder, Some(poll)),
+            Command::Resolve(resolve) => self.leases(now).resolve(ctx, ticket, resolve),
+            Command::Ledgers(manage) => self.leases(now).manage(ctx, ticket, &manage),
             Command::Trim(trim) => self.journal.trim(ctx, ticket, &trim),
             Command::Describe(describe) => self.journal.describe(ctx, ticket, describe),
             Command::DeclareTopic(declare) => self.peers().declare_topic(ctx, ticket, &declare),
@@ -154,6 +163,7 @@ impl Shard {
 
     fn gone(&mut self, now: Now, holder: HolderId) {
         self.journal.unwatch(holder);
+        self.leases(now).cancel(holder, None);
         self.gate.holder_gone(&mut self.journal, holder);
         self.queues().leave_queues(now, holder);
         self.coordinators().holder_gone(now, holder);
@@ -174,6 +184,7 @@ impl Shard {
         if self.journal.has_failed() {
             self.unpark(now);
             self.peers().fail_peers();
+            self.leases(now).serve();
         }
     }
 
@@ -196,6 +207,7 @@ impl Shard {
         let WorkDone::Scanned(Scanned { number, findings }) = done else { return self.journal.work_done(done) };
         match findings {
             Findings::Time { time, found, malformed } => self.journal.time_scanned(number, time, found, malformed),
+            Findings::Term(search) => self.journal.continue_find(number, search),
             Findings::Keys(keys) => {
                 if let Some((ctx, ticket, publish)) = self.producers().keys_scanned(number, keys) {
                     self.submit(now, &ctx, ticket, Command::Publish(publish));
@@ -233,6 +245,7 @@ impl Shard {
                 self.unpark(now);
             }
             self.journal.forget_surplus();
+            self.leases(now).serve();
             self.queues().dispatch(now);
         }
         self.peers().publish_catalog();
@@ -253,7 +266,11 @@ impl Shard {
         let coordinators =
             self.journal.state().coordinators.values().filter_map(|hosted| hosted.machine.poll_timeout());
         let turns = self.queues.wants_turns(&self.journal).then_some(0);
-        coordinators.chain(self.journal.poll_timeout()).chain(turns).min()
+        coordinators
+            .chain(self.journal.poll_timeout())
+            .chain(turns)
+            .chain(self.leases.poll_timeout(&self.journal))
+            .min()
     }
 
     /// Requests an immediate spill and checkpoint, for a clean shutdown. `idle()` reports completion.
@@ -312,6 +329,10 @@ impl Shard {
 
     fn queues(&mut self) -> QueueOps<'_> {
         self.queues.with(&mut self.journal)
+    }
+
+    fn leases(&mut self, now: Now) -> LeaseOps<'_> {
+        self.leases.with(now, &mut self.journal, &mut self.queues)
     }
 
     fn peers(&mut self) -> PeerOps<'_> {

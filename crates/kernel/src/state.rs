@@ -12,6 +12,7 @@
 //!   2. A running capture (`capture.rs`) encodes each object before that object changes.
 
 pub mod capture;
+pub mod ledgers;
 pub mod queues;
 pub mod routes;
 
@@ -31,6 +32,7 @@ use crate::subscription::Outcome;
 use capture::Changes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use ledgers::LedgerIndex;
 use model::{Lsn, NamespaceId, PartitionId, ProducerId, TopicId};
 use queues::{QueueNames, SettingsInterner};
 use routes::{RouteChange, Routes, RoutesChanged, RoutesWalk};
@@ -128,6 +130,7 @@ pub struct State {
     // Volatile.
     /// Total size of the tail's batches, counting a shared batch once per partition.
     pub spread_bytes: u64,
+    pub ledgers: LedgerIndex,
     pub queue_settings: SettingsInterner,
     /// Maps a queue to the first partition of the topic with the same name, which also receives the queue's records.
     queue_logs: BTreeMap<PartitionId, PartitionId>,
@@ -164,6 +167,7 @@ impl State {
             coordinators: coordinators.collect(),
             queue_names: QueueNames::default(),
             spread_bytes: 0,
+            ledgers: LedgerIndex::default(),
             queue_settings: SettingsInterner::default(),
             queue_logs: BTreeMap::new(),
             no_topic: queues::no_topic(),
@@ -193,6 +197,7 @@ impl State {
                         partition.epochs = partition.epochs[needed - 1..].into();
                     }
                 }
+                self.trim_ledgers(*partition);
             }
             Record::TopicPut(topic) => {
                 // A salvaged topic can hold an id from another shard's range, which must not move this shard's counter.
@@ -254,6 +259,8 @@ impl State {
                 }
             }
             Record::QueuePut { namespace, queue } => self.put_queue(lsn, *namespace, queue),
+            Record::LedgerPut { partition, group, delta } => self.put_ledger(lsn, *partition, group, delta),
+            Record::LedgerDelete { partition, group } => self.delete_ledger(lsn, *partition, group),
             Record::QueueDelete(id) => self.delete_queue(lsn, *id),
             Record::Outcome { queue, outcome } => self.fold_outcome(lsn, *queue, outcome),
             Record::Route(change) => {
@@ -287,6 +294,11 @@ impl State {
         if let Some(routed_topic) = self.routes.named(namespace, name).map(|routed_topic| routed_topic.id) {
             self.routes.set_log(routed_topic, log);
         }
+    }
+
+    /// Selects the partitions whose topics have a term index.
+    pub fn indexed(&self, ids: impl Iterator<Item = PartitionId>) -> BTreeSet<PartitionId> {
+        ids.filter(|id| self.partitions.get(*id).is_some_and(|partition| partition.hosted.is_indexed)).collect()
     }
 
     /// Removes the bindings of a deleted queue.
@@ -370,6 +382,7 @@ impl State {
     fn drop_partition(&mut self, id: PartitionId) {
         let Some(mut partition) = self.partitions.remove(id) else { return };
         self.changes.dropped(&mut partition);
+        self.ledgers.forget(&mut partition);
         self.spread_bytes -= partition.tail_bytes;
         self.producer_count -= partition.producers.len() as u64;
         for (producer, known) in partition.producers.iter() {
@@ -404,6 +417,9 @@ impl State {
                 self.check_queue(append.partition)?;
                 self.check(&Record::Append(append))
             }),
+            Record::LedgerPut { partition, .. } if self.partitions.get(*partition).is_none() => {
+                Err(FormatError::damaged(0, format!("ledger on unknown partition {partition}")))
+            }
             Record::Note { which, .. } => self.check_coordinator(*which),
             Record::QueuePut { queue, .. } if queue.id.0 >= VOLATILE_FROM => {
                 Err(FormatError::damaged(0, format!("queue {} has a volatile id", queue.id)))
@@ -480,6 +496,7 @@ impl State {
         if let Some(queue) = object.queue {
             let mut partition = Partition::new(self.no_topic.clone(), object.row);
             (partition.start, partition.next) = (object.start, object.next);
+            self.ledgers.load(&mut partition, &object.ledgers);
             return self.load_queue(queue, partition);
         }
         let not_there = || FormatError::damaged(0, format!("partition {id} belongs to unknown topic {topic}"));
@@ -487,6 +504,7 @@ impl State {
         topic.partitions.insert(id);
         let mut partition = Partition::new(topic.hosted.clone(), object.row);
         (partition.start, partition.next) = (object.start, object.next);
+        self.ledgers.load(&mut partition, &object.ledgers);
         (partition.epochs, partition.producers) = (object.epochs.into(), object.producers);
         self.producer_count += partition.producers.len() as u64;
         let idle = &mut self.producers_idle;

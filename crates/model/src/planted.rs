@@ -101,6 +101,20 @@ pub enum Bug {
     DeclaredBeforeDurable,
     /// The delivery watermark is not logged.
     GrantForgotten,
+    /// A poll is answered before its timed leases are durable.
+    LeasedBeforeDurable,
+    /// A group's settled records are not logged.
+    LeaseAckForgotten,
+    /// A checkpoint leaves groups' ledgers out.
+    LedgersLeftOutOfCheckpoint,
+    /// The receipt of an ended lease still settles its record.
+    StaleReceiptAccepted,
+    /// A record is leased while an earlier record with the same key is leased.
+    KeyOrderIgnored,
+    /// A new record does not wake the waiting polls.
+    PollNotWoken,
+    /// A group's record is settled one frame after its dead letter is logged.
+    LeaseDeadLetterTwice,
     /// A record is settled one frame after its dead letter is logged.
     DeadLetterTwice,
     /// A checkpoint leaves bindings out.
@@ -113,7 +127,7 @@ pub enum Bug {
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 50] = [
+    pub const ALL: [Bug; 57] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -160,6 +174,13 @@ impl Bug {
         Bug::SingleActiveIgnored,
         Bug::DeclaredBeforeDurable,
         Bug::GrantForgotten,
+        Bug::LeasedBeforeDurable,
+        Bug::LeaseAckForgotten,
+        Bug::LedgersLeftOutOfCheckpoint,
+        Bug::StaleReceiptAccepted,
+        Bug::KeyOrderIgnored,
+        Bug::PollNotWoken,
+        Bug::LeaseDeadLetterTwice,
         Bug::DeadLetterTwice,
         Bug::BindingsLeftOutOfCheckpoint,
         Bug::FedLater,
@@ -208,6 +229,13 @@ impl Bug {
             | Bug::TombstonesKept
             | Bug::RetentionNeverDue
             | Bug::GrantForgotten
+            | Bug::LeasedBeforeDurable
+            | Bug::LeaseAckForgotten
+            | Bug::LedgersLeftOutOfCheckpoint
+            | Bug::StaleReceiptAccepted
+            | Bug::KeyOrderIgnored
+            | Bug::PollNotWoken
+            | Bug::LeaseDeadLetterTwice
             | Bug::FedLater
             | Bug::SharedUnshifted => None,
         }

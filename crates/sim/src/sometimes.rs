@@ -100,6 +100,10 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("record from a log in a queue", QUEUES),
     ("records of a volatile queue in a file", QUEUES),
     ("settled record given again after a restart", QUEUES),
+    ("attempt repeated", LEASES),
+    ("record leased again", LEASES),
+    ("receipt accepted after a restart", LEASES),
+    ("dead letter of a group", LEASES),
     ("user left with records", QUEUES),
     ("queue with records over a restart", QUEUES),
     ("damage refused at the start", ROT),
@@ -116,6 +120,7 @@ const FAULTY_DISK: &[&str] = &["kernel", "compaction", "kafka", "groups", "queue
 /// Scenarios that send commands directly to the shards.
 const COMMANDS: &[&str] = &["kernel", "rot"];
 const KERNEL: &[&str] = &["kernel"];
+const LEASES: &[&str] = &["leases"];
 const LENDING: &[&str] = &["kernel", "queues"];
 const COMPACTION: &[&str] = &["compaction"];
 const WIRED: &[&str] = &["kafka", "groups"];

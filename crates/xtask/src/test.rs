@@ -233,7 +233,7 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "kernel" => [3000, 3000],
         "rot" => [2000, 2000],
         "groups" | "compaction" | "queues" => [500, 300],
-        "kafka" => [300, 300],
+        "kafka" | "leases" => [300, 300],
         "meta" => [30, 30],
         _ => [80, 80],
     }

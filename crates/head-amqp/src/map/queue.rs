@@ -364,6 +364,7 @@ fn log_settings(declared: Retention, applied: &Applied<'_>) -> TopicSettings {
         batch_bytes_max: BATCH_BYTES_MAX as u32,
         compaction: None,
         is_queue: true,
+        is_indexed: false,
         stored: Arc::from([("max.message.bytes".into(), BATCH_BYTES_MAX.to_string().into())]),
     };
     kept(&settings, declared, applied)

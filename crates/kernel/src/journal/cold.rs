@@ -20,6 +20,7 @@ use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, MediaError};
 use model::planted::any_planted;
 
 use crate::journal::Journal;
+use crate::journal::find_line::FindRead;
 use crate::journal::read_ahead::{PrefetchState, Prefetched, ReadAhead};
 use crate::journal::searches::Search;
 use crate::journal::upkeep::Timer;
@@ -48,6 +49,11 @@ pub(super) enum FetchPurpose {
     Queue {
         key: u64,
     },
+    /// A group's ledger waits for the record at `offset`.
+    Ledger {
+        offset: u64,
+    },
+    Find(FindRead),
 }
 
 /// A scratch file that holds records of a volatile queue.
@@ -78,6 +84,15 @@ pub(crate) enum QueueIo {
         away: ScratchFile,
         got: Result<Bytes, MediaError>,
     },
+}
+
+/// An event that waiting lease commands need.
+#[derive(Debug)]
+pub(crate) enum LedgerEvent {
+    /// A watched partition has new durable records, was trimmed, or was deleted.
+    Changed(PartitionId),
+    /// The read for the record at `offset` has ended.
+    Read { range: BlockRange, offset: u64, checked: VerifiedBlocks },
 }
 
 /// The outcome of asking for a queue's stored records.
@@ -287,11 +302,23 @@ impl Journal {
     pub(crate) fn read_for_queue(&mut self, id: PartitionId, key: u64) -> QueueRead {
         let blocks = |partition| read::blocks_from(partition, &self.segments, Offset(key), COLD_READ_BYTES_MAX);
         let Some(range) = self.state.partitions.get(id).and_then(blocks) else { return QueueRead::NothingStored };
+        self.fetch_for(range.one_piece(), FetchPurpose::Queue { key })
+    }
+
+    /// Reads a partition's records for a group's ledger; [`LedgerEvent::Read`] follows.
+    pub(crate) fn read_for_ledger(&mut self, id: PartitionId, offset: u64) -> QueueRead {
+        // Many ledgers share one cache, and a redelivery needs only one record, so these reads are small.
+        let blocks = |partition| read::blocks_from(partition, &self.segments, Offset(offset), COLD_READ_BYTES_MAX / 4);
+        let Some(range) = self.state.partitions.get(id).and_then(blocks) else { return QueueRead::NothingStored };
+        self.fetch_for(range, FetchPurpose::Ledger { offset })
+    }
+
+    /// Starts a fetch that belongs to no holder.
+    pub(super) fn fetch_for(&mut self, range: BlockRange, ask: FetchPurpose) -> QueueRead {
         if self.cold.waiting.len() >= WAITING_MAX {
             return QueueRead::Overloaded;
         }
-        let (range, ask, ticket) = (range.one_piece(), FetchPurpose::Queue { key }, Ticket(0));
-        self.fetch(Fetch { holder: NOBODY, ticket, range, ask, goes_on: false, ahead_bytes: 0 });
+        self.fetch(Fetch { holder: NOBODY, ticket: Ticket(0), range, ask, goes_on: false, ahead_bytes: 0 });
         QueueRead::Started
     }
 
@@ -427,19 +454,28 @@ impl Journal {
                     self.start_fetch(next);
                 }
                 self.figures.cold_read_bytes += checked.bytes() as u64;
-                if let FetchPurpose::Queue { key } = fetch.ask {
-                    let is_corrupt =
-                        checked.pieces.is_empty() && matches!(checked.stopped, Some(MediaError::Corrupt(_)));
-                    self.figures.corrupt_reads += u64::from(is_corrupt);
-                    return Some(QueueIo::Blocks { range: fetch.range, key, checked });
-                }
-                self.fetched(now, fetch, checked);
+                return self.hand_over(now, fetch, checked);
             }
             Some(BlobUse::Ahead { range, from }) => {
                 self.cold.aheads -= 1;
                 self.ahead_done(now, tag.0, range, from, checked);
             }
             what => debug_assert!(what.is_none(), "{what:?} was answered with blocks"),
+        }
+        None
+    }
+
+    /// Passes a finished fetch to the part that asked for the fetch.
+    fn hand_over(&mut self, now: Now, fetch: Fetch, checked: VerifiedBlocks) -> Option<QueueIo> {
+        let is_corrupt = checked.pieces.is_empty() && matches!(checked.stopped, Some(MediaError::Corrupt(_)));
+        self.figures.corrupt_reads += u64::from(is_corrupt && fetch.holder == NOBODY);
+        match fetch.ask {
+            FetchPurpose::Queue { key } => return Some(QueueIo::Blocks { range: fetch.range, key, checked }),
+            FetchPurpose::Ledger { offset } => {
+                self.ledger_events.push_back(LedgerEvent::Read { range: fetch.range, offset, checked });
+            }
+            FetchPurpose::Find(read) => self.find_read_done(read, &fetch.range, checked),
+            FetchPurpose::Read(_) | FetchPurpose::Search { .. } => self.fetched(now, fetch, checked),
         }
         None
     }
@@ -459,7 +495,7 @@ impl Journal {
             return match fetch.ask {
                 FetchPurpose::Read(_) => self.answer_fetch_error(&fetch, ReadError::OutOfRange { start, high }),
                 FetchPurpose::Search { ref time, .. } => self.search(fetch.search(), time.clone(), start),
-                FetchPurpose::Queue { .. } => {}
+                FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Find(_) => {}
             };
         }
         // An error truncates the reply. It is reported only if no valid batch precedes it.
@@ -490,7 +526,7 @@ impl Journal {
                     self.look_for_time(fetch.search(), task, fetch.range.end, checked.stopped);
                 }
             },
-            FetchPurpose::Queue { .. } => {}
+            FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Find(_) => {}
         }
     }
 
@@ -594,8 +630,8 @@ impl Journal {
 
     fn answer_fetch_error(&mut self, fetch: &Fetch, error: ReadError) {
         match (&fetch.ask, error) {
-            (FetchPurpose::Queue { .. }, _) => {
-                debug_assert!(false, "queues learn of errors through QueueRead and QueueIo")
+            (FetchPurpose::Queue { .. } | FetchPurpose::Ledger { .. } | FetchPurpose::Find(_), _) => {
+                debug_assert!(false, "a fetch without a holder reports its error through hand_over")
             }
             (FetchPurpose::Read(_), error) => self.reply_now(fetch.holder, fetch.ticket, Reply::Read(Err(error))),
             (FetchPurpose::Search { .. }, ReadError::Corrupt(corrupt)) => {

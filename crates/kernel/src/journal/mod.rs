@@ -9,7 +9,7 @@
 //! - send an answer or a delivery once a frame is durable (`release.rs`, `deliveries.rs`);
 //! - read the state and the stored records (`partitions.rs`, `cold.rs`).
 //!
-//! `borrowed.rs` lists the few pieces of state that a borrower may change in place.
+//! `borrowed.rs` and `ledgers.rs` list the few pieces of state that a borrower may change in place.
 //!
 //! Invariants, asserted in every build:
 //!   1. No record is sent from beyond the durable mark.
@@ -19,7 +19,10 @@
 mod borrowed;
 mod cold;
 mod deliveries;
+mod find_line;
+mod finds;
 mod frame;
+mod ledgers;
 mod open;
 mod partitions;
 mod read_ahead;
@@ -32,8 +35,9 @@ mod upkeep;
 mod watches;
 
 pub(crate) use borrowed::LoggedRecords;
-pub(crate) use cold::{QueueIo, QueueRead, ScratchFile};
+pub(crate) use cold::{LedgerEvent, QueueIo, QueueRead, ScratchFile};
 pub(crate) use deliveries::{RecordBytes, RecordPlace};
+pub(crate) use ledgers::LedgerSource;
 pub use open::Loaded;
 pub(crate) use open::open;
 pub(crate) use upkeep::Alarm;
@@ -64,6 +68,8 @@ pub(crate) struct Journal {
     watches: watches::Watches,
     cold: cold::Cold,
     searches: searches::Searches,
+    finds: find_line::FindLine,
+    ledger_events: VecDeque<LedgerEvent>,
     spill: spill::Spill,
     merge: spill::merge::Merge,
     compaction: spill::compaction::Compaction,
@@ -146,6 +152,7 @@ impl Journal {
     /// `is_room_wanted`: a command waits for room in the tail, so a spill is due however full the tail is.
     pub(crate) fn finish(&mut self, now: Now, is_room_wanted: bool) {
         self.begin_waiting_searches();
+        self.begin_waiting_finds();
         // A spill also trims the log, which frees log space on a full disk.
         let is_wanted = self.is_log_short || is_room_wanted;
         // A spill cuts at the last closed frame.
@@ -188,6 +195,7 @@ impl Journal {
             && self.release.is_idle()
             && self.cold.is_idle()
             && self.searches.is_idle()
+            && self.finds.is_idle()
             && self.spill.is_idle()
     }
 

@@ -186,6 +186,8 @@ pub(crate) fn open(
         watches: Default::default(),
         deliveries: Default::default(),
         searches: Default::default(),
+        finds: Default::default(),
+        ledger_events: Default::default(),
         dropped: Default::default(),
         upkeep: Default::default(),
         effects: VecDeque::<Effect>::new(),

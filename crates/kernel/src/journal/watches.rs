@@ -9,6 +9,7 @@
 
 use crate::effect::Effect;
 use crate::journal::Journal;
+use crate::journal::cold::LedgerEvent;
 use crate::log::partition::Partition;
 use model::planted::{Bug, planted};
 use model::{HolderId, PartitionId};
@@ -16,6 +17,9 @@ use std::collections::BTreeSet;
 
 /// Maximum watches in a shard. Further watches fire immediately, so their holders poll.
 const WATCHES_MAX: usize = 4_000_000;
+
+/// Placeholder holder of the watches that wake polls. The watch's number is the partition's id.
+pub(super) const POLLS: HolderId = HolderId(u64::MAX - 2);
 
 /// The index of watches by holder, and the pending wakes.
 #[derive(Debug, Default)]
@@ -59,7 +63,10 @@ impl Journal {
 
     pub(super) fn flush_wakes(&mut self) {
         for (holder, watch) in std::mem::take(&mut self.watches.fired) {
-            self.effects.push_back(Effect::Wake { holder, watch });
+            match holder {
+                POLLS => self.ledger_events.push_back(LedgerEvent::Changed(PartitionId(watch))),
+                _ => self.effects.push_back(Effect::Wake { holder, watch }),
+            }
         }
     }
 

@@ -14,6 +14,7 @@ pub struct Hosted {
     pub retention_ms: Option<u64>,
     pub retention_bytes: Option<u64>,
     pub batch_bytes_max: u32,
+    pub is_indexed: bool,
     /// Boxed to save memory: every queue has this struct, and no queue is compacted.
     pub compaction: Option<Box<Compaction>>,
 }

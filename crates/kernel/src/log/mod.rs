@@ -17,4 +17,5 @@ pub mod producers;
 pub mod read;
 pub mod scan;
 pub mod tail;
+pub mod term_search;
 pub mod trim;

@@ -17,12 +17,13 @@
 //!   3. A batch leaves the runs or the tail only once the trim that removed it is durable.
 
 use crate::format::v1::segment::Run;
+use crate::group_ledger::GroupLedger;
 use crate::live_queue::LiveQueue;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::tail::TailEntry;
 use model::{HolderId, LeaderEpoch, Lsn, Offset, PartitionId, ShardEpoch};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// A contiguous piece of the partition in a segment.
@@ -43,6 +44,19 @@ impl RunRef {
     }
 }
 
+/// A group's ledger with its volatile bookkeeping.
+#[derive(Debug, Default)]
+pub struct HostedLedger {
+    pub ledger: GroupLedger,
+    /// The last frame that changed the ledger.
+    pub last_lsn: Lsn,
+    /// The ledger's share of the shard's count of ledger memory.
+    pub counted_bytes: u64,
+}
+
+/// Ledgers by group name. The box keeps the map's nodes small.
+pub type Ledgers = BTreeMap<Arc<str>, Box<HostedLedger>>;
+
 /// The in-memory state of one partition.
 #[derive(Debug)]
 pub struct Partition {
@@ -60,6 +74,8 @@ pub struct Partition {
     /// Set if the partition backs a queue. The queue tracks each record's state and is the only way to reach the
     /// records.
     pub queue: Option<Box<LiveQueue>>,
+    /// The groups that lease records of this partition. Never an empty map.
+    pub ledgers: Option<Box<Ledgers>>,
 
     // Batch locations, rebuilt during recovery.
     pub tail: VecDeque<TailEntry>,
@@ -92,6 +108,7 @@ impl Partition {
             epochs: Box::default(),
             producers: PartitionProducers::default(),
             queue: None,
+            ledgers: None,
             tail: VecDeque::new(),
             tail_bytes: 0,
             runs: Vec::new(),

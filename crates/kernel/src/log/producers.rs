@@ -306,6 +306,7 @@ mod tests {
             retention_bytes: None,
             batch_bytes_max: 0,
             compaction: None,
+            is_indexed: false,
         };
         let row = crate::log::hosted::HostedRow { partition: PartitionId(0), index: 0, epoch_base: 0 };
         let partition = Partition::new(hosted.into(), row);

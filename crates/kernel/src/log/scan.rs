@@ -5,6 +5,7 @@
 //! Must not know: who waits for the result.
 
 use crate::log::locate::{self, TimeMatch, TimeSearch};
+use crate::log::term_search::TermSearch;
 use bytes::Bytes;
 use model::Offset;
 use model::batch::{Batch, Header, Keys, look_for_keys};
@@ -21,6 +22,8 @@ pub struct Scan {
 pub enum ScanFor {
     /// Checks that every record of a batch has a key.
     Keys(Batch),
+    /// Finds records by key or message id in whole batches that start at `first`.
+    Term { search: Box<TermSearch>, pieces: Vec<Bytes>, first: Offset },
     /// Finds a record by timestamp in whole batches, starting at an offset.
     Time { batches: Vec<(Bytes, Header)>, time: TimeSearch, from: Offset },
 }
@@ -35,6 +38,7 @@ pub struct Scanned {
 #[derive(Debug)]
 pub enum Findings {
     Keys(Keys),
+    Term(Box<TermSearch>),
     /// `time` continues the search if nothing was found. `malformed` counts the malformed batches.
     Time {
         time: TimeSearch,
@@ -46,6 +50,10 @@ pub enum Findings {
 impl Scan {
     pub fn run(self) -> Scanned {
         let findings = match self.task {
+            ScanFor::Term { mut search, pieces, first } => {
+                search.scan(&pieces, first);
+                Findings::Term(search)
+            }
             ScanFor::Keys(batch) => {
                 let mut unbounded = usize::MAX;
                 let keys = look_for_keys(batch.bytes(), batch.header(), &mut unbounded);

@@ -12,6 +12,7 @@
 //! The hash is defined here, so no library update can change it.
 
 use crate::routing::{Binding, Destination};
+use model::partitioner::stable_hash;
 use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
@@ -60,21 +61,10 @@ impl HashTable {
 
     pub(super) fn of(&self, value: &[u8]) -> Option<Destination> {
         let (buckets, _) = self.ends.last().filter(|(buckets, _)| *buckets > 0)?;
-        let bucket = jump(hash(value), *buckets);
+        let bucket = jump(stable_hash(value), *buckets);
         let at = self.ends.partition_point(|(end, _)| *end <= bucket);
         self.ends.get(at).map(|(_, destination)| *destination)
     }
-}
-
-/// FNV-1a with a final mix, because FNV's high bits are poor for short values.
-fn hash(value: &[u8]) -> u64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for byte in value {
-        hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
-    }
-    hash = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    hash = (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-    hash ^ (hash >> 33)
 }
 
 fn jump(mut key: u64, buckets: u64) -> u64 {
@@ -94,7 +84,8 @@ mod tests {
 
     #[test]
     fn the_hash_is_stable() {
-        let places: Vec<u64> = (0..8).map(|number| jump(hash(format!("order-{number}").as_bytes()), 10)).collect();
+        let places: Vec<u64> =
+            (0..8).map(|number| jump(stable_hash(format!("order-{number}").as_bytes()), 10)).collect();
         assert_eq!(places, [8, 4, 9, 8, 6, 6, 5, 7], "the hash must be stable across versions");
     }
 
@@ -103,7 +94,7 @@ mod tests {
         for buckets in 1..40 {
             let mut moved = 0;
             for number in 0..2_000u32 {
-                let key = hash(&number.to_le_bytes());
+                let key = stable_hash(&number.to_le_bytes());
                 let (before, after) = (jump(key, buckets), jump(key, buckets + 1));
                 assert!(before == after || after == buckets);
                 moved += usize::from(before != after);

@@ -7,7 +7,7 @@ use crate::format::v1::segment::BlockLocation;
 use crate::origin::Origin;
 use bytes::Bytes;
 use model::{Offset, PartitionId, ShardEpoch, ShardId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The contents of a segment to build.
 #[derive(Clone, Debug)]
@@ -22,6 +22,8 @@ pub struct SegmentPlan {
     pub lent: BTreeMap<(PartitionId, Offset), BlockLocation>,
     /// See [`crate::config::ShardConfig::shared_bytes_min`].
     pub shared_bytes_min: u64,
+    /// The partitions whose terms the segment indexes.
+    pub indexed: BTreeSet<PartitionId>,
 }
 
 /// One partition's batches in a segment plan.

@@ -118,6 +118,15 @@ pub struct MergeStep {
     pub from: MergeFrom,
 }
 
+impl MergeStep {
+    pub fn partition(&self) -> PartitionId {
+        match &self.from {
+            MergeFrom::Piece(range, _) => range.partition,
+            MergeFrom::Shared(repeat) => repeat.partition,
+        }
+    }
+}
+
 /// The source of a merge step.
 #[derive(Debug)]
 pub enum MergeFrom {
@@ -215,6 +224,7 @@ fn build_segment(mut plan: SegmentPlan) -> WorkDone {
     let sharing = Sharing::of(&plan);
     let mut stretches = sharing.stretches.into_iter().peekable();
     let mut writer = SegmentWriter::new(name, plan.epoch);
+    writer.index_terms_of(std::mem::take(&mut plan.indexed));
     for (number, piece) in plan.pieces.iter().enumerate() {
         writer.end_run();
         let mut at = 0;

@@ -106,6 +106,7 @@ pub(super) fn no_topic() -> Arc<Hosted> {
         retention_bytes: None,
         batch_bytes_max: BATCH_BYTES_MAX as u32,
         compaction: None,
+        is_indexed: false,
     })
 }
 
@@ -131,6 +132,9 @@ impl State {
             let start = Offset(live.ledger.start(partition.next.0));
             partition.start = partition.start.max(start);
             live.expires &= start < partition.next;
+            if partition.ledgers.is_some() {
+                self.trim_ledgers(id);
+            }
         }
     }
 

@@ -855,6 +855,14 @@ impl Ledger {
         Ok(())
     }
 
+    /// Settles a record of a queue without priorities that a group has processed, unless the record is settled already.
+    pub fn remove(&mut self, key: u64, bytes: u32, out: &mut Vec<Outcome>) {
+        if !self.is_done(key) {
+            self.settle(0, key, bytes, SettleReason::Acked, out);
+            self.shrink_if_idle();
+        }
+    }
+
     /// Settles all ready records and returns their number.
     pub fn purge(&mut self, now: Now, out: &mut Vec<Outcome>) -> u64 {
         let mut count = 0;

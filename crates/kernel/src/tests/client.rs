@@ -55,6 +55,45 @@ pub fn binding(source: &str, queue: &str) -> Bind {
     Bind { source: source.into(), destination, key: Arc::from(*b"#"), arguments: Arguments::default() }
 }
 
+/// Takes the replies so far, with their tickets.
+pub fn replies(system: &mut System) -> Vec<(u64, Reply)> {
+    system.pump();
+    let reply = |out| if let Out::Reply(_, ticket, reply) = out { Some((ticket.0, reply)) } else { None };
+    system.out.drain(..).filter_map(reply).collect()
+}
+
+pub fn ask(system: &mut System, shard: ShardId, command: Command) -> Reply {
+    ask_as(system, &ctx(1), shard, command)
+}
+
+/// Uses ticket 0, and leaves the replies to other tickets in place.
+pub fn ask_as(system: &mut System, ctx: &Ctx, shard: ShardId, command: Command) -> Reply {
+    system.submit_as(shard, ctx, 0, command);
+    system.pump();
+    let at = system.out.iter().position(|out| matches!(out, Out::Reply(_, ticket, _) if ticket.0 == 0));
+    let Some(Out::Reply(.., reply)) = at.map(|at| system.out.remove(at)) else { panic!("no reply") };
+    reply
+}
+
+/// The first letter of the name makes the topic's id.
+pub fn declare(system: &mut System, name: &str, partition_count: u32, settings: TopicSettings) -> Vec<Placement> {
+    let topic = TopicId([name.as_bytes()[0]; 16]);
+    let declare = DeclareTopic { topic, name: name.into(), partition_count, settings, validate_only: false };
+    assert!(matches!(ask(system, ShardId::META, Command::DeclareTopic(declare)), Reply::Declared(Ok(_))));
+    system.catalog.by_name(&ctx(1), name).unwrap().partitions.to_vec()
+}
+
+pub fn publish(system: &mut System, to: Placement, batch: Batch) {
+    let (partition, origin) = (to.partition, Origin::of_stored(batch.header()));
+    let publish = Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true };
+    assert!(matches!(ask(system, to.shard, Command::Publish(publish)), Reply::Published(Ok(_))));
+}
+
+pub fn spill(system: &mut System) {
+    system.checkpoint();
+    system.pump();
+}
+
 fn text_of(record: &Record<'_>) -> String {
     String::from_utf8_lossy(record.value.unwrap_or_default()).into()
 }

@@ -120,6 +120,7 @@ fn leader_epochs_are_recorded_on_append_and_bounded() {
         retention_bytes: None,
         batch_bytes_max: 1000,
         compaction: None,
+        is_indexed: false,
     };
     let rows = vec![HostedRow { partition: PartitionId(0), index: 0, epoch_base: 0 }];
     state.apply(Lsn(1), &Record::PartitionPut { hosted: hosted.into(), rows });

@@ -11,6 +11,8 @@ mod fanout_check;
 mod faults;
 mod feeds;
 mod figures;
+mod finds;
+mod leases;
 mod leftovers;
 mod lending;
 pub(crate) mod measured;

@@ -387,6 +387,17 @@ fn check_blocks(
             }
         }
     }
+    check_term_pages(disk, name, index, is_live, report);
+}
+
+fn check_term_pages(disk: &mut dyn Disk, name: BlobName, index: &SegmentIndex, is_live: bool, report: &mut FsckReport) {
+    for page in index.terms.iter().flat_map(|table| table.pages()) {
+        let read = read_block(disk, name, page.pos(), u64::from(page.bytes)).map_err(|error| error.to_string());
+        if let Err(what) = read.and_then(|bytes| page.check(name, &bytes).map_err(|corrupt| corrupt.why)) {
+            let effect = "no record is affected; searches by key or message id read more of this segment".to_owned();
+            report.add(Finding { is_damage: is_live, ..Finding::damage(name, page.pos(), what, effect) });
+        }
+    }
 }
 
 /// Checks that a partition's runs do not overlap or extend past its spilled offsets.

@@ -646,7 +646,10 @@ impl ShardSalvage {
                 // The partition was recreated, so its original start is unknown.
                 partition.start = partition.start.max(first);
             }
-            partition.next = partition.next.max(end).max(partition.start);
+            // A group would skip new records under offsets that the group has already examined.
+            let ledgers = partition.ledgers.iter().flat_map(|ledgers| ledgers.values());
+            let examined = ledgers.map(|hosted| Offset(hosted.ledger.summary().frontier));
+            partition.next = examined.fold(partition.next.max(end).max(partition.start), Offset::max);
             let mut from = end.max(partition.start);
             while from < partition.next {
                 let count = (partition.next.0 - from.0).min(i32::MAX as u64);
@@ -697,7 +700,8 @@ impl ShardSalvage {
         }
         let (shard, number, lent) = (name.shard, name.number, BTreeMap::new());
         let (epoch, shared_bytes_min) = (self.epoch, SHARED_BYTES_MIN);
-        let work = Work::BuildSegment(SegmentPlan { shard, epoch, number, pieces, lent, shared_bytes_min });
+        let indexed = self.state.indexed(pieces.iter().map(|piece| piece.partition));
+        let work = Work::BuildSegment(SegmentPlan { shard, epoch, number, pieces, lent, shared_bytes_min, indexed });
         if let WorkDone::Segment { parts, .. } = work.run() {
             put(target, name, parts)?;
         }
@@ -900,6 +904,7 @@ fn unnamed(topic: TopicId, name: String) -> Hosted {
         retention_bytes: None,
         batch_bytes_max: BATCH_BYTES_MAX as u32,
         compaction: None,
+        is_indexed: false,
     }
 }
 
@@ -964,6 +969,7 @@ fn mend_topics(
                 batch_bytes_max: hosted.batch_bytes_max,
                 compaction: hosted.compaction.as_deref().copied(),
                 is_queue: false,
+                is_indexed: hosted.is_indexed,
                 stored: Arc::from([]),
             },
         };

@@ -6,7 +6,8 @@ use super::{Failure, Outcome, Run, Setup};
 
 /// Runs a seed of every scenario twice. Returns the first mismatch, or else the last outcome.
 pub fn run(setup: &Setup) -> Outcome {
-    let others: [Run; 6] = [
+    let others: [Run; _] = [
+        super::leases::run,
         super::amqp::run,
         super::queues::run,
         super::groups::run,

@@ -7,6 +7,7 @@ pub mod drive;
 pub mod groups;
 pub mod kafka;
 pub mod kernel;
+pub mod leases;
 pub mod line;
 pub mod meta;
 pub mod queues;
@@ -116,6 +117,7 @@ pub type Run = fn(&Setup) -> Outcome;
 pub const ALL: &[(&str, Run)] = &[
     ("kernel", kernel::run),
     ("compaction", compaction::run),
+    ("leases", leases::run),
     ("kafka", kafka::run),
     ("groups", groups::run),
     ("amqp", amqp::run),
@@ -134,6 +136,13 @@ pub fn named(name: &str) -> Option<Run> {
 pub fn suited(bug: Bug) -> &'static str {
     match bug {
         Bug::RottenBlockServed => "rot",
+        Bug::LeasedBeforeDurable
+        | Bug::LeaseAckForgotten
+        | Bug::LedgersLeftOutOfCheckpoint
+        | Bug::StaleReceiptAccepted
+        | Bug::KeyOrderIgnored
+        | Bug::PollNotWoken
+        | Bug::LeaseDeadLetterTwice => "leases",
         Bug::OffsetsLeftOutOfCheckpoint
         | Bug::FencedCommitAccepted
         | Bug::AssignmentGivenTwice

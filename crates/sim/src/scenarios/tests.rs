@@ -35,6 +35,12 @@ fn compacted_topics_keep_the_last_of_each_key_on_two_shards() {
 }
 
 #[test]
+fn timed_leases_keep_their_guarantees_on_one_shard_and_on_four() {
+    clean("leases", 1..6, 1);
+    clean("leases", 101..104, 4);
+}
+
+#[test]
 fn kafka_clients_lose_nothing_on_one_shard() {
     clean("kafka", 1..6, 1);
 }

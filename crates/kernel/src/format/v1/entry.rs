@@ -33,6 +33,8 @@
 //! 44 RoutedTopicPut  0            0                  a routed topic (routes.rs)
 //! 45 RoutedTopicDelete 0          0                  routed topic id 16 B
 //! 48 to 52           queue        ledger outcomes (queue.rs)
+//! 56 LedgerPut       partition    0                  a change of a group's ledger (ledger.rs)
+//! 57 LedgerDelete    partition    0                  group text
 //! ```
 //! `origin` is the number of the head that wrote a batch (`origin.rs`), and 0 in other entries.
 //! A kind or flag outside this table comes from a newer version. The start then fails and names the kind or flag.
@@ -41,10 +43,12 @@ use crate::catalog::Topic;
 use crate::coordinator::Note;
 use crate::format::FormatError;
 use crate::format::v1::OFFSET_MAX;
-use crate::format::v1::fields::Fields;
+use crate::format::v1::fields::{Fields, put_text};
+use crate::format::v1::ledger::{delta_bytes, put_delta, read_delta};
 use crate::format::v1::queue;
 use crate::format::v1::routes::{self, put_binding, put_routed_topic, read_binding, read_routed_topic};
 use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
+use crate::group_ledger::Delta;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::origin::Origin;
 use crate::queue::{DeadLetter, Queue, QueueSettings};
@@ -85,6 +89,8 @@ const BIND: u8 = 42;
 const UNBIND: u8 = 43;
 const ROUTED_TOPIC_PUT: u8 = 44;
 const ROUTED_TOPIC_DELETE: u8 = 45;
+const LEDGER_PUT: u8 = 56;
+const LEDGER_DELETE: u8 = 57;
 
 const NOTE_HAS_VALUE: u16 = 1;
 
@@ -132,6 +138,16 @@ pub enum Record {
         outcome: Outcome,
     },
     Route(RouteChange),
+    /// Creates or changes a group's ledger.
+    LedgerPut {
+        partition: PartitionId,
+        group: Arc<str>,
+        delta: Box<Delta>,
+    },
+    LedgerDelete {
+        partition: PartitionId,
+        group: Arc<str>,
+    },
 }
 
 /// A batch in a frame.
@@ -339,6 +355,14 @@ pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
             (kind, lane, aux) = queue::put_outcome(body, outcome);
             flags = u16::from(lane);
         }
+        Record::LedgerPut { partition, group, delta } => {
+            (kind, object) = (LEDGER_PUT, partition.0);
+            put_delta(body, group, delta);
+        }
+        Record::LedgerDelete { partition, group } => {
+            (kind, object) = (LEDGER_DELETE, partition.0);
+            put_text(body, group);
+        }
         Record::Route(change) => match change {
             RouteChange::Put(namespace, routed_topic) => {
                 kind = ROUTED_TOPIC_PUT;
@@ -381,6 +405,8 @@ pub(crate) fn put_bytes(record: &Record) -> usize {
                 + stored.len()
                 + dead_letter.map_or(0, |dead| 20 + dead.topic.len() + key_bytes(dead))
         }
+        Record::LedgerPut { group, delta, .. } => delta_bytes(group, delta),
+        Record::LedgerDelete { group, .. } => 10 + group.len(),
         Record::Outcome { outcome, .. } => queue::outcome_bytes(outcome),
         Record::Trim { .. }
         | Record::TopicDelete(_)
@@ -497,6 +523,11 @@ fn read_fields(kind: u8, object: u64, payload: &[u8], pos: usize) -> Result<Reco
             let (namespace, queue) = queue::read_queue(PartitionId(object), &mut fields);
             (Record::QueuePut { namespace, queue: Arc::new(queue) }, "queue")
         }
+        LEDGER_PUT => {
+            let (group, delta) = read_delta(&mut fields);
+            (Record::LedgerPut { partition: PartitionId(object), group, delta: Box::new(delta) }, "ledger")
+        }
+        LEDGER_DELETE => (Record::LedgerDelete { partition: PartitionId(object), group: fields.text() }, "group name"),
         BIND => (Record::Route(RouteChange::Bind(Arc::new(read_binding(&mut fields)))), "binding"),
         UNBIND => (Record::Route(RouteChange::Unbind(Arc::new(read_binding(&mut fields)))), "binding"),
         ROUTED_TOPIC_PUT => {

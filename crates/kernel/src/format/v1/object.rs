@@ -16,8 +16,10 @@
 //!                                    | producers varint, each { id u64, epoch i16, last append ms u64,
 //!                                      records accepted varint, batches u8,
 //!                                      each { first sequence i32, last i32, base offset u64 } }
-//!                                    | for a queue, whose topic is the zero id: the queue (queue.rs), u8 1 if some
-//!                                      record may have its own TTL, its ledger (subscription/stored.rs)
+//!                                    | for a queue, whose topic is the zero id: the queue (queue.rs), flags u8
+//!                                      (1 = some record may have its own TTL, 2 = groups follow), [groups],
+//!                                      its own ledger (subscription/stored.rs)
+//!                                    | for a topic: [groups]
 //! kind 5, note       key: coordinator u8, then the note's key
 //!                                    value: the note's value
 //! kind 6, spill      key: none       value: number of the next segment u64 (numbers are never reused)
@@ -28,8 +30,9 @@
 //!                                    value: a binding (routes.rs)
 //! topic:  id 16 B | namespace u64 | name text | limits | stored settings varint, each { name text, value text }
 //!         | partitions varint, each { id u64, shard u32, epoch base i32 }
+//! groups: count varint, each a ledger as one delta (ledger.rs)
 //! hosted: id 16 B | namespace u64 | name text | limits
-//! limits: given u8 (1 = retention ms, 2 = compaction, 4 = declared as a queue, topics only)
+//! limits: given u8 (1 = retention ms, 2 = compaction, 4 = declared as a queue, topics only, 8 = indexed)
 //!         | [retention ms u64] | retention bytes opt | batch bytes max u32
 //!         | [compaction: lag ms min u64, lag ms max u64, tail ms max u64, tombstone ms u64, dirty permille min u32]
 //! ```
@@ -40,17 +43,20 @@ use crate::format::FormatError;
 use crate::format::v1::OFFSET_MAX;
 use crate::format::v1::checkpoint::ObjectKey;
 use crate::format::v1::fields::{Fields, put_optional_u64};
+use crate::format::v1::ledger::{put_delta, read_delta};
 use crate::format::v1::queue::{put_queue, read_queue};
 use crate::format::v1::routes::{
     binding_bytes, put_binding, put_routed_topic, read_binding, read_routed_topic, routed_topic_bytes,
 };
 use crate::format::v1::topic::{put_hosted, put_topic, read_hosted, read_topic};
+use crate::group_ledger::Delta;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::log::partition::Partition;
 use crate::log::partition_producers::PartitionProducers;
 use crate::log::producers::{Producer, SEQUENCED_MAX, Sequenced};
 use crate::queue::{Queue, RoutedTopic};
 use crate::routing::Binding;
+use model::planted::{Bug, planted};
 use model::{LeaderEpoch, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId, varint};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,6 +70,9 @@ pub const SPILL: u8 = 6;
 pub const COMPACTED: u8 = 7;
 pub const ROUTED_TOPIC: u8 = 9;
 pub const BINDING: u8 = 10;
+
+const QUEUE_EXPIRES: u8 = 1;
+const QUEUE_HAS_GROUPS: u8 = 2;
 
 /// One object, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +125,8 @@ pub struct PartitionObject {
     pub producers: PartitionProducers,
     /// Set if the partition backs a queue.
     pub queue: Option<QueueObject>,
+    /// The name and ledger of each group that leases the partition's records.
+    pub ledgers: Vec<(Arc<str>, Delta)>,
 }
 
 /// The checkpointed state of a queue, in addition to its partition.
@@ -262,10 +273,20 @@ pub(crate) fn encode_partition(partition: &Partition, with_producers: bool) -> V
     }
     if let Some(live) = &partition.queue {
         put_queue(&mut out, live.namespace, &live.queue);
-        out.push(u8::from(live.expires));
+        let groups = if partition.ledgers.is_some() { QUEUE_HAS_GROUPS } else { 0 };
+        out.push(groups | if live.expires { QUEUE_EXPIRES } else { 0 });
+        put_groups(&mut out, partition);
         live.ledger.encode(&mut out);
+    } else if !planted(Bug::LedgersLeftOutOfCheckpoint) {
+        put_groups(&mut out, partition);
     }
     out
+}
+
+fn put_groups(out: &mut Vec<u8>, partition: &Partition) {
+    let Some(ledgers) = &partition.ledgers else { return };
+    varint::write_u64(out, ledgers.len() as u64);
+    ledgers.iter().for_each(|(group, hosted)| put_delta(out, group, &hosted.ledger.snapshot()));
 }
 
 fn read_partition(id: PartitionId, fields: &mut Fields<'_>) -> PartitionObject {
@@ -293,11 +314,16 @@ fn read_partition(id: PartitionId, fields: &mut Fields<'_>) -> PartitionObject {
         (entry.last_ms, entry.accepted) = (last_ms, accepted);
         producers.insert(producer, entry);
     }
-    let queue = (topic == TopicId::NONE).then(|| {
-        let (namespace, queue) = read_queue(id, fields);
-        QueueObject { namespace, queue, expires: fields.u8() != 0, ledger: fields.rest().to_vec() }
+    let queue = (topic == TopicId::NONE).then(|| (read_queue(id, fields), fields.u8()));
+    let has_groups = queue.as_ref().map_or(!fields.is_empty(), |(_, flags)| flags & QUEUE_HAS_GROUPS != 0);
+    let ledgers = if has_groups { (0..fields.count(8)).map(|_| read_delta(fields)).collect() } else { Vec::new() };
+    let queue = queue.map(|((namespace, queue), flags)| QueueObject {
+        namespace,
+        queue,
+        expires: flags & QUEUE_EXPIRES != 0,
+        ledger: fields.rest().to_vec(),
     });
-    PartitionObject { row, topic, start, next, epochs, producers, queue }
+    PartitionObject { row, topic, start, next, epochs, producers, queue, ledgers }
 }
 
 impl Object {
@@ -385,6 +411,7 @@ pub fn hosted_of(topic: &Topic) -> Arc<Hosted> {
         retention_ms: topic.settings.retention_ms,
         retention_bytes: topic.settings.retention_bytes,
         batch_bytes_max: topic.settings.batch_bytes_max,
+        is_indexed: topic.settings.is_indexed,
         compaction: topic.settings.compaction.map(Box::new),
     })
 }

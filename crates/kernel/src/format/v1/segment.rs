@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //!   1. Batches are whole, contiguous and sorted by (partition, offset). Offsets may have gaps but never overlap.
-//!   2. Runs and blocks cover the data area without holes, so their positions need not be stored.
-//!   3. Exactly one checksum covers each byte of the file: header, blocks, sections, table, trailer.
+//!   2. Blocks and term tables cover the data area without holes, so block positions need not be stored.
+//!   3. Exactly one checksum covers each byte of the file: header, blocks, term pages, sections, table, trailer.
 //!
 //! A block may instead live in a WAL slot that was lent to the segment (`docs/internals/wal.md`). Such a block is one
 //! large batch that is already on disk and need not be rewritten. Section 3 locates these blocks; all other blocks form
@@ -37,6 +37,7 @@
 //! section 2, per block:  first offset delta varint (omitted for a run's first block) | bytes varint
 //!                        | max timestamp delta, zigzag varint | crc32c u32
 //! section 3, per block (only with incompatible feature 1): 0, or 1 + slot varint and the position in the slot varint
+//! section 4 (only with indexed topics): the term tables between the blocks (segment/terms.rs)
 //! ```
 
 use crate::format::FormatError;
@@ -48,6 +49,8 @@ use model::media::{BlobKind, BlobName};
 use model::planted::{Bug, planted};
 use model::{Corrupt, Offset, PartitionId, ShardEpoch, ShardId, crc, varint};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use terms::{TermTable, TermWriter};
 
 /// Where the data area starts.
 pub const DATA_START: u64 = HEAD_BYTES as u64;
@@ -60,6 +63,7 @@ const TABLE_ENTRY_BYTES: usize = 32;
 const SECTION_RUNS: u32 = 1;
 const SECTION_BLOCKS: u32 = 2;
 const SECTION_PLACES: u32 = 3;
+const SECTION_TERMS: u32 = 4;
 const SECTION_MUST_BE_UNDERSTOOD: u32 = 1;
 /// Incompatible trailer feature: some blocks live in WAL slots, as listed in section 3.
 const FEATURE_SLOTS: u32 = 1;
@@ -73,7 +77,7 @@ pub const SHARED: PartitionId = PartitionId(u64::MAX);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentIndex {
     pub number: u64,
-    /// Bytes of the data area: record batches.
+    /// Bytes of the record batches in the data area.
     pub data_bytes: u64,
     /// Bytes of the whole file.
     pub file_bytes: u64,
@@ -83,6 +87,8 @@ pub struct SegmentIndex {
     pub blocks: Vec<Block>,
     /// The WAL slots that hold some of the blocks, in ascending order.
     pub slots: Vec<LentBytes>,
+    /// The term tables, in file order.
+    pub terms: Vec<TermTable>,
 }
 
 /// A WAL slot that holds blocks of a segment.
@@ -379,6 +385,7 @@ pub struct SegmentWriter {
     /// The next byte's position in the file.
     pos: u64,
     index: SegmentIndex,
+    terms: TermWriter,
 }
 
 impl SegmentWriter {
@@ -388,7 +395,21 @@ impl SegmentWriter {
         let mut staged = Vec::with_capacity(PART_BYTES + BLOCK_BYTES);
         staged.extend_from_slice(&head.encode());
         let index = SegmentIndex { number: name.number, ..SegmentIndex::default() };
-        SegmentWriter { head, parts: Vec::new(), staged, block_from: None, run_ended: false, pos: DATA_START, index }
+        SegmentWriter {
+            head,
+            parts: Vec::new(),
+            staged,
+            block_from: None,
+            run_ended: false,
+            pos: DATA_START,
+            index,
+            terms: TermWriter::default(),
+        }
+    }
+
+    /// Indexes the keys and message ids of these partitions, and of no other partition, from the next block on.
+    pub fn index_terms_of(&mut self, partitions: BTreeSet<PartitionId>) {
+        self.terms.partitions = partitions;
     }
 
     /// Adds one whole batch. Batches must arrive sorted by partition and offset.
@@ -431,6 +452,9 @@ impl SegmentWriter {
         lent: Option<BlockLocation>,
     ) {
         assert!(!batch.is_empty() && last_offset >= base_offset, "a batch must not be empty");
+        if self.terms.is_full() {
+            self.write_terms();
+        }
         let new_run = match self.index.runs.last() {
             Some(run) if run.partition == partition => {
                 let is_new = self.run_ended || run.repeats().is_some();
@@ -486,6 +510,7 @@ impl SegmentWriter {
         if alone && let Some(block) = self.index.blocks.last_mut() {
             block.crc = crc::crc32c(batch);
         }
+        self.terms.add(partition, self.index.blocks.len() as u32 - 1, batch);
         if lent.is_some() {
             return;
         }
@@ -554,15 +579,25 @@ impl SegmentWriter {
     /// # Panics
     /// If batches in a slot overlap, or a shared run is missing.
     pub fn finish(mut self) -> (Vec<Bytes>, SegmentIndex) {
-        self.close_block();
+        self.write_terms();
         assert!(self.index.join(), "a repeated run must exist");
-        self.index.data_bytes = self.pos - DATA_START;
+        self.index.data_bytes = self.pos - DATA_START - terms::table_bytes(&self.index.terms);
         self.index.slots = slots_of(&self.index.blocks).expect("batches do not overlap");
         let footer = encode_footer(&self.head, &self.index);
         self.index.file_bytes = self.pos + footer.len() as u64;
         self.staged.extend_from_slice(&footer);
         self.flush();
         (self.parts, self.index)
+    }
+
+    /// Closes the open block and writes the collected terms behind that block.
+    fn write_terms(&mut self) {
+        self.close_block();
+        if let Some((table, bytes)) = self.terms.finish(self.pos) {
+            self.pos += bytes.len() as u64;
+            self.staged.extend_from_slice(&bytes);
+            self.index.terms.push(table);
+        }
     }
 
     fn close_block(&mut self) {
@@ -640,7 +675,7 @@ fn encode_footer(head: &FileHead, index: &SegmentIndex) -> Vec<u8> {
         }
     }
 
-    let sections_at = DATA_START + index.data_bytes;
+    let sections_at = DATA_START + index.data_bytes + terms::table_bytes(&index.terms);
     let mut places = Vec::new();
     let has_slots = !index.slots.is_empty();
     for block in index.blocks.iter().filter(|_| has_slots) {
@@ -654,9 +689,10 @@ fn encode_footer(head: &FileHead, index: &SegmentIndex) -> Vec<u8> {
     }
     let mut table = Vec::new();
     let mut out = Vec::with_capacity(runs.len() + blocks.len() + places.len() + 3 * TABLE_ENTRY_BYTES + HEAD_BYTES);
-    let sections = [(SECTION_RUNS, &runs), (SECTION_BLOCKS, &blocks), (SECTION_PLACES, &places)];
-    let sections = &sections[..if has_slots { 3 } else { 2 }];
-    for (tag, section) in sections {
+    let mut sections = vec![(SECTION_RUNS, runs), (SECTION_BLOCKS, blocks)];
+    sections.extend(has_slots.then_some((SECTION_PLACES, places)));
+    sections.extend((!index.terms.is_empty()).then(|| (SECTION_TERMS, terms::encode_section(&index.terms))));
+    for (tag, section) in &sections {
         table.extend_from_slice(&tag.to_le_bytes());
         table.extend_from_slice(&SECTION_MUST_BE_UNDERSTOOD.to_le_bytes());
         table.extend_from_slice(&(sections_at + out.len() as u64).to_le_bytes());
@@ -836,16 +872,21 @@ struct IndexSections<'a> {
     blocks: SectionBytes<'a>,
     /// Locations of the blocks in WAL slots.
     places: Option<SectionBytes<'a>>,
+    terms: Vec<TermTable>,
 }
 
 /// Finds the index sections. An unknown mandatory section means that a newer version wrote the file.
 fn known_sections<'a>(trailer: &Trailer, sections: &[(Section, &'a [u8])]) -> Result<IndexSections<'a>, FormatError> {
-    let (mut runs, mut blocks, mut places) = (None, None, None);
+    let (mut runs, mut blocks, mut places, mut terms) = (None, None, None, Vec::new());
     for (section, body) in sections {
         match section.tag {
             SECTION_RUNS => runs = Some((section.at, *body)),
             SECTION_BLOCKS => blocks = Some((section.at, *body)),
             SECTION_PLACES if trailer.has_slots => places = Some((section.at, *body)),
+            SECTION_TERMS => {
+                let tables = terms::decode_section(body, DATA_START..trailer.sections_at);
+                terms = tables.ok_or_else(|| FormatError::damaged(section.at, "a term table is invalid"))?;
+            }
             tag if section.must_be_understood => {
                 return Err(FormatError::Newer { feature: format!("segment section {tag}") });
             }
@@ -858,7 +899,7 @@ fn known_sections<'a>(trailer: &Trailer, sections: &[(Section, &'a [u8])]) -> Re
     }
     let runs = runs.ok_or_else(|| missing("section 1 or 2 is missing"))?;
     let blocks = blocks.ok_or_else(|| missing("section 1 or 2 is missing"))?;
-    Ok(IndexSections { runs, blocks, places })
+    Ok(IndexSections { runs, blocks, places, terms })
 }
 
 fn assemble(trailer: &Trailer, known: IndexSections<'_>, file_bytes: u64) -> Result<SegmentIndex, FormatError> {
@@ -866,12 +907,13 @@ fn assemble(trailer: &Trailer, known: IndexSections<'_>, file_bytes: u64) -> Res
     let mut places = known.places;
     let mut index = SegmentIndex {
         number: trailer.name.number,
-        data_bytes: trailer.sections_at - DATA_START,
+        data_bytes: trailer.sections_at - DATA_START - terms::table_bytes(&known.terms),
+        terms: known.terms,
         file_bytes,
         ..SegmentIndex::default()
     };
     // Position of the next block in the data area.
-    let mut pos = DATA_START;
+    let mut pos = terms::skip_table(&index.terms, DATA_START);
     let mut timestamp_before = 0;
     for _ in 0..trailer.runs {
         let run = read_run(&mut run_bytes, index.runs.last(), trailer.has_repeats)
@@ -894,7 +936,7 @@ fn assemble(trailer: &Trailer, known: IndexSections<'_>, file_bytes: u64) -> Res
                 .filter(|block| lent.is_some() || block.end() <= trailer.sections_at)
                 .ok_or_else(|| nonsense(blocks_at))?;
             if lent.is_none() {
-                pos = block.end();
+                pos = terms::skip_table(&index.terms, block.end());
             }
             run.bytes += u64::from(block.bytes);
             run.max_timestamp_ms = run.max_timestamp_ms.max(block.max_timestamp_ms);
@@ -975,6 +1017,7 @@ fn read_block(
 }
 
 mod salvage;
+pub mod terms;
 
 pub use salvage::salvage_index;
 

@@ -11,9 +11,12 @@ pub(crate) fn put_hosted(out: &mut Vec<u8>, hosted: &Hosted) {
     out.extend_from_slice(&hosted.topic.0);
     out.extend_from_slice(&hosted.namespace.0.to_le_bytes());
     put_text(out, &hosted.name);
-    let Hosted { retention_ms, retention_bytes, batch_bytes_max, ref compaction, .. } = *hosted;
+    let Hosted { retention_ms, retention_bytes, batch_bytes_max, is_indexed, ref compaction, .. } = *hosted;
     let compaction = compaction.as_deref().copied();
-    put_limits(out, &Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue: false });
+    put_limits(
+        out,
+        &Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue: false },
+    );
 }
 
 pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
@@ -21,8 +24,9 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
     out.extend_from_slice(&topic.id.0);
     out.extend_from_slice(&topic.namespace.0.to_le_bytes());
     put_text(out, &topic.name);
-    let TopicSettings { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue, .. } = *settings;
-    put_limits(out, &Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue });
+    let TopicSettings { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, .. } =
+        *settings;
+    put_limits(out, &Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue });
     varint::write_u64(out, settings.stored.len() as u64);
     for (name, value) in settings.stored.iter() {
         put_text(out, name);
@@ -38,16 +42,17 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
 
 pub(crate) fn read_hosted(fields: &mut Fields<'_>) -> Hosted {
     let (topic, namespace, name) = (TopicId(fields.id()), NamespaceId(fields.u64()), fields.text());
-    let Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, .. } = read_limits(fields);
+    let Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, .. } = read_limits(fields);
     let compaction = compaction.map(Box::new);
-    Hosted { topic, namespace, name, retention_ms, retention_bytes, batch_bytes_max, compaction }
+    Hosted { topic, namespace, name, retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction }
 }
 
 pub(crate) fn read_topic(fields: &mut Fields<'_>) -> Topic {
     let id = TopicId(fields.id());
     let namespace = NamespaceId(fields.u64());
     let name = fields.text();
-    let Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue } = read_limits(fields);
+    let Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue } =
+        read_limits(fields);
     let mut stored = Vec::new();
     for _ in 0..fields.count(2) {
         stored.push((fields.text(), fields.text()));
@@ -59,7 +64,8 @@ pub(crate) fn read_topic(fields: &mut Fields<'_>) -> Topic {
         partitions.push(Placement { partition, shard: ShardId(fields.u32()), epoch_base: fields.i32() });
     }
     let stored = stored.into();
-    let settings = TopicSettings { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue, stored };
+    let settings =
+        TopicSettings { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, stored };
     Topic { id, namespace, name, partitions: partitions.into(), settings }
 }
 
@@ -69,6 +75,8 @@ const GIVEN_RETENTION_MS: u8 = 1;
 
 const IS_QUEUE: u8 = 4;
 
+const IS_INDEXED: u8 = 8;
+
 /// The fields that a topic and a hosted topic share.
 struct Limits {
     retention_ms: Option<u64>,
@@ -76,12 +84,14 @@ struct Limits {
     batch_bytes_max: u32,
     compaction: Option<Compaction>,
     is_queue: bool,
+    is_indexed: bool,
 }
 
 fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
     let retention = if limits.retention_ms.is_some() { GIVEN_RETENTION_MS } else { 0 };
     let compaction = if limits.compaction.is_some() { GIVEN_COMPACTION } else { 0 };
-    out.push(retention | compaction | if limits.is_queue { IS_QUEUE } else { 0 });
+    let indexed = if limits.is_indexed { IS_INDEXED } else { 0 };
+    out.push(retention | compaction | indexed | if limits.is_queue { IS_QUEUE } else { 0 });
     if let Some(retention_ms) = limits.retention_ms {
         out.extend_from_slice(&retention_ms.to_le_bytes());
     }
@@ -97,7 +107,8 @@ fn put_limits(out: &mut Vec<u8>, limits: &Limits) {
 
 fn read_limits(fields: &mut Fields<'_>) -> Limits {
     let given = fields.u8();
-    fields.require(given & !(GIVEN_RETENTION_MS | GIVEN_COMPACTION | IS_QUEUE) == 0);
+    fields.require(given & !(GIVEN_RETENTION_MS | GIVEN_COMPACTION | IS_QUEUE | IS_INDEXED) == 0);
+    let is_indexed = given & IS_INDEXED != 0;
     let retention_ms = (given & GIVEN_RETENTION_MS != 0).then(|| fields.u64());
     let (retention_bytes, batch_bytes_max) = (fields.optional_u64(), fields.u32());
     let compaction = (given & GIVEN_COMPACTION != 0).then(|| Compaction {
@@ -107,5 +118,5 @@ fn read_limits(fields: &mut Fields<'_>) -> Limits {
         tombstone_ms: fields.u64(),
         dirty_permille_min: fields.u32(),
     });
-    Limits { retention_ms, retention_bytes, batch_bytes_max, compaction, is_queue: given & IS_QUEUE != 0 }
+    Limits { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue: given & IS_QUEUE != 0 }
 }

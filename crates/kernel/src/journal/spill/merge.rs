@@ -493,7 +493,8 @@ impl Journal {
             return self.start_blob(BlobUse::MergeRead { segment }, op);
         }
         let Round { steps, pieces, .. } = std::mem::take(&mut job.round);
-        let Some(writer) = job.writer.take() else { return self.merge_abort(None) };
+        let Some(mut writer) = job.writer.take() else { return self.merge_abort(None) };
+        writer.index_terms_of(self.state.indexed(steps.iter().map(MergeStep::partition)));
         self.effects.push_back(Effect::Work(Work::MergeCopy(MergeCopy {
             writer,
             shard: self.config.shard,
@@ -554,7 +555,8 @@ impl Journal {
         let work = if compacting.is_noting() {
             Work::CompactNote(CompactNote { keys, name, range, bytes, until: compacting.until() })
         } else {
-            let Some(writer) = job.writer.take() else { return self.merge_abort(None) };
+            let Some(mut writer) = job.writer.take() else { return self.merge_abort(None) };
+            writer.index_terms_of(self.state.indexed(std::iter::once(range.partition)));
             Work::CompactCopy(CompactCopy { writer, name, range, bytes, keys, rule: compacting.rule() })
         };
         self.effects.push_back(Effect::Work(work));

@@ -373,7 +373,8 @@ impl Journal {
         let pieces = std::mem::take(&mut job.pieces);
         let number = self.spill.take_segment_number();
         let (shard, shared_bytes_min) = (self.config.shard, self.config.shared_bytes_min);
-        let plan = SegmentPlan { shard, epoch: self.epoch, number, pieces, lent, shared_bytes_min };
+        let indexed = self.state.indexed(pieces.iter().map(|piece| piece.partition));
+        let plan = SegmentPlan { shard, epoch: self.epoch, number, pieces, lent, shared_bytes_min, indexed };
         self.effects.push_back(Effect::Work(Work::BuildSegment(plan)));
     }
 

@@ -28,7 +28,7 @@ pub(super) struct Taker {
 
 impl QueueOps<'_> {
     pub(super) fn consume(&mut self, now: Now, ctx: &Ctx, consume: &Consume) -> Outcome<u64> {
-        let id = self.find_queue(ctx, &consume.queue, Action::Read)?;
+        let id = self.find_queue(ctx, &consume.queue, Action::Read).and_then(|id| self.without_group(id))?;
         if self.queues.consumer_table.of(ctx.holder, consume.consumer).is_some() {
             return Err(QueueError::ConsumerExists);
         }
@@ -131,7 +131,7 @@ impl QueueOps<'_> {
     }
 
     pub(super) fn take(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, name: &Arc<str>, no_ack: bool) {
-        let found = self.find_queue(ctx, name, Action::Read);
+        let found = self.find_queue(ctx, name, Action::Read).and_then(|id| self.without_group(id));
         let is_for_consumers =
             |id: &PartitionId| self.queue(*id).is_some_and(|live| live.queue.settings.consumers_only);
         let found = found.and_then(|id| if is_for_consumers(&id) { Err(QueueError::Unsupported) } else { Ok(id) });

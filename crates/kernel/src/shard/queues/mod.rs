@@ -25,6 +25,7 @@ mod dispatch;
 mod feeds;
 mod figures;
 mod intake;
+mod leased;
 mod logs;
 mod records;
 mod rights;

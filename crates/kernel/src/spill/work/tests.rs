@@ -49,6 +49,7 @@ fn plan(partitions: &[u64], batches: u64) -> SegmentPlan {
         pieces: partitions.iter().map(piece).collect(),
         lent: BTreeMap::new(),
         shared_bytes_min: 1,
+        indexed: Default::default(),
     }
 }
 

@@ -10,6 +10,8 @@
 //! Salvage can rebuild the block list from the batches, one block per batch. That needs an intact run list and, for
 //! batches in WAL slots, an intact section 3.
 
+use super::SECTION_TERMS;
+use super::terms::{self, TermTable};
 use super::*;
 use model::batch;
 use std::collections::VecDeque;
@@ -67,7 +69,8 @@ pub fn salvage_index(
     else {
         return Err(error);
     };
-    walk(&trailer, run_bytes, places, file_bytes, read)
+    let tables = good(SECTION_TERMS).and_then(|bytes| terms::decode_section(bytes, DATA_START..trailer.sections_at));
+    walk(&trailer, run_bytes, places, &tables.unwrap_or_default(), file_bytes, read)
 }
 
 /// Returns a section if its own checksum matches.
@@ -86,13 +89,14 @@ fn walk(
     trailer: &Trailer,
     mut run_bytes: &[u8],
     mut places: &[u8],
+    tables: &[TermTable],
     file_bytes: u64,
     read: &mut ReadAt<'_>,
 ) -> Result<(SegmentIndex, bool), FormatError> {
     let name = trailer.name;
     let data_bytes = trailer.sections_at - DATA_START;
     let mut index = SegmentIndex { number: name.number, data_bytes, file_bytes, ..SegmentIndex::default() };
-    let mut own_pos = DATA_START;
+    let mut own_pos = terms::skip_table(tables, DATA_START);
     let mut is_cut = false;
     'runs: while !run_bytes.is_empty() {
         let nonsense = || FormatError::damaged(trailer.sections_at, "a run is invalid");
@@ -137,7 +141,7 @@ fn walk(
             if place.slot().is_some() {
                 lent.pop_front();
             } else {
-                own_pos += bytes.len() as u64;
+                own_pos = terms::skip_table(tables, own_pos + bytes.len() as u64);
             }
             index.blocks.push(Block {
                 first_offset: header.base_offset,

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Drives searches by key or message id through their disk reads and background scans.
+//!
+//! Owns: the steps and the reply. Must not know: which bytes a search needs (`log/term_search.rs`).
+
+use crate::auth::Action;
+use crate::command::Ctx;
+use crate::effect::Effect;
+use crate::find::{Find, FindError, Found};
+use crate::journal::Journal;
+use crate::journal::cold::{FetchPurpose, QueueRead};
+use crate::journal::find_line::{Asker, FindRead};
+use crate::log::append::allowed;
+use crate::log::read::{BlockRange, VerifiedBlocks};
+use crate::log::scan::{Scan, ScanFor};
+use crate::log::term_search::{Step, TermSearch};
+use crate::reply::Reply;
+use crate::spill::Work;
+use bytes::Bytes;
+use model::{Offset, Ticket};
+
+impl Journal {
+    pub(crate) fn find(&mut self, ctx: &Ctx, ticket: Ticket, find: Find) {
+        let bytes = size_of::<TermSearch>() + find.term.len();
+        let asker = Asker { holder: ctx.holder, ticket, partition: find.partition, bytes };
+        let error = match self.state.partitions.get(find.partition) {
+            None => FindError::NotFound,
+            Some(partition) if !allowed(ctx, &partition.hosted, Action::Read) => FindError::Denied,
+            Some(_) if !self.finds.has_room_for(asker) => FindError::Overloaded,
+            Some(partition) => {
+                return self.finds.push(asker, TermSearch::new(find, partition.stable()));
+            }
+        };
+        self.answer_find(asker, Err(error));
+    }
+
+    pub(super) fn begin_waiting_finds(&mut self) {
+        while let Some((number, search)) = self.finds.begin() {
+            self.continue_find(number, search);
+        }
+    }
+
+    /// Starts the next step of a running search.
+    pub(crate) fn continue_find(&mut self, number: u64, mut search: Box<TermSearch>) {
+        let partition = self.finds.asker(number).and_then(|asker| self.state.partitions.get(asker.partition));
+        let Some(partition) = partition else { return self.end_find(number, Err(FindError::NotFound)) };
+        let (range, table) = match search.step(partition, &self.tail, &self.segments) {
+            Step::Done(found) => return self.end_find(number, Ok(found)),
+            Step::Scan(pieces, first) => return self.scan_for_term(number, search, pieces, first),
+            Step::Pages(range, table) => (range, Some(table)),
+            Step::Block(range) => (range, None),
+        };
+        if self.fetch_for(range, FetchPurpose::Find(FindRead { number, search, table })) != QueueRead::Started {
+            self.end_find(number, Err(FindError::Overloaded));
+        }
+    }
+
+    pub(super) fn find_read_done(&mut self, read: FindRead, range: &BlockRange, checked: VerifiedBlocks) {
+        let FindRead { number, mut search, table } = read;
+        if let Some(table) = table {
+            search.take_pages(table, &checked);
+            return self.continue_find(number, search);
+        }
+        // A trim may delete the file under a read.
+        let is_needed = self.state.partitions.get(range.partition).is_some_and(|found| found.visible_start < range.end);
+        if checked.stopped.is_some() && is_needed {
+            return self.end_find(number, Err(FindError::Storage));
+        }
+        let pieces = checked.pieces.into_iter().map(|piece| piece.bytes).collect();
+        self.scan_for_term(number, search, pieces, range.blocks[0].first_offset);
+    }
+
+    fn scan_for_term(&mut self, number: u64, search: Box<TermSearch>, pieces: Vec<Bytes>, first: Offset) {
+        let task = ScanFor::Term { search, pieces, first };
+        self.effects.push_back(Effect::Work(Work::Scan(Scan { number, task })));
+    }
+
+    fn end_find(&mut self, number: u64, result: Result<Found, FindError>) {
+        if let Some(asker) = self.finds.end(number) {
+            self.answer_find(asker, result);
+        }
+    }
+
+    /// A missing partition is reported only once its deletion is durable.
+    fn answer_find(&mut self, asker: Asker, result: Result<Found, FindError>) {
+        self.reply_after(self.state.placement_lsn, asker.holder, asker.ticket, Reply::Found(result));
+    }
+}

@@ -1,0 +1,306 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Timed leases: the members of a group take single records from a partition, each until a deadline.
+//!
+//! Owns: the commands and replies. Must not know: how a ledger decides (`group_ledger/`), or any protocol.
+//!
+//! A group has one ledger on each partition that the group reads. The ledger lives on the partition's shard and copies
+//! no record. A lease belongs to no connection: leases, receipts and delivery counts survive disconnects and restarts.
+//! The rules of delivery travel with each [`Acquire`], so the kernel stores no settings for a group.
+//!
+//! A command names partitions of one shard. [`crate::spread_poll::SpreadPoll`] polls the partitions of several shards.
+//! Source: `docs/internals/leases.md`.
+
+use crate::origin::Origin;
+use bytes::Bytes;
+use model::batch::Record;
+use model::{Offset, PartitionId, ShardId};
+use std::fmt;
+use std::sync::Arc;
+
+/// The longest group name in bytes.
+pub const GROUP_BYTES_MAX: usize = 255;
+/// The most sources, partitions or receipts in one command. More fail with [`LeaseError::Invalid`].
+pub const ITEMS_MAX: usize = 16_384;
+/// The number of stamps in one millisecond. See [`Receipt::stamp`].
+pub const STAMPS_PER_MS: u64 = 512;
+
+/// Leases records, and waits for records if none is ready. Needs `Read` on the group and on every source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acquire {
+    pub group: Arc<str>,
+    /// In order of priority: an earlier source is drained first. Rotate the list between polls for fairness.
+    /// A source that does not exist is skipped. If no source exists, the poll fails with [`LeaseError::NotFound`].
+    pub sources: Vec<Source>,
+    /// The position of a ledger that this command creates. A queue's ledger always starts at the first record.
+    pub start: Start,
+    /// At most 1,024 count. With 0 the poll is a probe, which waits as usual but leases nothing.
+    pub records_max: u32,
+    /// Size limit of the reply, at most 16 MiB. The first record may exceed the limit.
+    pub bytes_max: u32,
+    pub lease_ms: u64,
+    /// The longest wait for a first record. Disk reads and filtering may add up to five seconds.
+    pub wait_ms: u64,
+    /// A number of the holder's choice, for [`crate::Command::CancelPoll`].
+    pub poll: u64,
+    pub order: Order,
+    /// The group settles every record that the filter refuses.
+    pub filter: Option<Filter>,
+    /// Repeating an attempt id returns the records that are still leased under that id, with the same receipts.
+    pub attempt: Option<Bytes>,
+    /// A record that is ready again after this many deliveries goes to `dead_letters` instead.
+    pub deliveries_max: Option<u32>,
+    /// `None` drops exhausted records.
+    pub dead_letters: Option<DeadLetters>,
+}
+
+impl Acquire {
+    /// An unordered, unfiltered poll for 32 records that starts at the first record and does not wait.
+    pub fn plain(group: Arc<str>, sources: Vec<Source>, lease_ms: u64) -> Acquire {
+        Acquire {
+            group,
+            sources,
+            start: Start::First,
+            records_max: 32,
+            bytes_max: 4 * 1024 * 1024,
+            lease_ms,
+            wait_ms: 0,
+            poll: 0,
+            order: Order::None,
+            filter: None,
+            attempt: None,
+            deliveries_max: None,
+            dead_letters: None,
+        }
+    }
+}
+
+/// A place to lease records from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A topic's partition, which keeps its records for other readers.
+    Partition(PartitionId),
+    /// A durable queue without priorities, in the namespace's cell. Settling a record removes the record.
+    /// The queue then serves only this group until the group's ledger is deleted. A poll counts as use of the queue.
+    Queue(Arc<str>),
+}
+
+/// The first offset that a new ledger delivers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    First,
+    End,
+    /// Clamped to the partition's range.
+    At(Offset),
+    /// `First` while the partition still has offset 0 and holds at most this many bytes, and `End` otherwise.
+    FirstIfSmall {
+        bytes_max: u64,
+    },
+}
+
+/// The records that must wait for each other. One reply may hold several such records, in offset order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    None,
+    /// A record waits while a record with the same key is leased or delayed. Records without a key never wait.
+    Key,
+    /// A record waits while any record of its source is leased or delayed.
+    Source,
+}
+
+type Predicate = dyn Fn(Origin, &Record<'_>) -> bool + Send + Sync;
+
+/// A pure and quick test of a record. The shard runs the test and logs only the result.
+#[derive(Clone)]
+pub struct Filter(Arc<Predicate>);
+
+impl Filter {
+    pub fn new(accepts: impl Fn(Origin, &Record<'_>) -> bool + Send + Sync + 'static) -> Filter {
+        Filter(Arc::new(accepts))
+    }
+
+    pub fn accepts(&self, origin: Origin, record: &Record<'_>) -> bool {
+        (self.0)(origin, record)
+    }
+}
+
+impl fmt::Debug for Filter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Filter")
+    }
+}
+
+impl PartialEq for Filter {
+    fn eq(&self, other: &Filter) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Filter {}
+
+/// The partition that receives a group's dead letters, on any shard but in the same namespace.
+///
+/// The right to read the group covers this write. A head must therefore derive the topic from the group, and never
+/// from a client's request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetters {
+    pub shard: ShardId,
+    pub partition: PartitionId,
+    /// Names and values of headers that each dead letter gets after its own headers.
+    pub headers: Vec<(Bytes, Bytes)>,
+}
+
+/// The reply to an [`Acquire`]. Every lease in the reply is durable.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Acquired {
+    /// Grouped by source. Empty if the wait ended or the poll was cancelled.
+    pub records: Vec<Leased>,
+    /// Records of the sources that are neither settled, leased nor delayed, before filtering.
+    pub backlog: u64,
+    /// Set only for a probe: whether a record is ready.
+    pub probe: Option<bool>,
+}
+
+/// A leased record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leased {
+    pub source: Source,
+    /// The partition's index in its topic; 0 for a queue.
+    pub index: u32,
+    pub receipt: Receipt,
+    /// 1 for the first delivery.
+    pub deliveries: u32,
+    /// The end of the lease, in milliseconds since 1970.
+    pub until_ms: u64,
+    pub timestamp_ms: i64,
+    pub origin: Origin,
+    /// Encoded key, value and headers, for [`Record::of`].
+    pub record: Bytes,
+}
+
+/// Identifies one lease. A receipt stays valid through extensions and restarts, until the lease ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Receipt {
+    /// The partition, or the queue's id.
+    pub partition: PartitionId,
+    pub offset: Offset,
+    /// The same for all records of one reply, and unique to that reply within the shard.
+    /// `stamp / STAMPS_PER_MS` is the time of the lease in milliseconds since 1970.
+    pub stamp: u64,
+}
+
+/// Ends or extends leases. Needs `Read` on the group and on each receipt's source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resolve {
+    pub group: Arc<str>,
+    pub receipts: Vec<Receipt>,
+    pub how: Resolution,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Resolution {
+    /// Settles the record as processed.
+    Ack,
+    /// Moves the end of the lease to `lease_ms` from now, which may be earlier than before.
+    Extend { lease_ms: u64 },
+    /// Ends the lease and makes the record ready after the delay. Without `counts`, the delivery is not counted.
+    Release { delay_ms: u64, counts: bool },
+    /// Settles the record and sends a dead letter, exactly once. `None` drops the record.
+    Reject(Option<DeadLetters>),
+}
+
+/// One result for each receipt of a [`Resolve`], in order.
+pub type Resolved = Vec<Result<(), ReceiptError>>;
+
+/// The reason why one receipt had no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReceiptError {
+    /// The lease has ended, or never existed in this group.
+    Stale,
+    /// The group has settled the record, or retention has removed the record.
+    Settled,
+    /// The log had no room, the record was unreadable, or the dead letter was refused. The lease is unchanged.
+    Unavailable,
+}
+
+/// Creates, resets, deletes or describes ledgers. The reply has the figures of each ledger that exists afterwards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Manage {
+    /// `None` selects every group that the caller may describe, and is valid only with `Describe`.
+    pub group: Option<Arc<str>>,
+    /// Empty selects the namespace's existing ledgers on the addressed shard.
+    pub partitions: Vec<PartitionId>,
+    pub action: LedgerAction,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LedgerAction {
+    /// Creates the missing ledgers. Needs `Read` on group and topic.
+    Open(Start),
+    /// Creates or replaces the ledgers, which ends all leases and forgets all counts. Needs `Read` on group and topic.
+    Reset(Start),
+    /// Needs `Delete` on the group. Deleting a topic or queue deletes its ledgers too.
+    Delete,
+    /// Lists up to `leases_max` leases in all, at most [`ITEMS_MAX`]. Needs `Describe` on group and topic.
+    Describe { leases_max: u32 },
+}
+
+/// The state of one group on one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LedgerFigures {
+    pub group: Arc<str>,
+    /// The name of the topic or queue.
+    pub source: Arc<str>,
+    pub partition: PartitionId,
+    pub index: u32,
+    /// Every record below the floor is settled, so the floor is the group's committed offset.
+    pub floor: Offset,
+    /// The first offset that the group has not examined.
+    pub frontier: Offset,
+    /// The partition's end.
+    pub end: Offset,
+    /// Records that are neither settled, leased nor delayed.
+    pub backlog: u64,
+    /// Records that are leased or delayed.
+    pub leased: u64,
+    /// Unsettled records with at least one failed delivery.
+    pub retried: u64,
+    pub totals: Totals,
+    /// Lowest offsets first.
+    pub leases: Vec<LeaseFigures>,
+}
+
+/// Counts of records since the ledger was created or reset. The counts survive restarts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    pub delivered: u64,
+    pub acked: u64,
+    /// Rejected and exhausted records.
+    pub dead: u64,
+}
+
+/// A leased or delayed record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseFigures {
+    pub offset: Offset,
+    pub deliveries: u32,
+    pub until_ms: u64,
+}
+
+/// The reason why a whole command failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseError {
+    /// The partition or queue does not exist on this shard, or the ledger was deleted during the wait.
+    NotFound,
+    Denied,
+    /// The group name is empty or too long, or the command has too many items.
+    Invalid,
+    /// The queue is volatile, has priorities, or serves consumers or another group.
+    Unsupported,
+    /// A bound on polls or ledgers is reached, or the log has no room. Retry later.
+    Overloaded,
+    /// The next record cannot be read from the medium.
+    Unreadable,
+    LogFailed,
+    /// The shard is not on this node.
+    NotOwner,
+}

@@ -1,0 +1,248 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A poll's turn: leases records from the poll's sources, in order of priority.
+//!
+//! Owns: the limits of a reply, stamps, repeated attempts, and when a poll waits.
+//! Must not know: which record of a ledger is next, or how a waiting poll is woken.
+//!
+//! A source that stalls ends the turn. A later source therefore never overtakes records that merely are on disk.
+
+use super::reader::Stall;
+use super::waiting::{Job, Task, Wait};
+use super::{LeaseOps, may_use};
+use crate::auth::{Action, Resource};
+use crate::command::Ctx;
+use crate::find::StoredRecord;
+use crate::group_ledger::{Entry, Limits, Pass, Slot};
+use crate::lease::{Acquire, Acquired, LeaseError, Leased, Receipt, STAMPS_PER_MS, Source};
+use crate::queue::VOLATILE_FROM;
+use crate::reply::Reply;
+use crate::state::ledgers::ENTRY_BYTES;
+use model::partitioner::stable_hash;
+use model::{PartitionId, Ticket};
+use std::collections::BTreeSet;
+
+const RECORDS_MAX: usize = 1_024;
+const BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Sixteen skipped keys hold a quarter of the entries. A full ledger takes 60 MiB of memory.
+const LIMITS: Limits = Limits { entries_max: 256 * 1024, chain_max: 4_096, skipped_keys_max: 16 };
+
+/// The reply that a turn is filling.
+struct Filling<'a> {
+    acquire: &'a Acquire,
+    stamp: u64,
+    attempt: u64,
+    records: Vec<Leased>,
+    bytes: usize,
+    /// The reply takes no more records. For a probe, a record is ready.
+    is_full: bool,
+}
+
+/// A source of a poll with its partition.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    source: &'a Source,
+    id: PartitionId,
+    index: u32,
+}
+
+impl Filling<'_> {
+    fn fits(&self, stored: &StoredRecord) -> bool {
+        let has_room = self.bytes + stored.record.len() <= BYTES_MAX.min(self.acquire.bytes_max as usize);
+        self.acquire.records_max > 0 && (has_room || self.records.is_empty())
+    }
+
+    fn push(&mut self, target: Target<'_>, stored: StoredRecord, entry: Entry) {
+        let StoredRecord { offset, timestamp_ms, origin, record } = stored;
+        self.bytes += record.len();
+        self.records.push(Leased {
+            source: target.source.clone(),
+            index: target.index,
+            receipt: Receipt { partition: target.id, offset, stamp: entry.stamp },
+            deliveries: entry.deliveries,
+            until_ms: entry.until_ms,
+            timestamp_ms,
+            origin,
+            record,
+        });
+        self.is_full = self.records.len() >= RECORDS_MAX.min(self.acquire.records_max as usize);
+    }
+}
+
+impl LeaseOps<'_> {
+    pub(in crate::shard) fn acquire(&mut self, ctx: &Ctx, ticket: Ticket, mut acquire: Box<Acquire>) {
+        match self.open_sources(ctx, &mut acquire) {
+            Ok(ids) => {
+                let until_us = self.now.mono_us_after_ms(acquire.wait_ms);
+                let task = Task::Acquire(acquire, ids);
+                self.start(Job { holder: ctx.holder, ticket, until_us, unreadable: BTreeSet::new(), task });
+            }
+            Err(error) => {
+                let after = self.journal.state().placement_lsn;
+                self.journal.reply_after(after, ctx.holder, ticket, Reply::Acquired(Err(error)));
+            }
+        }
+    }
+
+    /// Drops missing and repeated sources, creates missing ledgers, and returns the partition of each source.
+    fn open_sources(&mut self, ctx: &Ctx, acquire: &mut Acquire) -> Result<Vec<PartitionId>, LeaseError> {
+        self.admit(ctx, &acquire.group, Action::Read, acquire.sources.len())?;
+        let (mut ids, mut seen) = (Vec::new(), BTreeSet::new());
+        for source in std::mem::take(&mut acquire.sources) {
+            if let Some(id) = self.find_source(ctx, &source)?.filter(|id| seen.insert(*id)) {
+                ids.push(id);
+                acquire.sources.push(source);
+            }
+        }
+        for id in &ids {
+            if self.ledger(*id, &acquire.group).is_none() {
+                self.create_ledger(*id, &acquire.group, acquire.start)?;
+            }
+            self.queues.with(self.journal).keep_until(*id, self.now.mono_us_after_ms(acquire.wait_ms));
+        }
+        if ids.is_empty() { Err(LeaseError::NotFound) } else { Ok(ids) }
+    }
+
+    fn find_source(&self, ctx: &Ctx, source: &Source) -> Result<Option<PartitionId>, LeaseError> {
+        let namespace = ctx.namespace;
+        match source {
+            Source::Partition(id) => {
+                self.partition(*id).map(|partition| may_use(ctx, partition, Action::Read).map(|()| *id)).transpose()
+            }
+            Source::Queue(name) if !ctx.may(Resource::Queue { namespace, name }, Action::Read) => {
+                Err(LeaseError::Denied)
+            }
+            Source::Queue(name) => match self.queues.id_of(self.journal.state(), namespace, name) {
+                Some(id) if id.0 >= VOLATILE_FROM => Err(LeaseError::Unsupported),
+                id => Ok(id),
+            },
+        }
+    }
+
+    pub(super) fn acquire_turn(
+        &mut self,
+        acquire: &Acquire,
+        ids: &[PartitionId],
+        unreadable: &BTreeSet<PartitionId>,
+        until_us: u64,
+    ) -> Result<Reply, Wait> {
+        let mut targets = self.targets(acquire, ids);
+        if targets.is_empty() {
+            return Ok(Reply::Acquired(Err(LeaseError::NotFound)));
+        }
+        targets.retain(|target| !unreadable.contains(&target.id));
+        let stamp = (self.journal.state().ledgers.stamp + 1).max(self.now.wall_ms * STAMPS_PER_MS);
+        let attempt = acquire.attempt.as_ref().filter(|id| !id.is_empty()).map_or(0, |id| stable_hash(id).max(1));
+        let mut reply = Filling { acquire, stamp, attempt, records: Vec::new(), bytes: 0, is_full: false };
+        self.fill(&mut reply, &targets).map_err(Wait::Stalled)?;
+        if reply.records.is_empty() && !reply.is_full {
+            if !unreadable.is_empty() {
+                return Ok(Reply::Acquired(Err(LeaseError::Unreadable)));
+            }
+            if self.now.mono_us < until_us {
+                return Err(self.idle(&acquire.group, &targets, until_us));
+            }
+        }
+        let backlog = |id| Some(self.ledger(id, &acquire.group)?.ledger.backlog(self.partition(id)?.stable().0));
+        let backlog = ids.iter().copied().filter_map(backlog).sum();
+        let probe = (acquire.records_max == 0).then_some(reply.is_full);
+        Ok(Reply::Acquired(Ok(Acquired { records: reply.records, backlog, probe })))
+    }
+
+    /// The sources whose ledgers still exist.
+    fn targets<'a>(&self, acquire: &'a Acquire, ids: &[PartitionId]) -> Vec<Target<'a>> {
+        let sources = acquire.sources.iter().zip(ids).filter(|(_, id)| self.ledger(**id, &acquire.group).is_some());
+        sources.filter_map(|(source, &id)| Some(Target { source, id, index: self.partition(id)?.index })).collect()
+    }
+
+    /// Watches the sources, and waits at most until the first lease ends.
+    fn idle(&mut self, group: &str, targets: &[Target<'_>], until_us: u64) -> Wait {
+        targets.iter().for_each(|target| self.journal.watch_for_polls(target.id));
+        let deadlines = targets.iter().filter_map(|target| self.ledger(target.id, group)?.ledger.next_deadline_ms());
+        let waits_ms = deadlines.map(|deadline_ms| deadline_ms.saturating_sub(self.now.wall_ms).max(1));
+        Wait::Idle { until_us: waits_ms.map(|wait_ms| self.now.mono_us_after_ms(wait_ms)).fold(until_us, u64::min) }
+    }
+
+    /// Fills the reply. Stalls only before the first new lease.
+    fn fill(&mut self, reply: &mut Filling<'_>, targets: &[Target<'_>]) -> Result<(), Stall> {
+        if reply.attempt != 0 && reply.acquire.records_max > 0 {
+            targets.iter().try_for_each(|target| self.repeat_attempt(reply, *target))?;
+            if !reply.records.is_empty() {
+                return Ok(());
+            }
+        }
+        if !self.journal.has_room_for_notes() {
+            return Err(Stall::Yield);
+        }
+        for target in targets {
+            let drained = self.drain(reply, *target);
+            self.log_changes(target.id, &reply.acquire.group);
+            if drained.is_err() || reply.is_full {
+                return if reply.records.is_empty() { drained } else { Ok(()) };
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the records that are still leased under the poll's attempt id.
+    fn repeat_attempt(&mut self, reply: &mut Filling<'_>, target: Target<'_>) -> Result<(), Stall> {
+        let Some((ledger, mut reader)) = self.borrow(target.id, &reply.acquire.group) else { return Ok(()) };
+        for (offset, entry) in ledger.of_attempt(reply.attempt) {
+            // A client may have used the id for several polls with different sources.
+            if reply.records.first().is_none_or(|first| first.receipt.stamp == entry.stamp)
+                && let Slot::Record(stored) = reader.find(offset)?
+            {
+                reply.push(target, stored, entry);
+            }
+        }
+        Ok(())
+    }
+
+    /// Leases one source's records, and dead-letters the exhausted records on the way.
+    fn drain(&mut self, reply: &mut Filling<'_>, target: Target<'_>) -> Result<(), Stall> {
+        let acquire = reply.acquire;
+        let known = self.ledger(target.id, &acquire.group).map_or(0, |hosted| hosted.ledger.entries().len());
+        let entries_max = (known + (self.ledger_room_bytes() / ENTRY_BYTES) as usize).clamp(1, LIMITS.entries_max);
+        let mut pass = Pass {
+            stamp: reply.stamp,
+            until_ms: self.now.wall_ms.saturating_add(acquire.lease_ms.max(1)),
+            attempt: reply.attempt,
+            order: acquire.order,
+            filter: acquire.filter.as_ref(),
+            limits: Limits { entries_max, ..LIMITS },
+            followers: BTreeSet::new(),
+        };
+        let mut deliveries_max = acquire.deliveries_max;
+        while let Some(exhausted) = self.lease_ready(reply, target, &mut pass, deliveries_max)? {
+            if !self.discard(target.id, &acquire.group, &exhausted, acquire.dead_letters.as_ref())? {
+                // Another delivery is better than a lost record.
+                deliveries_max = None;
+            }
+        }
+        Ok(())
+    }
+
+    /// Leases records until the reply is full or nothing is ready. Returns early with an exhausted record.
+    fn lease_ready(
+        &mut self,
+        reply: &mut Filling<'_>,
+        target: Target<'_>,
+        pass: &mut Pass<'_>,
+        deliveries_max: Option<u32>,
+    ) -> Result<Option<StoredRecord>, Stall> {
+        let Some((ledger, mut reader)) = self.borrow(target.id, &reply.acquire.group) else { return Ok(None) };
+        while !reply.is_full
+            && let Some((stored, deliveries)) = ledger.next(pass, &mut reader)?
+        {
+            if deliveries_max.is_some_and(|max| deliveries >= max.max(1)) {
+                return Ok(Some(stored));
+            }
+            if reply.fits(&stored) {
+                let entry = ledger.lease(pass, stored.offset.0);
+                reply.push(target, stored, entry);
+            } else {
+                reply.is_full = true;
+            }
+        }
+        Ok(None)
+    }
+}

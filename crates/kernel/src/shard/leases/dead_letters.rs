@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Moves a group's rejected and exhausted records to the group's dead-letter partition.
+//!
+//! Owns: the dead letter's form and its frame. Must not know: why the group gave the record up.
+//!
+//! Invariant: one frame settles the record and holds the dead letter, in the partition or in the outbox to its shard.
+
+use super::LeaseOps;
+use super::reader::Stall;
+use crate::command::Publish;
+use crate::find::StoredRecord;
+use crate::format::v1::entry::entry_bytes;
+use crate::lease::DeadLetters;
+use crate::origin::Origin;
+use model::batch::{self, Batch, Builder, Record};
+use model::limits::BATCH_BYTES_MAX;
+use model::planted::{Bug, planted};
+use model::{NamespaceId, PartitionId};
+use std::sync::Arc;
+
+/// Room for the delta that settles one record, and for a queue's outcome.
+const SETTLE_BYTES: usize = 2_048;
+
+impl LeaseOps<'_> {
+    /// Settles a record and sends its dead letter. Returns false, and changes nothing, if the destination refuses.
+    pub(super) fn discard(
+        &mut self,
+        id: PartitionId,
+        group: &Arc<str>,
+        stored: &StoredRecord,
+        to: Option<&DeadLetters>,
+    ) -> Result<bool, Stall> {
+        let Some(to) = to else {
+            self.settle_dead(id, group, stored);
+            return Ok(true);
+        };
+        if !self.journal.has_room_for_notes() {
+            return Err(Stall::Yield);
+        }
+        let namespace = self.partition(id).map(|partition| super::owner(partition).0);
+        let letter = namespace.zip(dead_letter(stored, to, self.now.wall_ms));
+        let Some((namespace, batch)) = letter.filter(|(namespace, batch)| self.accepts(*namespace, to, batch)) else {
+            return Ok(false);
+        };
+        self.log_changes(id, group);
+        self.journal.begin_group(entry_bytes(batch.bytes().len()) + SETTLE_BYTES);
+        self.send(namespace, to, batch);
+        if planted(Bug::LeaseDeadLetterTwice) {
+            self.journal.close_frame();
+        }
+        self.settle_dead(id, group, stored);
+        self.log_changes(id, group);
+        self.journal.end_group();
+        Ok(true)
+    }
+
+    fn settle_dead(&mut self, id: PartitionId, group: &str, stored: &StoredRecord) {
+        if let Some((ledger, _)) = self.borrow(id, group) {
+            ledger.discard(stored.offset.0);
+        }
+    }
+
+    fn accepts(&mut self, namespace: NamespaceId, to: &DeadLetters, batch: &Batch) -> bool {
+        if self.journal.takes_no_publishes() || batch.bytes().len() > BATCH_BYTES_MAX {
+            return false;
+        }
+        self.partition(to.partition).is_some_and(|partition| {
+            let fits = partition.hosted.compaction.is_none() || batch::first_key(batch).is_some();
+            partition.queue.is_none() && partition.hosted.namespace == namespace && fits
+        })
+    }
+
+    fn send(&mut self, _namespace: NamespaceId, to: &DeadLetters, batch: Batch) {
+        let Some(partition) = self.partition(to.partition) else { return };
+        let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
+        let (partition, origin) = (partition.id, Origin::of_stored(batch.header()));
+        let publish = Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true };
+        self.queues.with(self.journal).append_and_feed(self.now, &publish, place);
+    }
+}
+
+/// Copies a record with its origin and adds the group's headers.
+fn dead_letter(stored: &StoredRecord, to: &DeadLetters, now_ms: u64) -> Option<Batch> {
+    let record = Record::of(&stored.record, stored.timestamp_ms)?;
+    let mut headers = record.headers.to_vec();
+    to.headers.iter().for_each(|(name, value)| batch::write_header(&mut headers, name, Some(value)));
+    let mut builder = Builder::default();
+    // Retention counts from the timestamp, so the record's own timestamp could expire the dead letter at once.
+    builder.push(now_ms as i64, record.key, record.value, (record.header_count + to.headers.len() as i32, &headers));
+    Some(builder.finish(stored.origin.numbering()))
+}

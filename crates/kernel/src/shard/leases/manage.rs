@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Creates, resets, deletes and describes groups' ledgers.
+//!
+//! Owns: the start of a new ledger, and the figures for operators. Must not know: polls or receipts.
+
+use super::{LeaseOps, may_use, owner};
+use crate::auth::Action;
+use crate::command::Ctx;
+use crate::format::v1::entry::Record;
+use crate::group_ledger::{Delta, GroupLedger, Summary};
+use crate::lease::{ITEMS_MAX, LeaseError, LeaseFigures, LedgerAction, LedgerFigures, Manage, Start};
+use crate::log::partition::Partition;
+use crate::reply::Reply;
+use crate::state::ledgers::LEDGER_BYTES;
+use model::{Lsn, Offset, PartitionId, Ticket};
+use std::sync::Arc;
+
+impl LeaseOps<'_> {
+    pub(in crate::shard) fn manage(&mut self, ctx: &Ctx, ticket: Ticket, manage: &Manage) {
+        let changed = self.select(ctx, manage).and_then(|ids| {
+            ids.iter().try_for_each(|id| self.change_ledger(*id, manage))?;
+            Ok(ids)
+        });
+        let state = self.journal.state();
+        let deleted = state.placement_lsn.max(state.ledgers.deleted_lsn);
+        let after = changed.iter().flatten().map(|id| self.partition_lsn(*id)).fold(deleted, Lsn::max);
+        let figures = changed.map(|ids| self.describe(ctx, manage, &ids));
+        self.journal.reply_after(after, ctx.holder, ticket, Reply::Ledgers(figures));
+    }
+
+    /// Returns the command's partitions, after checking every permission.
+    fn select(&self, ctx: &Ctx, manage: &Manage) -> Result<Vec<PartitionId>, LeaseError> {
+        let (on_group, on_source) = match manage.action {
+            LedgerAction::Open(_) | LedgerAction::Reset(_) => (Action::Read, Some(Action::Read)),
+            LedgerAction::Delete => (Action::Delete, None),
+            LedgerAction::Describe { .. } => (Action::Describe, Some(Action::Describe)),
+        };
+        match &manage.group {
+            Some(group) => self.admit(ctx, group, on_group, manage.partitions.len())?,
+            None if on_group == Action::Describe && manage.partitions.len() <= ITEMS_MAX => {}
+            None => return Err(LeaseError::Invalid),
+        }
+        let find = |id| self.partition(id).filter(|partition| owner(partition).0 == ctx.namespace);
+        let check = |id| {
+            let partition = find(id).ok_or(LeaseError::NotFound)?;
+            on_source.map_or(Ok(()), |action| may_use(ctx, partition, action)).map(|()| id)
+        };
+        if !manage.partitions.is_empty() {
+            return manage.partitions.iter().copied().map(check).collect();
+        }
+        let has_group = |id| manage.group.as_ref().is_none_or(|group| self.ledger(id, group).is_some());
+        let all = self.journal.state().ledgers.partitions.iter().copied();
+        let checked = all.filter(|id| has_group(*id) && find(*id).is_some()).map(check);
+        // A list hides the forbidden topics, but a change must not succeed in part.
+        checked.filter(|checked| checked.is_ok() || on_group != Action::Describe).collect()
+    }
+
+    fn change_ledger(&mut self, id: PartitionId, manage: &Manage) -> Result<(), LeaseError> {
+        let Some(group) = &manage.group else { return Ok(()) };
+        let exists = self.ledger(id, group).is_some();
+        match manage.action {
+            LedgerAction::Open(start) if !exists => self.create_ledger(id, group, start)?,
+            LedgerAction::Reset(start) => self.create_ledger(id, group, start)?,
+            LedgerAction::Delete if exists => {
+                self.journal.log(Record::LedgerDelete { partition: id, group: group.clone() });
+            }
+            LedgerAction::Open(_) | LedgerAction::Delete | LedgerAction::Describe { .. } => return Ok(()),
+        }
+        self.leases.waiting.wake((id, group.clone()));
+        Ok(())
+    }
+
+    /// Creates a ledger, or replaces the existing ledger.
+    pub(super) fn create_ledger(&mut self, id: PartitionId, group: &Arc<str>, start: Start) -> Result<(), LeaseError> {
+        let partition = self.partition(id).ok_or(LeaseError::NotFound)?;
+        let exists = self.ledger(id, group).is_some();
+        if !exists && is_unfit_queue(partition) {
+            return Err(LeaseError::Unsupported);
+        }
+        if !self.journal.has_room_for_notes() || (!exists && self.ledger_room_bytes() < LEDGER_BYTES) {
+            return Err(LeaseError::Overloaded);
+        }
+        // The stamp carries over, so that an old receipt stays invalid even if the clock goes back.
+        let (frontier, stamp) = (first_offset(partition, start).0, self.journal.state().ledgers.stamp);
+        let delta = Delta { summary: Summary { frontier, stamp, ..Summary::default() }, entries: Vec::new() };
+        let delete = exists.then(|| Record::LedgerDelete { partition: id, group: group.clone() });
+        let put = Record::LedgerPut { partition: id, group: group.clone(), delta: Box::new(delta) };
+        self.journal.log_group(delete.into_iter().chain([put]).collect());
+        Ok(())
+    }
+
+    fn describe(&self, ctx: &Ctx, manage: &Manage, ids: &[PartitionId]) -> Vec<LedgerFigures> {
+        let mut leases_left = match manage.action {
+            LedgerAction::Describe { leases_max } => ITEMS_MAX.min(leases_max as usize),
+            _ => 0,
+        };
+        let is_listed = |group: &Arc<str>| match &manage.group {
+            Some(wanted) => wanted == group,
+            None => ctx.may_group(group, Action::Describe),
+        };
+        let mut all = Vec::new();
+        for partition in ids.iter().filter_map(|id| self.partition(*id)) {
+            let ledgers = partition.ledgers.iter().flat_map(|ledgers| ledgers.iter());
+            for (group, hosted) in ledgers.filter(|(group, _)| is_listed(group)) {
+                let figures = figures(partition, group, &hosted.ledger, self.now.wall_ms, leases_left);
+                leases_left -= figures.leases.len();
+                all.push(figures);
+            }
+        }
+        all
+    }
+}
+
+/// True for a queue that has priorities, or whose records another party may hold.
+fn is_unfit_queue(partition: &Partition) -> bool {
+    partition.queue.as_ref().is_some_and(|live| {
+        let depth = live.ledger.depth();
+        let is_used = partition.ledgers.is_some() || live.ledger.consumer_count() > 0 || depth.leased + depth.held > 0;
+        is_used || live.queue.settings.priority_max > 0
+    })
+}
+
+fn first_offset(partition: &Partition, start: Start) -> Offset {
+    let (first, end) = (partition.start, partition.stable().max(partition.start));
+    let bytes = partition.tail_bytes + partition.run_bytes;
+    match start {
+        _ if partition.queue.is_some() => first,
+        Start::First => first,
+        Start::FirstIfSmall { bytes_max } if first == Offset(0) && bytes <= bytes_max => first,
+        Start::End | Start::FirstIfSmall { .. } => end,
+        Start::At(offset) => offset.clamp(first, end),
+    }
+}
+
+fn figures(
+    partition: &Partition,
+    group: &Arc<str>,
+    ledger: &GroupLedger,
+    now_ms: u64,
+    leases_max: usize,
+) -> LedgerFigures {
+    let (mut leased, mut retried, mut leases) = (0, 0, Vec::new());
+    for (offset, entry) in ledger.entries() {
+        let is_held = now_ms < entry.until_ms;
+        leased += u64::from(is_held);
+        retried += u64::from(entry.deliveries > u32::from(is_held && entry.stamp != 0));
+        if is_held && leases.len() < leases_max {
+            leases.push(LeaseFigures {
+                offset: Offset(*offset),
+                deliveries: entry.deliveries,
+                until_ms: entry.until_ms,
+            });
+        }
+    }
+    LedgerFigures {
+        group: group.clone(),
+        source: owner(partition).1.clone(),
+        partition: partition.id,
+        index: partition.index,
+        floor: Offset(ledger.floor()),
+        frontier: Offset(ledger.summary().frontier),
+        end: partition.next,
+        backlog: ledger.unsettled(partition.next.0) - leased,
+        leased,
+        retried,
+        totals: ledger.summary().totals,
+        leases,
+    }
+}

@@ -1,0 +1,275 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Executes the commands of timed leases (`lease.rs`) on the shard of each partition.
+//!
+//! Owns: the turns of these commands, their permissions, and the logging of ledger changes.
+//! Must not know: any protocol, or how a ledger decides.
+//!
+//! ```text
+//! command -> turn -> reply, once the ledger's frame is durable                       `acquire`, `resolve`
+//!             ^  +-> wait for a record, a deadline, a disk read or room in the log   `waiting`
+//!             +------+
+//! ```
+//! Invariant: a turn logs every change that the turn made to a ledger.
+//!
+//! Bounds: a turn looks up about `TURN_STEPS_MAX` records. The ledgers share `LEDGER_BYTES_MAX` of memory.
+
+mod acquire;
+mod dead_letters;
+mod manage;
+mod reader;
+mod resolve;
+mod waiting;
+
+use crate::auth::{Action, Resource};
+use crate::command::Ctx;
+use crate::format::v1::entry::entry_bytes;
+use crate::format::v1::ledger::delta_bytes;
+use crate::group_ledger::GroupLedger;
+use crate::journal::{Journal, LedgerEvent, QueueRead};
+use crate::lease::{Acquired, GROUP_BYTES_MAX, ITEMS_MAX, LeaseError, ReceiptError};
+use crate::log::partition::{HostedLedger, Partition};
+use crate::log::read::{BlockRange, VerifiedBlocks};
+use crate::reply::Reply;
+use crate::shard::queues::Queues;
+use model::planted::{Bug, planted};
+use model::{HolderId, Lsn, NamespaceId, Now, PartitionId};
+use reader::{BatchCache, Reader, Stall};
+use std::sync::Arc;
+use waiting::{Job, Task, Wait, Waiting};
+
+/// About a millisecond of work. A command with more work gets another turn.
+const TURN_STEPS_MAX: usize = 4_096;
+/// At this size no ledger is created, and a ledger examines a new record only while the ledger has no entry.
+const LEDGER_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// The volatile state of a shard's timed leases.
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    waiting: Waiting,
+    cache: BatchCache,
+}
+
+/// The leases with a borrowed journal and queues, at one instant of the queue clock.
+pub(super) struct LeaseOps<'a> {
+    leases: &'a mut Leases,
+    journal: &'a mut Journal,
+    queues: &'a mut Queues,
+    now: Now,
+    steps_left: usize,
+}
+
+impl Leases {
+    pub(super) fn with<'a>(&'a mut self, now: Now, journal: &'a mut Journal, queues: &'a mut Queues) -> LeaseOps<'a> {
+        LeaseOps { leases: self, journal, now: queues.time(now), queues, steps_left: TURN_STEPS_MAX }
+    }
+
+    /// The time of the next turn, in monotonic microseconds.
+    pub(super) fn poll_timeout(&self, journal: &Journal) -> Option<u64> {
+        if self.waiting.has_turns() && journal.has_room_for_notes() {
+            return Some(0);
+        }
+        self.waiting.first_deadline().map(|(deadline_us, _)| deadline_us)
+    }
+}
+
+impl LeaseOps<'_> {
+    /// Gives the waiting commands their turns at the end of a drain.
+    pub(super) fn serve(&mut self) {
+        while let Some(event) = self.journal.poll_ledger_event() {
+            match event {
+                LedgerEvent::Changed(_) if planted(Bug::PollNotWoken) => {}
+                LedgerEvent::Changed(id) => self.leases.waiting.wake_partition(id),
+                LedgerEvent::Read { range, offset, checked } => self.handle_read(&range, offset, &checked),
+            }
+        }
+        if self.leases.waiting.is_empty() {
+            return;
+        }
+        let due_us = if self.journal.has_failed() { u64::MAX } else { self.now.mono_us };
+        while let Some((_, number)) = self.leases.waiting.first_deadline().filter(|(at_us, _)| *at_us <= due_us) {
+            self.resume(number, None);
+        }
+        // Each kind of turn has its own budget, so that neither kind starves the other.
+        self.resume_each(Waiting::pop_woken);
+        self.resume_each(|waiting| waiting.first_yielded());
+    }
+
+    fn resume_each(&mut self, next: fn(&mut Waiting) -> Option<u64>) {
+        self.steps_left = TURN_STEPS_MAX;
+        while self.may_continue()
+            && let Some(number) = next(&mut self.leases.waiting)
+        {
+            self.resume(number, None);
+            self.steps_left = self.steps_left.saturating_sub(1);
+        }
+    }
+
+    fn may_continue(&self) -> bool {
+        self.steps_left > 0 && self.journal.has_room_for_notes()
+    }
+
+    /// Answers a holder's waiting polls without records: all polls, or only the polls with this number.
+    pub(super) fn cancel(&mut self, holder: HolderId, poll: Option<u64>) {
+        for number in self.leases.waiting.polls_of(holder, poll) {
+            if let Some(job) = self.leases.waiting.take(number) {
+                self.leases.waiting.hand_over(&job);
+                self.give_up(job, None);
+            }
+        }
+    }
+
+    /// Resumes the readers at once, before another read can evict their records.
+    fn handle_read(&mut self, range: &BlockRange, offset: u64, checked: &VerifiedBlocks) {
+        let id = range.partition;
+        let is_read = self.leases.cache.put_read(range, offset, checked);
+        // A trim may delete the file under a read.
+        let is_needed = self.partition(id).is_some_and(|partition| partition.start.0 <= offset);
+        self.steps_left = TURN_STEPS_MAX;
+        for number in self.leases.waiting.end_read(id, offset) {
+            self.resume(number, (!is_read && is_needed).then_some(id));
+        }
+    }
+
+    fn start(&mut self, job: Job) {
+        let number = self.leases.waiting.next_number();
+        self.turn(number, job);
+    }
+
+    fn resume(&mut self, number: u64, unreadable: Option<PartitionId>) {
+        if let Some(mut job) = self.leases.waiting.take(number) {
+            job.unreadable.extend(unreadable);
+            self.turn(number, job);
+        }
+    }
+
+    fn turn(&mut self, number: u64, mut job: Job) {
+        if self.journal.has_failed() {
+            return self.give_up(job, Some(LeaseError::LogFailed));
+        }
+        let turned = match &mut job.task {
+            Task::Acquire(acquire, ids) => self.acquire_turn(acquire, ids, &job.unreadable, job.until_us),
+            Task::Resolve(resolve, results) => self.resolve_turn(resolve, results, &job.unreadable),
+        };
+        if !matches!(turned, Err(Wait::Idle { .. })) {
+            self.leases.waiting.hand_over(&job);
+        }
+        match turned {
+            Ok(reply) => self.answer(&job, reply),
+            Err(_) if self.now.mono_us >= job.overdue_us() => {
+                let error = (!self.journal.has_room_for_notes()).then_some(LeaseError::Overloaded);
+                self.give_up(job, error);
+            }
+            Err(wait) if self.leases.waiting.has_room_for(&job) && self.start_read(wait) => {
+                self.leases.waiting.park(number, job, wait);
+            }
+            Err(_) => self.give_up(job, Some(LeaseError::Overloaded)),
+        }
+    }
+
+    /// Starts the disk read that a wait needs, if any. Returns false if the read cannot start.
+    fn start_read(&mut self, wait: Wait) -> bool {
+        let Wait::Stalled(Stall::Cold(id, offset)) = wait else { return true };
+        self.leases.waiting.is_reading(id, offset) || self.journal.read_for_ledger(id, offset) == QueueRead::Started
+    }
+
+    /// Answers a command that did not finish.
+    fn give_up(&mut self, mut job: Job, error: Option<LeaseError>) {
+        let reply = match (&mut job.task, error) {
+            (Task::Acquire(..), Some(error)) => Reply::Acquired(Err(error)),
+            (Task::Acquire(acquire, _), None) => {
+                let probe = (acquire.records_max == 0).then_some(false);
+                Reply::Acquired(Ok(Acquired { probe, ..Acquired::default() }))
+            }
+            (Task::Resolve(..), Some(LeaseError::LogFailed)) => Reply::Resolved(Err(LeaseError::LogFailed)),
+            (Task::Resolve(resolve, results), _) => {
+                results.resize(resolve.receipts.len(), Err(ReceiptError::Unavailable));
+                Reply::Resolved(Ok(std::mem::take(results)))
+            }
+        };
+        self.answer(&job, reply);
+    }
+
+    /// Replies once the state of the command's ledgers is durable.
+    fn answer(&mut self, job: &Job, reply: Reply) {
+        let after = match &job.task {
+            Task::Acquire(..) if planted(Bug::LeasedBeforeDurable) => None,
+            Task::Acquire(acquire, ids) => ids.iter().map(|id| self.ledger_lsn(*id, &acquire.group)).max(),
+            Task::Resolve(resolve, _) => {
+                resolve.receipts.iter().map(|receipt| self.partition_lsn(receipt.partition)).max()
+            }
+        };
+        self.journal.reply_after(after.unwrap_or_default(), job.holder, job.ticket, reply);
+    }
+
+    fn ledger_lsn(&self, id: PartitionId, group: &str) -> Lsn {
+        self.ledger(id, group).map_or_else(|| self.partition_lsn(id), |hosted| hosted.last_lsn)
+    }
+
+    fn partition_lsn(&self, id: PartitionId) -> Lsn {
+        self.partition(id).map_or(self.journal.state().placement_lsn, |partition| partition.last_lsn)
+    }
+
+    fn partition(&self, id: PartitionId) -> Option<&Partition> {
+        self.journal.state().partitions.get(id)
+    }
+
+    fn ledger(&self, id: PartitionId, group: &str) -> Option<&HostedLedger> {
+        self.partition(id)?.ledgers.as_ref()?.get(group).map(Box::as_ref)
+    }
+
+    /// Borrows a ledger, with its due leases ended. Call `log_changes` afterwards.
+    fn borrow(&mut self, id: PartitionId, group: &str) -> Option<(&mut GroupLedger, Reader<'_>)> {
+        let (ledger, source) = self.journal.ledger_for_change(id, group)?;
+        ledger.expire(self.now.wall_ms);
+        Some((ledger, Reader::new(source, &mut self.leases.cache, &mut self.steps_left)))
+    }
+
+    /// Logs a ledger's changes. A queue under the ledger removes the settled records in the same frame.
+    fn log_changes(&mut self, id: PartitionId, group: &Arc<str>) {
+        let Some((ledger, source)) = self.journal.ledger_for_change(id, group) else { return };
+        let Some((mut delta, settled)) = ledger.take_changes() else { return };
+        if planted(Bug::LeaseAckForgotten) {
+            delta.entries.retain(|(_, entry)| entry.is_some());
+        }
+        if source.queue.is_none() || settled.is_empty() {
+            return self.journal.log_ledger(id, group, delta);
+        }
+        self.journal.begin_group(entry_bytes(delta_bytes(group, &delta)) + entry_bytes(settled.len() * 20));
+        self.journal.log_ledger(id, group, delta);
+        self.queues.with(self.journal).remove_leased(id, &settled);
+        self.journal.end_group();
+    }
+
+    fn ledger_room_bytes(&self) -> u64 {
+        LEDGER_BYTES_MAX.saturating_sub(self.journal.state().ledgers.bytes)
+    }
+
+    /// Makes the checks that all lease commands share.
+    fn admit(&self, ctx: &Ctx, group: &str, action: Action, items: usize) -> Result<(), LeaseError> {
+        if self.journal.has_failed() {
+            return Err(LeaseError::LogFailed);
+        }
+        if group.is_empty() || group.len() > GROUP_BYTES_MAX || items > ITEMS_MAX {
+            return Err(LeaseError::Invalid);
+        }
+        if ctx.may_group(group, action) { Ok(()) } else { Err(LeaseError::Denied) }
+    }
+}
+
+/// The namespace and name of the partition's topic or queue.
+fn owner(partition: &Partition) -> (NamespaceId, &Arc<str>) {
+    match &partition.queue {
+        Some(live) => (live.namespace, &live.queue.name),
+        None => (partition.hosted.namespace, &partition.hosted.name),
+    }
+}
+
+/// Checks the caller's permission on the partition's topic or queue.
+fn may_use(ctx: &Ctx, partition: &Partition, action: Action) -> Result<(), LeaseError> {
+    let (namespace, name) = owner(partition);
+    let resource = match partition.queue {
+        Some(_) => Resource::Queue { namespace, name },
+        None => Resource::Topic { namespace, name },
+    };
+    if namespace == ctx.namespace && ctx.may(resource, action) { Ok(()) } else { Err(LeaseError::Denied) }
+}

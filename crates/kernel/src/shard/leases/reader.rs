@@ -1,0 +1,255 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Looks up single records of a partition for a group's ledger.
+//!
+//! Owns: the cache of read and decompressed batches, and the work budget of a turn.
+//! Must not know: polls, leases, or how a disk read starts.
+//!
+//! Unlike a queue, a topic has compressed batches in its tail, gaps from compaction, and readers at many positions.
+//! All groups share the cache. Transaction markers and undecodable records count as gaps.
+
+use crate::find::StoredRecord;
+use crate::group_ledger::{Log, Slot};
+use crate::journal::LedgerSource;
+use crate::log::read::{BlockRange, VerifiedBlocks, Walk};
+use crate::origin::Origin;
+use crate::record_meta;
+use bytes::Bytes;
+use model::batch::{self, HEADER_BYTES, Header, Records};
+use model::compression::Compression;
+use model::{Offset, PartitionId};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Beyond this size the cache evicts its oldest spans, but never the latest read.
+const CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Estimated memory of a span without its records.
+const SPAN_BYTES: usize = 320;
+/// Decompressing or passing this many bytes costs about as much as one lookup.
+const BYTES_A_STEP: usize = 2_048;
+
+/// The reason why a command cannot continue now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stall {
+    /// The record at this offset needs a disk read.
+    Cold(PartitionId, u64),
+    /// The turn's budget is used up, or the log has no room.
+    Yield,
+}
+
+/// The offsets up to `end`, which hold at most one batch.
+#[derive(Clone, Debug)]
+struct Span {
+    end: u64,
+    content: Content,
+}
+
+#[derive(Clone, Debug)]
+enum Content {
+    Nothing,
+    /// A whole batch as stored.
+    Compressed(Header, Bytes),
+    /// The plain records of a batch.
+    Records(Header, Bytes),
+}
+
+impl Content {
+    fn of(header: Header, batch: Bytes) -> Content {
+        match header.compression() {
+            _ if header.control() => Content::Nothing,
+            Some(Compression::None) => Content::Records(header, batch.slice(HEADER_BYTES..)),
+            _ => Content::Compressed(header, batch),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Content::Nothing => SPAN_BYTES,
+            Content::Compressed(_, bytes) | Content::Records(_, bytes) => SPAN_BYTES + bytes.len(),
+        }
+    }
+}
+
+/// Spans by partition and first offset.
+#[derive(Debug, Default)]
+pub(super) struct BatchCache {
+    spans: BTreeMap<(PartitionId, u64), Span>,
+    by_age: VecDeque<(PartitionId, u64)>,
+    bytes: usize,
+}
+
+impl BatchCache {
+    /// Stores the result of the read for `offset`. Returns false if the read failed before that offset.
+    pub(super) fn put_read(&mut self, range: &BlockRange, offset: u64, checked: &VerifiedBlocks) -> bool {
+        self.make_room(checked.bytes());
+        let mut from = range.blocks.first().map_or(offset, |block| block.first_offset.0.min(offset));
+        for piece in &checked.pieces {
+            for batch in Walk::of(&piece.bytes) {
+                let Ok((pos, header)) = batch else { return from > offset };
+                let content = Content::of(header, piece.bytes.slice(pos..pos + header.bytes));
+                self.put(range.partition, from, Span { end: header.next_offset().0, content });
+                from = header.next_offset().0;
+            }
+        }
+        if checked.stopped.is_none() && from < range.end.0 {
+            self.put(range.partition, from, Span { end: range.end.0, content: Content::Nothing });
+            from = range.end.0;
+        }
+        from > offset
+    }
+
+    fn make_room(&mut self, bytes: usize) {
+        while self.bytes + bytes > CACHE_BYTES_MAX
+            && let Some(oldest) = self.by_age.pop_front()
+        {
+            self.bytes -= self.spans.remove(&oldest).map_or(0, |span| span.content.bytes());
+        }
+    }
+
+    fn put(&mut self, id: PartitionId, from: u64, span: Span) {
+        // A spill or compaction redraws batch boundaries, and an old span must not hide the new span.
+        while let Some((&key, _)) = self.spans.range((id, from + 1)..(id, span.end.max(from + 1))).next() {
+            self.bytes -= self.spans.remove(&key).map_or(0, |old| old.content.bytes());
+        }
+        self.bytes += span.content.bytes();
+        match self.spans.insert((id, from), span) {
+            Some(old) => self.bytes -= old.content.bytes(),
+            None => self.by_age.push_back((id, from)),
+        }
+    }
+
+    fn get(&self, id: PartitionId, offset: u64) -> Option<(u64, &Span)> {
+        let ((_, from), span) = self.spans.range((id, 0)..=(id, offset)).next_back()?;
+        (offset < span.end).then_some((*from, span))
+    }
+}
+
+/// The batch of the last lookup, and the position after the last record found.
+struct OpenBatch {
+    header: Header,
+    records: Bytes,
+    offset: u64,
+    number: u32,
+    at: usize,
+}
+
+/// One partition's records during one turn.
+pub(super) struct Reader<'a> {
+    source: LedgerSource<'a>,
+    cache: &'a mut BatchCache,
+    steps_left: &'a mut usize,
+    open: Option<OpenBatch>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(source: LedgerSource<'a>, cache: &'a mut BatchCache, steps_left: &'a mut usize) -> Reader<'a> {
+        Reader { source, cache, steps_left, open: None }
+    }
+
+    /// Like [`Log::at`], but ignores an exhausted budget.
+    pub(super) fn find(&mut self, offset: u64) -> Result<Slot, Stall> {
+        if self.source.queue.is_some_and(|live| live.ledger.is_done(offset)) {
+            return Ok(Slot::Gap { end: offset + 1 });
+        }
+        let is_ahead = |open: &OpenBatch| (open.offset..open.header.next_offset().0).contains(&offset);
+        let mut open = match self.open.take().filter(is_ahead) {
+            Some(open) => open,
+            None => match self.span(offset)? {
+                Span { content: Content::Records(header, records), .. } => {
+                    OpenBatch { header, records, offset: header.base_offset.0, number: 0, at: 0 }
+                }
+                Span { end, .. } => return Ok(Slot::Gap { end }),
+            },
+        };
+        let from = open.at;
+        let mut slot = open.advance_to(offset);
+        self.spend(open.at - from);
+        self.open = Some(open);
+        if let (Slot::Record(stored), Some(_)) = (&mut slot, self.source.queue)
+            && let Some((.., record)) = record_meta::strip(&stored.record)
+        {
+            stored.record = record;
+        }
+        Ok(slot)
+    }
+
+    fn spend(&mut self, bytes: usize) {
+        *self.steps_left = self.steps_left.saturating_sub(bytes / BYTES_A_STEP);
+    }
+
+    /// Returns the decompressed span around an offset.
+    fn span(&mut self, offset: u64) -> Result<Span, Stall> {
+        let (from, span) = match self.cache.get(self.source.id, offset) {
+            Some((from, span)) => (from, span.clone()),
+            None => self.uncached(offset)?,
+        };
+        let Content::Compressed(header, batch) = &span.content else { return Ok(span) };
+        let content = batch::inflate(batch, header).map_or(Content::Nothing, |plain| Content::Records(*header, plain));
+        self.spend(content.bytes());
+        self.cache.make_room(content.bytes());
+        let span = Span { end: span.end, content };
+        self.cache.put(self.source.id, from, span.clone());
+        Ok(span)
+    }
+
+    fn uncached(&self, offset: u64) -> Result<(u64, Span), Stall> {
+        let records = &self.source.records;
+        let gap = |end| Ok((offset, Span { end, content: Content::Nothing }));
+        if let Some(run) = records.runs.get(records.runs.partition_point(|run| run.end.0 <= offset)) {
+            return if run.first.0 <= offset { Err(Stall::Cold(self.source.id, offset)) } else { gap(run.first.0) };
+        }
+        let Some(entry) = records.entries.get(records.entries.partition_point(|entry| entry.end().0 <= offset)) else {
+            return gap(self.source.end.max(offset + 1));
+        };
+        if offset < entry.base.0 {
+            return gap(entry.base.0);
+        }
+        // A ledger reads only durable records, and their frames are closed.
+        let batch = records.frames.batch_as_logged(entry).ok_or(Stall::Yield)?;
+        let Some(header) = Header::read(&batch) else { return gap(entry.end().0) };
+        let content = Content::of(Header { base_offset: entry.base, ..header }, batch);
+        Ok((entry.base.0, Span { end: entry.end().0, content }))
+    }
+}
+
+impl Log for Reader<'_> {
+    type Stall = Stall;
+
+    fn end(&self) -> u64 {
+        self.source.end
+    }
+
+    fn at(&mut self, offset: u64) -> Result<Slot, Stall> {
+        *self.steps_left = self.steps_left.checked_sub(1).ok_or(Stall::Yield)?;
+        self.find(offset)
+    }
+}
+
+impl OpenBatch {
+    fn advance_to(&mut self, offset: u64) -> Slot {
+        let (header, end) = (&self.header, self.header.next_offset().0);
+        let mut walk = Records::of(&self.records, header);
+        walk.resume(self.number, self.at);
+        // Without gaps, a record's number follows from its offset.
+        if i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1 {
+            let passed = offset.saturating_sub(self.offset) as u32;
+            walk.pass(passed);
+            (self.offset, self.number) = (self.offset + u64::from(passed), self.number + passed);
+            self.at = walk.at(&self.records);
+        }
+        while let Some(Ok(record)) = walk.next() {
+            let found = header.base_offset.0.saturating_add_signed(record.offset_delta.into());
+            if found > offset {
+                return Slot::Gap { end: found.min(end) };
+            }
+            (self.offset, self.number, self.at) = (found + 1, self.number + 1, walk.at(&self.records));
+            if found == offset {
+                return Slot::Record(StoredRecord {
+                    offset: Offset(offset),
+                    timestamp_ms: record.timestamp_ms,
+                    origin: Origin::of_stored(header),
+                    record: self.records.slice_ref(record.fields),
+                });
+            }
+        }
+        Slot::Gap { end }
+    }
+}

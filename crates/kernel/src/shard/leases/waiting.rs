@@ -1,0 +1,224 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The lease commands that have no reply yet, and the events that those commands wait for.
+//!
+//! Owns: the waiting commands, their deadlines, and the order of their turns. Must not know: what a turn does.
+//!
+//! An idle poll stands in the line of each of its ledgers. A woken ledger gives its oldest poll a turn. Unless that
+//! poll finds nothing, the ledger wakes again, so one record never stirs a thousand polls.
+//!
+//! Bounds: `BYTES_MAX` for all commands and `HOLDER_BYTES_MAX` for one holder's commands. More are refused.
+
+use crate::lease::{Acquire, Resolve, Resolved};
+use crate::shard::leases::reader::Stall;
+use model::{HolderId, PartitionId, Ticket};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const BYTES_MAX: usize = 64 * 1024 * 1024;
+const HOLDER_BYTES_MAX: usize = BYTES_MAX / 8;
+/// Estimated memory of a command, and of each of its sources or receipts.
+const JOB_BYTES: usize = 768;
+const ITEM_BYTES: usize = 128;
+/// A command may wait this long beyond its own deadline for disk reads, turns and room in the log.
+const GRACE_US: u64 = 5_000_000;
+
+type LedgerKey = (PartitionId, Arc<str>);
+
+/// A command in progress.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub holder: HolderId,
+    pub ticket: Ticket,
+    /// The end of the wait for records, in monotonic microseconds.
+    pub until_us: u64,
+    /// The partitions in which a read has failed for this command.
+    pub unreadable: BTreeSet<PartitionId>,
+    pub task: Task,
+}
+
+#[derive(Debug)]
+pub(super) enum Task {
+    /// A poll, with the partition of each source.
+    Acquire(Box<Acquire>, Vec<PartitionId>),
+    /// A resolution, with the results so far.
+    Resolve(Box<Resolve>, Resolved),
+}
+
+impl Job {
+    fn bytes(&self) -> usize {
+        let items = match &self.task {
+            Task::Acquire(_, partitions) => partitions.len(),
+            Task::Resolve(resolve, _) => resolve.receipts.len(),
+        };
+        JOB_BYTES + items * ITEM_BYTES
+    }
+
+    pub(super) fn overdue_us(&self) -> u64 {
+        self.until_us.saturating_add(GRACE_US)
+    }
+
+    fn ledgers(&self) -> Vec<LedgerKey> {
+        match &self.task {
+            Task::Acquire(acquire, partitions) => partitions.iter().map(|id| (*id, acquire.group.clone())).collect(),
+            Task::Resolve(..) => Vec::new(),
+        }
+    }
+
+    fn poll(&self) -> Option<u64> {
+        if let Task::Acquire(acquire, _) = &self.task { Some(acquire.poll) } else { None }
+    }
+}
+
+/// The event that gives a command its next turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// A ledger changes, or the monotonic time reaches `until_us`.
+    Idle {
+        until_us: u64,
+    },
+    Stalled(Stall),
+}
+
+#[derive(Debug)]
+struct Parked {
+    job: Job,
+    wait: Wait,
+    deadline_us: u64,
+}
+
+/// The waiting commands by number. A lower number has waited longer.
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    parked: BTreeMap<u64, Parked>,
+    number_next: u64,
+    deadlines: BTreeSet<(u64, u64)>,
+    lines: BTreeMap<LedgerKey, BTreeSet<u64>>,
+    woken: BTreeSet<LedgerKey>,
+    /// The commands that wait for each disk read in flight.
+    reads: BTreeMap<(PartitionId, u64), BTreeSet<u64>>,
+    yielded: BTreeSet<u64>,
+    polls: BTreeSet<(HolderId, u64, u64)>,
+    holder_bytes: BTreeMap<HolderId, usize>,
+    bytes: usize,
+}
+
+impl Waiting {
+    pub(super) fn is_empty(&self) -> bool {
+        self.parked.is_empty()
+    }
+
+    pub(super) fn has_room_for(&self, job: &Job) -> bool {
+        let own = self.holder_bytes.get(&job.holder).copied().unwrap_or(0);
+        self.bytes + job.bytes() <= BYTES_MAX && own + job.bytes() <= HOLDER_BYTES_MAX
+    }
+
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.number_next += 1;
+        self.number_next
+    }
+
+    pub(super) fn park(&mut self, mut number: u64, job: Job, wait: Wait) {
+        match wait {
+            Wait::Idle { .. } => {
+                for key in job.ledgers() {
+                    self.lines.entry(key).or_default().insert(number);
+                }
+            }
+            Wait::Stalled(Stall::Cold(id, offset)) => {
+                self.reads.entry((id, offset)).or_default().insert(number);
+            }
+            Wait::Stalled(Stall::Yield) => {
+                // A long scan goes to the back, so that other commands get their turns.
+                number = self.next_number();
+                self.yielded.insert(number);
+            }
+        }
+        let deadline_us = if let Wait::Idle { until_us } = wait { until_us } else { job.overdue_us() };
+        self.deadlines.insert((deadline_us, number));
+        self.polls.extend(job.poll().map(|poll| (job.holder, poll, number)));
+        self.bytes += job.bytes();
+        *self.holder_bytes.entry(job.holder).or_default() += job.bytes();
+        self.parked.insert(number, Parked { job, wait, deadline_us });
+    }
+
+    pub(super) fn take(&mut self, number: u64) -> Option<Job> {
+        let Parked { job, wait, deadline_us } = self.parked.remove(&number)?;
+        match wait {
+            Wait::Idle { .. } => job.ledgers().iter().for_each(|key| self.leave_line(key, number)),
+            Wait::Stalled(Stall::Cold(id, offset)) => {
+                if let Some(readers) = self.reads.get_mut(&(id, offset)) {
+                    readers.remove(&number);
+                }
+            }
+            Wait::Stalled(Stall::Yield) => {
+                self.yielded.remove(&number);
+            }
+        }
+        self.deadlines.remove(&(deadline_us, number));
+        if let Some(poll) = job.poll() {
+            self.polls.remove(&(job.holder, poll, number));
+        }
+        self.bytes -= job.bytes();
+        let own = self.holder_bytes.remove(&job.holder).map_or(0, |own| own - job.bytes());
+        self.holder_bytes.extend((own > 0).then_some((job.holder, own)));
+        Some(job)
+    }
+
+    fn leave_line(&mut self, key: &LedgerKey, number: u64) {
+        if let Some(line) = self.lines.get_mut(key)
+            && line.remove(&number)
+            && line.is_empty()
+        {
+            self.lines.remove(key);
+            self.woken.remove(key);
+        }
+    }
+
+    pub(super) fn wake(&mut self, key: LedgerKey) {
+        if self.lines.contains_key(&key) {
+            self.woken.insert(key);
+        }
+    }
+
+    /// Wakes the lines that a poll has left. The next poll in each line takes over the records, timer and watch.
+    pub(super) fn hand_over(&mut self, job: &Job) {
+        job.ledgers().into_iter().for_each(|key| self.wake(key));
+    }
+
+    pub(super) fn wake_partition(&mut self, id: PartitionId) {
+        let keys = self.lines.range((id, Arc::default())..).map(|(key, _)| key);
+        self.woken.extend(keys.take_while(|(partition, _)| *partition == id).cloned());
+    }
+
+    /// The oldest poll of a woken ledger.
+    pub(super) fn pop_woken(&mut self) -> Option<u64> {
+        self.lines.get(&self.woken.pop_first()?)?.first().copied()
+    }
+
+    pub(super) fn first_yielded(&self) -> Option<u64> {
+        self.yielded.first().copied()
+    }
+
+    pub(super) fn has_turns(&self) -> bool {
+        !self.woken.is_empty() || !self.yielded.is_empty()
+    }
+
+    /// The earliest deadline and its command.
+    pub(super) fn first_deadline(&self) -> Option<(u64, u64)> {
+        self.deadlines.first().copied()
+    }
+
+    pub(super) fn is_reading(&self, id: PartitionId, offset: u64) -> bool {
+        self.reads.contains_key(&(id, offset))
+    }
+
+    pub(super) fn end_read(&mut self, id: PartitionId, offset: u64) -> BTreeSet<u64> {
+        self.reads.remove(&(id, offset)).unwrap_or_default()
+    }
+
+    /// A holder's polls: all of them, or only the polls with this number.
+    pub(super) fn polls_of(&self, holder: HolderId, poll: Option<u64>) -> Vec<u64> {
+        let range = (holder, poll.unwrap_or(0), 0)..=(holder, poll.unwrap_or(u64::MAX), u64::MAX);
+        self.polls.range(range).map(|(.., number)| *number).collect()
+    }
+}
