@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Cross-protocol cases: pika and librdkafka each consume the other's messages, with one case per route."""
+"""Cross-protocol cases: pika and librdkafka each consume the other's messages, with one shard and with four."""
 
 from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -127,7 +127,9 @@ def topic_to_queues(kafka, channel, name):
         of_key = [int(message.body) for message in came if message.key == f"eu.{key}"]
         equal(of_key, list(range(key, 100, 5)), f"the messages of eu.{key}, in their order")
     equal(came[0].properties["correlation_id"], "c-7", "a property")
-    equal(channel.ready(f"{name}.all"), 200, "messages of all regions")
+    equal(came[0].exchange, name, "the exchange")
+    channel.consume(f"{name}.all", no_ack=True)
+    equal(sorted(int(body) for body in bodies(channel.take(200))), sorted(2 * list(range(100))), "messages of all regions")
 
 
 def exchange_by_name(kafka, channel, name):
@@ -176,18 +178,25 @@ WAYS = [
 ]
 
 
+def check(way, broker):
+    client = Pika(broker.address)
+    try:
+        way(Kafka(broker), client.connect().channel("confirm"), f"across.{way.__name__}")
+        client.disconnect()
+    finally:
+        client.close()
+
+
 def cases(shared):
     if shared.kind is not Polylog:
         return
     for way, title in WAYS:
 
         def run(way=way):
-            broker = shared.broker()
-            client = Pika(broker.address)
-            try:
-                way(Kafka(broker), client.connect().channel("confirm"), f"across.{way.__name__}")
-                client.disconnect()
-            finally:
-                client.close()
+            check(way, shared.broker())
+            with Polylog({"shards": 4}) as broker:
+                # The first partition goes to the queues' shard, so the case's own topic starts on another shard.
+                Kafka(broker).topic("first")
+                check(way, broker)
 
         yield Case(f"amqp/across/{way.__name__}", "", "", title, run, lane="across")

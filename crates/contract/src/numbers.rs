@@ -11,4 +11,5 @@ pub enum CoordinatorNumber {
     KafkaConfigs = 2,
     Access = kernel::auth::registry::ACCESS,
     Recalls = kernel::recalls::RECALLS,
+    Outbox = kernel::outbox::OUTBOX,
 }

@@ -345,13 +345,6 @@ pub enum Refusal {
         queue: Box<Object>,
         why: &'static str,
     },
-    StreamBind {
-        queue: Box<Object>,
-    },
-    /// The exchange has the name of a topic with partitions outside the vhost's shard.
-    SpreadTopicBind {
-        exchange: Box<Object>,
-    },
     /// This node does not serve the vhost or the stream. Clients reconnect after the reply code 320.
     NotOwner,
     /// The count of `what` exceeds `max`.
@@ -497,8 +490,6 @@ impl Refusal {
             | Refusal::HashSource
             | Refusal::BindingWeight { .. }
             | Refusal::StreamName { .. }
-            | Refusal::StreamBind { .. }
-            | Refusal::SpreadTopicBind { .. }
             | Refusal::TooMany { .. }
             | Refusal::TooCostly
             | Refusal::ConsumerTimeout { .. }
@@ -654,18 +645,6 @@ impl fmt::Display for Refusal {
             }
             Refusal::StreamName { queue, why } => write!(f, "stream {queue}: {why}"),
             Refusal::NotOwner => f.write_str("this node does not serve the vhost or stream; connect again"),
-            Refusal::SpreadTopicBind { exchange } => write!(
-                f,
-                "{exchange} cannot be bound: the topic of that name has partitions on other shards; \
-                 declare the exchange before creating the topic"
-            ),
-            Refusal::StreamBind { queue } => {
-                write!(
-                    f,
-                    "stream {queue} cannot be bound because its topic is on another shard; \
-                     publish to its name on the default exchange"
-                )
-            }
             Refusal::TooMany { what, max } => write!(f, "exceeded the limit of {max} {what}"),
             Refusal::TooCostly => f.write_str("routing this message through the bindings is too expensive"),
             Refusal::ConsumerTimeout { channel, ms } => write!(

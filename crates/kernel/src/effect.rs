@@ -4,6 +4,7 @@
 use crate::auth::cells::Cells;
 use crate::catalog::Catalog;
 use crate::log::read::BlockRead;
+use crate::outbox::Stage;
 use crate::queue::{Delivery, Notice};
 use crate::reply::Reply;
 use crate::spill::Work;
@@ -42,23 +43,27 @@ pub enum Effect {
     Fatal(MediaError),
 }
 
-/// A message between shards of one node. At startup shards resend their state (`Shard::hello`), which repairs messages
-/// lost in a crash.
+/// A message between shards. When either end starts, a shard resends its state and its outbox, which repairs the
+/// messages lost in a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardMessage {
     /// Home to owner: the full list of topics placed on the owner. The owner creates missing partitions, updates
-    /// settings and drops unlisted partitions.
-    Reconcile { epoch: ShardEpoch, topics: Vec<Arc<crate::catalog::Topic>> },
+    /// settings and drops unlisted partitions. The list covers all ids below `partition_next`.
+    Reconcile { epoch: ShardEpoch, partition_next: u64, topics: Vec<Arc<crate::catalog::Topic>> },
     /// Home to owner: create this topic's missing partitions and update its settings.
-    Place { epoch: ShardEpoch, topic: Arc<crate::catalog::Topic> },
+    Place { epoch: ShardEpoch, number: u64, topic: Arc<crate::catalog::Topic> },
     /// Home to owner: drop these partitions.
     Unplace { partitions: Vec<PartitionId> },
-    /// Owner to home: a `Place` for this topic is durable. Sent once per `Place`.
-    Placed { topic: model::TopicId },
-    /// Owner to home: this shard has opened in this epoch.
+    /// Owner to home: the `Place` with this epoch and number is durable.
+    Placed { epoch: ShardEpoch, number: u64, topic: model::TopicId },
+    /// To every peer: this shard has opened in this epoch.
     Epoch { epoch: ShardEpoch },
     /// Meta shard to every peer: the cell of each namespace. The peer serves the namespaces whose rows name the peer.
     Cells { epoch: ShardEpoch, cells: Cells },
+    /// An encoded parcel (`outbox.rs`). The receiver must have seen the parcel `previous` of this stage first.
+    Parcel { stage: Stage, previous: u64, number: u64, bytes: bytes::Bytes },
+    /// The effects of all parcels of this stage up to `number` are durable.
+    Confirm { stage: Stage, number: u64 },
 }
 
 impl ShardMessage {
@@ -67,7 +72,11 @@ impl ShardMessage {
     pub(crate) fn home_epoch(&self) -> Option<ShardEpoch> {
         match self {
             Self::Reconcile { epoch, .. } | Self::Place { epoch, .. } | Self::Cells { epoch, .. } => Some(*epoch),
-            Self::Unplace { .. } | Self::Placed { .. } | Self::Epoch { .. } => None,
+            Self::Unplace { .. }
+            | Self::Placed { .. }
+            | Self::Epoch { .. }
+            | Self::Parcel { .. }
+            | Self::Confirm { .. } => None,
         }
     }
 }

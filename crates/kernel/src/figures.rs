@@ -12,6 +12,8 @@ pub struct ShardFigures {
     pub producers: u64,
     pub tail_bytes: u64,
     pub tail_batches: u64,
+    /// Memory of the parcels that other shards have not confirmed yet.
+    pub outbox_bytes: u64,
     pub segment_count: u64,
     /// Includes the WAL slots lent to segments.
     pub segment_bytes: u64,

@@ -21,6 +21,7 @@ pub mod lease;
 pub mod live_queue;
 pub mod log;
 pub mod origin;
+pub mod outbox;
 pub mod queue;
 pub mod quota;
 pub mod recalls;

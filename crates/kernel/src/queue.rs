@@ -186,7 +186,8 @@ pub struct Route {
     /// `delay_ms` applies to any topic, whatever [`RoutedTopicSettings::delays`] says.
     pub insists_on_delay: bool,
     /// The index of the partition of `topic` that stores the records, on any shard. `None` chooses by record key.
-    /// An index that the topic lacks fails with [`QueueError::NoTopic`].
+    /// An index that the topic lacks fails with [`QueueError::NoTopic`]. After a delay, the records get the time of
+    /// their append as their timestamp.
     pub partition: Option<u32>,
     /// Names delayed records for a [`Recall`].
     pub id: Option<Bytes>,

@@ -8,7 +8,7 @@
 //! ```text
 //! submit -> owner? -> admission -> dispatch -> producers | queues | leases | peers | coordinators
 //!        -> journal: log, reply after the frame
-//! finish -> parked commands, deliveries, catalog -> journal: close the frame, spill
+//! finish -> parcels, parked commands, deliveries, catalog -> journal: close the frame, spill
 //! handle_wal(Durable) -> journal: watermarks move, watches fire, replies leave
 //! ```
 //! Each part keeps its fields private and borrows the journal for one call. No part sees the `Shard`.
@@ -17,6 +17,7 @@
 
 mod admission;
 mod coordinators;
+mod inbox;
 mod leases;
 mod peers;
 mod producers;
@@ -35,11 +36,13 @@ use crate::effect::Effect;
 use crate::journal::{self, Alarm, Journal};
 use crate::log::read::VerifiedBlocks;
 use crate::log::scan::{Findings, Scanned};
+use crate::outbox::Link;
 use crate::quota::{Parked, Refusal};
 use crate::reply::Reply;
 use crate::spill::WorkDone;
 use admission::{Gate, Verdict};
 use coordinators::CoordinatorOps;
+use inbox::Inbox;
 use leases::{LeaseOps, Leases};
 use model::media::{BlobDone, BlobTag, WalDone, WalOpened};
 use model::planted::{Bug, planted};
@@ -57,6 +60,7 @@ pub struct Shard {
     queues: Queues,
     leases: Leases,
     peers: Peers,
+    inbox: Inbox,
 }
 
 impl Shard {
@@ -76,6 +80,7 @@ impl Shard {
             queues: Queues::default(),
             leases: Leases::default(),
             peers: Peers::default(),
+            inbox: Inbox::default(),
             journal,
         };
         shard.queues().start_queues(now);
@@ -171,9 +176,15 @@ impl Shard {
 
     /// Handles a message from a peer shard.
     pub fn handle_message(&mut self, _now: Now, from: ShardId, message: ShardMessage) {
-        if let ShardMessage::Unplace { partitions } = &message {
+        let link = |stage| Link { peer: from, stage };
+        match &message {
             // A refused publish leaves a gap even for a partition that was never placed here.
-            self.producers.forget_partitions(partitions);
+            ShardMessage::Unplace { partitions } => self.producers.forget_partitions(partitions),
+            ShardMessage::Parcel { stage, previous, number, bytes } => {
+                return self.inbox.arrive(&mut self.journal, link(*stage), (*previous, *number), bytes);
+            }
+            ShardMessage::Confirm { stage, number } => return self.journal.parcels_confirmed(link(*stage), *number),
+            _ => {}
         }
         self.peers().message(from, message);
     }
@@ -185,6 +196,7 @@ impl Shard {
             self.unpark(now);
             self.peers().fail_peers();
             self.leases(now).serve();
+            self.journal.release_held();
         }
     }
 
@@ -241,6 +253,8 @@ impl Shard {
         if !self.journal.has_failed() {
             // The spill goes first, because it makes the room that parked commands wait for.
             self.journal.spill_step();
+            self.journal.tend_outbox(now);
+            self.inbox.take(now, &mut self.journal, &mut self.queues, &self.peers);
             if !planted(Bug::ParkedForgotten) {
                 self.unpark(now);
             }
@@ -265,7 +279,8 @@ impl Shard {
         }
         let coordinators =
             self.journal.state().coordinators.values().filter_map(|hosted| hosted.machine.poll_timeout());
-        let turns = self.queues.wants_turns(&self.journal).then_some(0);
+        let has_work = self.queues.wants_turns(&self.journal) || self.inbox.is_ready(&self.journal, &self.peers);
+        let turns = has_work.then_some(0);
         coordinators
             .chain(self.journal.poll_timeout())
             .chain(turns)
@@ -294,6 +309,7 @@ impl Shard {
         let mut figures = self.journal.figures();
         figures.parked_publishes = self.gate.parked_count();
         figures.duplicate_publishes = self.producers.duplicate_count();
+        figures.malformed_batches += self.inbox.malformed_count;
         self.queues.report(self.journal.state(), &mut figures);
         figures
     }

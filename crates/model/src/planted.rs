@@ -121,13 +121,23 @@ pub enum Bug {
     BindingsLeftOutOfCheckpoint,
     /// A log append reaches the bound queues one frame late.
     FedLater,
+    /// A parcel leaves for another shard before its frame is durable.
+    ParcelSentEarly,
+    /// A parcel is confirmed before its effect is durable.
+    ParcelConfirmedEarly,
+    /// A resent parcel takes effect again.
+    ParcelTakenTwice,
+    /// A binding is answered before the shards of its topic feed the cell.
+    BoundBeforeOwnersKnow,
+    /// A coordinator's acts are logged one frame after its notes.
+    ActedLater,
     /// Shared records are read without translating their offsets.
     SharedUnshifted,
 }
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 57] = [
+    pub const ALL: [Bug; 62] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -184,6 +194,11 @@ impl Bug {
         Bug::DeadLetterTwice,
         Bug::BindingsLeftOutOfCheckpoint,
         Bug::FedLater,
+        Bug::ParcelSentEarly,
+        Bug::ParcelConfirmedEarly,
+        Bug::ParcelTakenTwice,
+        Bug::BoundBeforeOwnersKnow,
+        Bug::ActedLater,
         Bug::SharedUnshifted,
     ];
 
@@ -237,6 +252,11 @@ impl Bug {
             | Bug::PollNotWoken
             | Bug::LeaseDeadLetterTwice
             | Bug::FedLater
+            | Bug::ParcelSentEarly
+            | Bug::ParcelConfirmedEarly
+            | Bug::ParcelTakenTwice
+            | Bug::BoundBeforeOwnersKnow
+            | Bug::ActedLater
             | Bug::SharedUnshifted => None,
         }
     }

@@ -80,6 +80,61 @@ struct DrivenShard {
     prepare_us: u64,
 }
 
+impl DrivenShard {
+    fn open(
+        settings: &Settings,
+        disk: &SimDisk,
+        clock: &Clock,
+        rng: &mut Rng,
+        shard: u32,
+        may_create: bool,
+    ) -> Result<(DrivenShard, Recovery), StartError> {
+        let config = ShardConfig {
+            shard: ShardId(shard),
+            shard_count: settings.shard_count,
+            tail_bytes_max: settings.tail_bytes_max,
+            lent_batch_bytes_min: settings.lent_batch_bytes_min,
+            shared_bytes_min: settings.shared_bytes_min,
+            retention_check_ms: settings.retention_check_ms,
+            producers_max: settings.producers_max,
+            volatile_bytes_max: settings.volatile_bytes_max,
+            scratch_bytes_max: 64 * settings.volatile_bytes_max,
+            ..ShardConfig::default()
+        };
+        let mut blobs = LocalBlobs::new(disk.handle());
+        blobs.clean_tmp(ShardId(shard)).map_err(|error| StartError::Open(OpenError::Media(error)))?;
+        let loaded = Loaded::load(&config, &mut blobs).map_err(StartError::Open)?;
+        let from = loaded.wal_from();
+        let mut options = WalOptions::new(ShardId(shard), CLUSTER_ID, settings.tail_bytes_max);
+        options.slot_bytes = settings.slot_bytes;
+        options.slot_count = settings.slot_count;
+        options.slot_count_max = settings.slot_count_max;
+        options.epoch_min = loaded.epoch();
+        options.lent = loaded.lent_slots();
+        options.may_create = may_create;
+        options.nonce = rng.bits();
+        let (wal, opened) = LocalWal::open(disk.handle(), options, from).map_err(StartError::Wal)?;
+        let WalOpened { copied_forward, next, .. } = opened;
+        let torn = opened.torn_at.is_some();
+        let coordinators = machines(&settings.groups).into_iter().chain((settings.coordinators)()).collect();
+        let shard = Shard::open(config, loaded, opened, coordinators, clock.now()).map_err(StartError::Open)?;
+        let recovered = Lsn(next.0 - 1);
+        let lent_slots = shard.figures().lent_slots;
+        let recovery = Recovery { copied_forward, lent_slots, torn, recovered, state_hash: shard.state_hash(), from };
+        let unit = DrivenShard {
+            shard,
+            wal,
+            blobs,
+            reads: BTreeMap::new(),
+            touched: true,
+            durable: recovered,
+            puts_under_way: 0,
+            prepare_us: 0,
+        };
+        Ok((unit, recovery))
+    }
+}
+
 /// The result of one shard's recovery.
 #[derive(Clone, Debug, Default)]
 pub struct Recovery {
@@ -127,48 +182,9 @@ impl Process {
         let mut units = Vec::new();
         let mut found = Vec::new();
         for shard in 0..settings.shard_count {
-            let config = ShardConfig {
-                shard: ShardId(shard),
-                shard_count: settings.shard_count,
-                tail_bytes_max: settings.tail_bytes_max,
-                lent_batch_bytes_min: settings.lent_batch_bytes_min,
-                shared_bytes_min: settings.shared_bytes_min,
-                retention_check_ms: settings.retention_check_ms,
-                producers_max: settings.producers_max,
-                volatile_bytes_max: settings.volatile_bytes_max,
-                scratch_bytes_max: 64 * settings.volatile_bytes_max,
-                ..ShardConfig::default()
-            };
-            let mut blobs = LocalBlobs::new(disk.handle());
-            blobs.clean_tmp(ShardId(shard)).map_err(|error| StartError::Open(OpenError::Media(error)))?;
-            let loaded = Loaded::load(&config, &mut blobs).map_err(StartError::Open)?;
-            let from = loaded.wal_from();
-            let mut options = WalOptions::new(ShardId(shard), identity.cluster_id, settings.tail_bytes_max);
-            options.slot_bytes = settings.slot_bytes;
-            options.slot_count = settings.slot_count;
-            options.slot_count_max = settings.slot_count_max;
-            options.epoch_min = loaded.epoch();
-            options.lent = loaded.lent_slots();
-            options.may_create = !identity.made;
-            options.nonce = rng.bits();
-            let (wal, opened) = LocalWal::open(disk.handle(), options, from).map_err(StartError::Wal)?;
-            let WalOpened { copied_forward, next, .. } = opened;
-            let torn = opened.torn_at.is_some();
-            let coordinators = machines(&settings.groups).into_iter().chain((settings.coordinators)()).collect();
-            let shard = Shard::open(config, loaded, opened, coordinators, clock.now()).map_err(StartError::Open)?;
-            let recovered = Lsn(next.0 - 1);
-            let lent_slots = shard.figures().lent_slots;
-            found.push(Recovery { copied_forward, lent_slots, torn, recovered, state_hash: shard.state_hash(), from });
-            units.push(DrivenShard {
-                shard,
-                wal,
-                blobs,
-                reads: BTreeMap::new(),
-                touched: true,
-                durable: recovered,
-                puts_under_way: 0,
-                prepare_us: 0,
-            });
+            let (unit, recovery) = DrivenShard::open(settings, disk, clock, &mut rng, shard, !identity.made)?;
+            units.push(unit);
+            found.push(recovery);
         }
         identity::finish(&mut root, identity).map_err(StartError::Identity)?;
         let epochs: Arc<[ShardEpoch]> = units.iter().map(|unit| unit.shard.epoch()).collect();
@@ -187,6 +203,22 @@ impl Process {
             settings: settings.clone(),
         };
         Ok((process, found))
+    }
+
+    /// Restarts one shard, which loses its memory and the messages addressed to the shard. The other shards run on.
+    ///
+    /// # Errors
+    /// [`StartError`]. The process then lacks the shard, so the caller must end the process.
+    pub fn restart_shard(&mut self, disk: &SimDisk, shard: ShardId) -> Result<Recovery, StartError> {
+        let index = shard.0 as usize;
+        self.units.remove(index);
+        self.work.retain(|(_, of, _)| *of != index);
+        self.messages.retain(|(_, _, to, _)| *to != shard);
+        let (unit, recovery) = DrivenShard::open(&self.settings, disk, &self.clock, &mut self.rng, shard.0, false)?;
+        self.units.insert(index, unit);
+        let epochs = self.units.iter().map(|unit| unit.shard.epoch()).collect();
+        self.units[index].shard.hello(self.clock.now(), epochs);
+        Ok(recovery)
     }
 
     /// Submits a command to a shard. Its effects appear at the next `pump`.
@@ -459,6 +491,8 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::Placed { .. } => "placed",
         ShardMessage::Epoch { .. } => "epoch",
         ShardMessage::Cells { .. } => "cells",
+        ShardMessage::Parcel { .. } => "parcel",
+        ShardMessage::Confirm { .. } => "confirm",
     }
 }
 

@@ -17,6 +17,8 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("death in recovery", FAULTY_DISK),
     ("death while a spill is under way", EVERYWHERE),
     ("death with frames under way", EVERYWHERE),
+    ("death with unconfirmed parcels", &["shards"]),
+    ("one shard restarted alone", &["shards"]),
     ("torn tail cut", EVERYWHERE),
     ("frames copied forward", EVERYWHERE),
     ("checkpoint loaded", EVERYWHERE),

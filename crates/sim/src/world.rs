@@ -16,7 +16,7 @@ use media::disk::FileName;
 use media::identity::IdentityError;
 use media::local::wal::WalOpenError;
 use model::media::{BlobKind, MediaError};
-use model::{Corrupt, Lsn};
+use model::{Corrupt, Lsn, ShardId};
 use std::collections::BTreeMap;
 
 /// How the process ends.
@@ -205,6 +205,15 @@ impl World {
         Err(Refused::Violation("every start fails".into()))
     }
 
+    /// Restarts one shard alone. Returns false if a disk fault stops the start; the caller then crashes the process.
+    pub fn restart_shard(&mut self, shard: ShardId) -> bool {
+        let restarted = self.process.as_mut().and_then(|process| process.restart_shard(&self.disk, shard).ok());
+        let Some(found) = restarted.filter(|_| !self.disk.dead()) else { return false };
+        self.sightings.saw("one shard restarted alone");
+        self.hashes[shard.0 as usize].split_off(&found.recovered.next());
+        true
+    }
+
     /// Checks that a start read only the WAL, checkpoints and segment indexes. Startup time must not grow with the
     /// stored data.
     fn check_reads(&self, before: DiskFigures) -> Result<(), Refused> {
@@ -312,6 +321,7 @@ impl World {
         self.paused_until_us = self.paused_until_us.min(self.clock.us());
         if let Some(process) = self.process.take() {
             for figures in process.figures() {
+                self.sightings.saw_if(figures.outbox_bytes > 0, "death with unconfirmed parcels");
                 self.sightings.saw_if(figures.spills > 0, "spill");
                 self.sightings.saw_if(figures.scratch_bytes > 0, "records of a volatile queue in a file");
                 self.sightings.saw_if(figures.spill_failures > 0, "spill failed");

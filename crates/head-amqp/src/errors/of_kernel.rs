@@ -132,11 +132,6 @@ fn unbound(error: BindError, about: &ErrorContext) -> Refusal {
         BindError::TooManyHeaders { max } => Refusal::TooMany { what: "headers per binding", max },
         BindError::NotAWeight { max } => Refusal::BindingWeight { key: about.routing_key.clone(), weight_max: max },
         BindError::TooMany { max } => Refusal::TooMany { what: "bindings of this kind", max },
-        BindError::SourceSpread => Refusal::SpreadTopicBind { exchange: about.exchange() },
-        BindError::DestinationSpread => {
-            Refusal::SpreadTopicBind { exchange: about.object(Kind::Exchange, &about.destination) }
-        }
-        BindError::Elsewhere => Refusal::StreamBind { queue: about.queue() },
     }
 }
 

@@ -344,11 +344,10 @@ impl PlainKernel {
     fn bind(&mut self, ctx: &Ctx, bind: &Bind, is_bind: bool) -> Result<u64, QueueError> {
         let source = self.exchanges.get(&bind.source).ok_or(QueueError::NoTopic)?.id;
         let destination = match &bind.destination {
-            // Act like a kernel whose topics live on other shards.
-            BindTo::Queue(name) if !self.lines.contains_key(name) && self.catalog.by_name(ctx, name).is_some() => {
-                return Err(QueueError::Bind(BindError::Elsewhere));
-            }
-            BindTo::Queue(name) => Destination::Queue(self.line(ctx.holder, name)?.queue.id),
+            BindTo::Queue(name) => Destination::Queue(match self.catalog.by_name(ctx, name) {
+                Some(topic) if !self.lines.contains_key(name) => topic.partitions[0].partition,
+                _ => self.line(ctx.holder, name)?.queue.id,
+            }),
             BindTo::Topic(name) => {
                 let exchange = self.exchanges.get(name).ok_or(QueueError::Bind(BindError::NoDestination))?;
                 Destination::Topic(exchange.id)

@@ -10,6 +10,7 @@ use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
 use crate::error::{AlterError, DeclareError, DeleteError};
 use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use model::{Lsn, PartitionId, ShardId, TopicId};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -22,6 +23,8 @@ const PARTITIONS_MAX: u64 = 4_000_000;
 #[derive(Debug)]
 pub struct Topics {
     pub catalog: Catalog,
+    /// The topics by their first partition, which identifies a topic in routes.
+    by_log: BTreeMap<PartitionId, Arc<Topic>>,
     partitions: u64,
     /// The last frame that changed a topic.
     pub last_lsn: Lsn,
@@ -29,12 +32,13 @@ pub struct Topics {
 
 impl Topics {
     pub(crate) fn new(catalog: Catalog) -> Topics {
-        Topics { catalog, partitions: 0, last_lsn: Lsn(0) }
+        Topics { catalog, by_log: BTreeMap::new(), partitions: 0, last_lsn: Lsn(0) }
     }
 
     pub(crate) fn put(&mut self, lsn: Lsn, topic: Arc<Topic>) {
         self.delete(lsn, topic.id);
         self.partitions += topic.partitions.len() as u64;
+        self.by_log.extend(topic.partitions.first().map(|first| (first.partition, topic.clone())));
         self.catalog.insert(topic);
     }
 
@@ -42,6 +46,9 @@ impl Topics {
         self.last_lsn = lsn;
         if let Some(topic) = self.catalog.remove(id) {
             self.partitions -= topic.partitions.len() as u64;
+            if let Some(first) = topic.partitions.first() {
+                self.by_log.remove(&first.partition);
+            }
         }
     }
 
@@ -52,6 +59,11 @@ impl Topics {
 
     pub fn get(&self, id: TopicId) -> Option<&Arc<Topic>> {
         self.catalog.get(id)
+    }
+
+    /// The topic whose first partition has this id, on whichever shard.
+    pub fn of_log(&self, first: PartitionId) -> Option<&Arc<Topic>> {
+        self.by_log.get(&first)
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {

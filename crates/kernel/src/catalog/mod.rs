@@ -73,8 +73,8 @@ impl Topic {
 
     /// The first partition, which identifies this topic in routes. `None` if the topic cannot join the routed topic of
     /// its name.
-    pub(crate) fn routed_log(&self, cell: ShardId) -> Option<PartitionId> {
-        let first = self.partitions.first().filter(|_| !self.settings.is_queue && self.is_beside_queues(cell));
+    pub(crate) fn routed_log(&self) -> Option<PartitionId> {
+        let first = self.partitions.first().filter(|_| !self.settings.is_queue);
         first.map(|placement| placement.partition)
     }
 }
@@ -186,7 +186,7 @@ impl Catalog {
 
     /// See [`Topic::routed_log`].
     pub(crate) fn routed_log(&self, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
-        self.named(namespace, name)?.routed_log(self.shard)
+        self.named(namespace, name)?.routed_log()
     }
 
     /// Replaces the shard epochs and starts a new edition.

@@ -79,7 +79,8 @@ impl Journal {
 
     /// Closes the open frame if `bytes` more would exceed the size target.
     fn make_room(&mut self, bytes: usize) {
-        if self.is_in_group() {
+        // A group cannot foresee every copy that a feed makes. Such a group splits rather than overflows.
+        if self.is_in_group() && bytes <= self.frame_room_bytes() {
             return;
         }
         if !self.frame.is_empty() && self.frame.body.len() + bytes > FRAME_BODY_BYTES_TARGET {

@@ -6,7 +6,7 @@
 //!
 //! Every field is private to this folder. A borrower can do three things:
 //! - log a record, which also *folds* (applies) the record into the state (`frame.rs`);
-//! - send an answer or a delivery once a frame is durable (`release.rs`, `deliveries.rs`);
+//! - send an answer, a delivery or a parcel once a frame is durable (`release.rs`, `deliveries.rs`, `parcels.rs`);
 //! - read the state and the stored records (`partitions.rs`, `cold.rs`).
 //!
 //! `borrowed.rs` and `ledgers.rs` list the few pieces of state that a borrower may change in place.
@@ -24,6 +24,7 @@ mod finds;
 mod frame;
 mod ledgers;
 mod open;
+mod parcels;
 mod partitions;
 mod read_ahead;
 mod release;
@@ -205,6 +206,7 @@ impl Journal {
             topics: self.state.topics.catalog.topic_count() as u64,
             producers: self.state.producer_count,
             tail_bytes: self.tail_bytes(),
+            outbox_bytes: self.outbox().backlogs.values().map(|backlog| backlog.bytes).sum(),
             tail_batches: self.tail.batches(),
             segment_count: self.segments.count(),
             segment_bytes: self.segments.bytes(),

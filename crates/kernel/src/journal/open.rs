@@ -32,6 +32,7 @@ use crate::journal::spill::Spill;
 use crate::journal::spill::compaction::Compaction;
 use crate::log::partition::RunRef;
 use crate::log::tail::Tail;
+use crate::outbox::Outbox;
 use crate::recalls::Recalls;
 use crate::spill::checkpoint::{self, LoadedCheckpoints};
 use crate::spill::segments::Segments;
@@ -139,7 +140,8 @@ pub(crate) fn open(
     check_reach(&config, &loaded, &wal)?;
     let Loaded { checkpoints, segments: indexes, missing, leftovers, mut segment_next } = loaded;
 
-    let own: [Box<dyn Coordinator>; _] = [Box::new(Registry::new(config.shard_count)), Box::<Recalls>::default()];
+    let own: [Box<dyn Coordinator>; _] =
+        [Box::new(Registry::new(config.shard_count)), Box::<Recalls>::default(), Box::new(Outbox::new(wal.epoch))];
     let coordinators = coordinators.into_iter().chain(own);
     let mut state = State::new(Catalog::of_cell(config.shard), coordinators.collect());
     let mut compacted = BTreeMap::new();

@@ -174,12 +174,6 @@ pub enum BindError {
     TooMany {
         max: usize,
     },
-    /// The partitioned topic has partitions on other shards.
-    Elsewhere,
-    /// The source topic has partitions outside the cell. Their records would never reach the binding.
-    SourceSpread,
-    /// The destination topic has partitions outside the cell. The binding would never reach the topic's log.
-    DestinationSpread,
 }
 
 /// Why a message cannot be routed.

@@ -67,6 +67,8 @@ impl Gate {
             return Verdict::Refuse(Refusal::StorageFull);
         }
         let (tail_bytes, more_bytes) = journal.frame_need(batch_bytes);
+        // A congested outbox holds publishes back like a full tail.
+        let tail_bytes = if journal.is_outbox_congested() { journal.config().tail_bytes_max } else { tail_bytes };
         match self.line.decide(now, tail_bytes, more_bytes, batch_bytes) {
             Admit::Now => Verdict::Pass,
             Admit::Park(None) | Admit::Refuse { .. } if journal.is_storage_full() => {
@@ -131,7 +133,7 @@ impl Gate {
         if journal.has_failed() {
             return Some((self.line.take()?, Some(Refusal::LogFailed)));
         }
-        if journal.takes_no_publishes() || self.wants_room(journal) {
+        if journal.takes_no_publishes() || self.wants_room(journal) || (has_records && journal.is_outbox_congested()) {
             if !journal.is_storage_full() {
                 return None;
             }

@@ -14,6 +14,7 @@ use crate::reply::Reply;
 use crate::shard::peers::Peers;
 use crate::shard::queues::Queues;
 use model::limits::FRAME_BODY_BYTES_MAX;
+use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, Now, Ticket};
 
 /// The coordinators with a borrowed journal, and with the peers, who publish the catalog when access rules change.
@@ -30,6 +31,8 @@ struct Chain {
     has_notes: bool,
     /// The last frame that an act depends on.
     acted_lsn: Lsn,
+    /// An act has bound a topic with partitions on other shards.
+    awaits_owners: bool,
 }
 
 impl CoordinatorOps<'_> {
@@ -66,6 +69,9 @@ impl CoordinatorOps<'_> {
                 break;
             }
             assert!(left > 0, "the last decision of a chain does not act");
+            if planted(Bug::ActedLater) {
+                self.journal.close_frame();
+            }
             let results = acts.into_iter().map(|act| self.act(now, act, &mut chain)).collect();
             decision = self.journal.coordinator(which).map(|machine| machine.acted(now, results)).unwrap_or_default();
         }
@@ -96,6 +102,7 @@ impl CoordinatorOps<'_> {
 
     fn act(&mut self, now: Now, act: Act, chain: &mut Chain) -> Acted {
         let Act { ctx, ticket, command } = act;
+        chain.awaits_owners |= self.queues.with(self.journal).spread_source(&ctx, &command).is_some();
         let (reply, lsn) = match Reply::not_owner(&command) {
             Some(reply) if !self.peers.with(self.journal).owns(&ctx, &command) => (reply, Lsn(0)),
             _ => self.queues.with(self.journal).act(now, &ctx, command),
@@ -111,7 +118,10 @@ impl CoordinatorOps<'_> {
             return self.peers.with(self.journal).catalog_changed(chain.replies);
         }
         for (holder, ticket, reply) in chain.replies {
-            self.journal.reply_after(after, holder, ticket, reply);
+            match chain.awaits_owners {
+                true => self.journal.reply_when_subscribed(after, (holder, ticket, reply)),
+                false => self.journal.reply_after(after, holder, ticket, reply),
+            }
         }
     }
 

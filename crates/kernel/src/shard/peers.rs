@@ -3,16 +3,16 @@
 //!
 //! Owns: the cell's side (pending confirmations, publishing the catalog) and the owner's side (creating and dropping
 //! partitions).
-//! Must not know: how messages travel. They arrive in order, or both sides restart.
+//! Must not know: how messages travel. They arrive in order, or one side restarts.
 //!
 //! A new or changed topic becomes visible, and its command is answered, once the topic and all its partitions are
 //! durable. Until then heads see the old topic. A message leaves only once its cause is durable, so a crash never
 //! revokes something that a peer acted on.
 //!
-//! There is no stored outbox. At startup the cell sends each peer its topics (`Reconcile`). The peer creates missing
-//! partitions, updates settings and drops unlisted partitions.
+//! Placements are idempotent and need no outbox. When either side starts, the cell sends the peer its topics
+//! (`Reconcile`). The peer creates missing partitions, updates settings and drops unlisted partitions.
 //!
-//! Each `Place` gets exactly one `Placed`, so an earlier confirmation is never mistaken for a later one.
+//! A `Placed` repeats the epoch and number of its `Place`, so no confirmation is mistaken for a later one.
 
 use crate::auth::cells::Cells;
 use crate::catalog::{Catalog, Topic, cell};
@@ -39,6 +39,10 @@ pub(super) struct Peers {
     /// The newest known epoch of the meta shard. Orders from an older epoch are ignored.
     home_epoch: ShardEpoch,
     shard_epochs: Option<Arc<[ShardEpoch]>>,
+    /// The home has sent all placements below this id. `None` until the first `Reconcile` since the start.
+    placed_below: Option<u64>,
+    /// The number of the last `Place`.
+    place_count: u64,
     /// Topics whose partitions or settings are not all confirmed.
     pending: BTreeMap<TopicId, Pending>,
     /// The end of this drain must publish the catalog, followed by the replies in `after_catalog`.
@@ -50,8 +54,8 @@ pub(super) struct Peers {
 struct Pending {
     /// The version that heads still see. `None` for a new topic.
     visible: Option<Arc<Topic>>,
-    /// Outstanding confirmations per peer.
-    unconfirmed: BTreeMap<ShardId, u32>,
+    /// The number of the `Place` that each peer must still confirm.
+    unconfirmed: BTreeMap<ShardId, u64>,
     replies: Vec<(HolderId, Ticket, Reply)>,
 }
 
@@ -64,6 +68,12 @@ pub(super) struct PeerOps<'a> {
 impl Peers {
     pub(super) fn with<'a>(&'a mut self, journal: &'a mut Journal) -> PeerOps<'a> {
         PeerOps { peers: self, journal }
+    }
+
+    /// True if a partition is missing here, but its placement may still be on the way.
+    pub(super) fn may_be_placed_later(&self, journal: &Journal, id: PartitionId) -> bool {
+        let is_from_home = id.issuer() == ShardId::META && journal.config().shard != ShardId::META;
+        is_from_home && self.placed_below <= Some(id.0) && journal.state().partitions.get(id).is_none()
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -86,17 +96,33 @@ impl PeerOps<'_> {
         self.peers.shard_epochs = Some(shard_epochs.clone());
         self.journal.set_shard_epochs(shard_epochs);
         self.peers.catalog_changed = true;
-        if self.journal.config().shard != ShardId::META {
-            return;
-        }
         self.announce_cells();
-        let topics: Vec<Arc<Topic>> = self.journal.state().topics.all().cloned().collect();
-        for shard in (1..self.journal.config().shard_count).map(ShardId) {
-            let placed = |topic: &&Arc<Topic>| topic.partitions.iter().any(|placement| placement.shard == shard);
-            let topics = topics.iter().filter(placed).cloned().collect();
-            let message = ShardMessage::Reconcile { epoch: self.journal.epoch(), topics };
+        for shard in self.journal.peers() {
+            self.bring_up_to_date(shard);
+            let message = ShardMessage::Epoch { epoch: self.journal.epoch() };
             self.journal.emit_after(Lsn(0), Effect::Send { shard, message });
         }
+    }
+
+    /// Sends a peer everything that a restart of either side may have lost.
+    fn bring_up_to_date(&mut self, shard: ShardId) {
+        if self.journal.config().shard == ShardId::META {
+            let (state, epoch) = (self.journal.state(), self.journal.epoch());
+            let placed = |topic: &&Arc<Topic>| topic.partitions.iter().any(|placement| placement.shard == shard);
+            let topics = state.topics.all().filter(placed).cloned().collect();
+            let mut messages = vec![
+                ShardMessage::Cells { epoch, cells: state.topics.catalog.access.cells().clone() },
+                ShardMessage::Reconcile { epoch, partition_next: state.partition_next, topics },
+            ];
+            messages.extend(self.peers.pending.iter().filter_map(|(id, pending)| {
+                let (number, topic) = (*pending.unconfirmed.get(&shard)?, state.topics.get(*id)?.clone());
+                Some(ShardMessage::Place { epoch, number, topic })
+            }));
+            // Queues draw from the same ids as partitions.
+            let after = state.topics.last_lsn.max(state.queue_names.last_lsn);
+            messages.into_iter().for_each(|message| self.journal.emit_after(after, Effect::Send { shard, message }));
+        }
+        self.journal.resend_parcels(shard);
     }
 
     pub(super) fn declare_topic(&mut self, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) {
@@ -146,7 +172,8 @@ impl PeerOps<'_> {
         Ok(())
     }
 
-    /// Returns the shards for a topic's new partitions. A topic that exchanges records with queues stays in the cell.
+    /// Returns the shards for a topic's new partitions. A topic that is known to exchange records with queues stays in
+    /// the cell, which saves the outbox's second write.
     fn shards_for(&self, namespace: NamespaceId, name: &Arc<str>, settings: &TopicSettings) -> Range<u32> {
         let cell = self.journal.config().shard;
         let is_beside_queues = settings.is_queue || self.journal.state().routes.named(namespace, name).is_some();
@@ -213,8 +240,10 @@ impl PeerOps<'_> {
         let lsn = self.journal.log_group(records);
         let placed = topic.partitions.iter().map(|placement| placement.shard);
         let peers: BTreeSet<ShardId> = placed.filter(|shard| *shard != self.journal.config().shard).collect();
+        self.peers.place_count += 1;
+        let number = self.peers.place_count;
         for shard in &peers {
-            let message = ShardMessage::Place { epoch: self.journal.epoch(), topic: topic.clone() };
+            let message = ShardMessage::Place { epoch: self.journal.epoch(), number, topic: topic.clone() };
             self.journal.emit_after(lsn, Effect::Send { shard: *shard, message });
         }
         // With no peer to wait for, publish at the end of this drain.
@@ -226,7 +255,7 @@ impl PeerOps<'_> {
             pending.or_insert_with(|| Pending { visible: before, unconfirmed: BTreeMap::new(), replies: Vec::new() });
         pending.replies.push(reply);
         for shard in peers {
-            *pending.unconfirmed.entry(shard).or_default() += 1;
+            pending.unconfirmed.insert(shard, number);
         }
     }
 
@@ -267,6 +296,7 @@ impl PeerOps<'_> {
             Some(first) => self.journal.unbind_queue(first.partition, records),
             None => self.journal.log_group(records),
         };
+        self.journal.subscribe(id, false);
         for (shard, partitions) in by_shard {
             self.journal.emit_after(lsn, Effect::Send { shard, message: ShardMessage::Unplace { partitions } });
         }
@@ -329,7 +359,8 @@ impl PeerOps<'_> {
         }
         match message {
             ShardMessage::Cells { cells, .. } => self.peers.cells = cells,
-            ShardMessage::Reconcile { topics, .. } => {
+            ShardMessage::Reconcile { topics, partition_next, .. } => {
+                self.peers.placed_below = Some(partition_next);
                 let named: BTreeSet<PartitionId> = topics
                     .iter()
                     .flat_map(|topic| rows_of(topic, self.journal.config().shard))
@@ -346,9 +377,9 @@ impl PeerOps<'_> {
                 }
                 topics.into_iter().for_each(|topic| self.place(&topic));
             }
-            ShardMessage::Place { topic, .. } => {
+            ShardMessage::Place { epoch, number, topic } => {
                 self.place(&topic);
-                let message = ShardMessage::Placed { topic: topic.id };
+                let message = ShardMessage::Placed { epoch, number, topic: topic.id };
                 self.journal.emit_after(self.journal.state().placement_lsn, Effect::Send { shard: from, message });
             }
             ShardMessage::Unplace { partitions } => {
@@ -358,13 +389,21 @@ impl PeerOps<'_> {
                     self.journal.log(Record::PartitionDrop { partitions });
                 }
             }
-            ShardMessage::Placed { topic } => self.placed(from, topic),
+            ShardMessage::Placed { epoch, number, topic } if epoch == self.journal.epoch() => {
+                self.placed(from, number, topic)
+            }
+            ShardMessage::Placed { .. } | ShardMessage::Parcel { .. } | ShardMessage::Confirm { .. } => {}
             ShardMessage::Epoch { epoch } => self.peer_epoch(from, epoch),
         }
     }
 
     /// Creates a topic's missing local partitions and updates the settings of the existing ones.
     fn place(&mut self, topic: &Topic) {
+        if let (Some(below), Some(last)) = (&mut self.peers.placed_below, topic.partitions.last())
+            && last.partition.issuer() == ShardId::META
+        {
+            *below = (*below).max(last.partition.0 + 1);
+        }
         let hosted = hosted_of(topic);
         let rows = self.missing_rows(topic);
         if !rows.is_empty() || self.hosts_other_settings(&hosted) {
@@ -372,13 +411,10 @@ impl PeerOps<'_> {
         }
     }
 
-    fn placed(&mut self, from: ShardId, id: TopicId) {
+    fn placed(&mut self, from: ShardId, number: u64, id: TopicId) {
         let Some(pending) = self.peers.pending.get_mut(&id) else { return };
-        if let Some(count) = pending.unconfirmed.get_mut(&from) {
-            *count -= 1;
-            if *count == 0 {
-                pending.unconfirmed.remove(&from);
-            }
+        if pending.unconfirmed.get(&from) == Some(&number) {
+            pending.unconfirmed.remove(&from);
         }
         if pending.unconfirmed.is_empty()
             && let Some(pending) = self.peers.pending.remove(&id)
@@ -396,6 +432,7 @@ impl PeerOps<'_> {
         self.peers.shard_epochs = Some(epochs.clone());
         self.journal.set_shard_epochs(epochs);
         self.peers.catalog_changed = true;
+        self.bring_up_to_date(from);
     }
 
     pub(super) fn fail_peers(&mut self) {

@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 /// Maximum total size of the batches in key checks.
 const KEYS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Retry delay for a publish rejected at that limit.
+/// Retry delay for a publish rejected at that limit, or by a stalled outbox.
 const RETRY_AFTER_MS: u32 = 100;
 
 /// A shard's volatile knowledge of producers.
@@ -110,6 +110,11 @@ impl ProducerOps<'_> {
         }
         match decision {
             append::Decision::Append(base_offset, leader_epoch) => {
+                if !self.queues.with(self.journal).can_feed(now, publish) {
+                    self.producers.note_refusal(self.journal.state(), publish);
+                    let error = PublishError::Overloaded { retry_after_ms: RETRY_AFTER_MS };
+                    return self.journal.reply_now(ctx.holder, ticket, Reply::Published(Err(error)));
+                }
                 let lsn = self.queues.with(self.journal).append_and_feed(now, publish, (base_offset, leader_epoch));
                 let after = if planted(Bug::AckBeforeDurable) { Lsn(0) } else { lsn };
                 let published = Published { base_offset, start, duplicate: false };

@@ -192,9 +192,8 @@ impl State {
     /// Links all queues to their logs after a checkpoint is loaded.
     pub(crate) fn join_queues(&mut self) {
         let topics = self.topics.catalog.all();
-        let logs = topics.filter_map(|topic| {
-            Some((self.queue_named(topic.namespace, &topic.name)?, topic.routed_log(self.topics.catalog.shard())?))
-        });
+        let logs =
+            topics.filter_map(|topic| Some((self.queue_named(topic.namespace, &topic.name)?, topic.routed_log()?)));
         self.queue_logs = logs.collect();
     }
 

@@ -7,9 +7,9 @@ use crate::auth::cells::Cells;
 use crate::auth::facts::{Fact, FactKey, Namespace};
 use crate::auth::registry::{self, ACCESS};
 use crate::command::{Command, Ctx, DeclareTopic, TopicSettings};
-use crate::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueError, RoutedTopicSettings};
+use crate::queue::{DeclareQueue, DeclareRoutedTopic, QueueError, RoutedTopicSettings};
 use crate::reply::Reply;
-use crate::routing::{Arguments, BindError, Kind};
+use crate::routing::Kind;
 use crate::shard::ShardMessage;
 use model::{NamespaceId, ShardId, TopicId};
 use std::sync::Arc;
@@ -58,10 +58,6 @@ fn routed_topic(id: u8, name: &str) -> Command {
     let (id, name) = (TopicId([id; 16]), name.into());
     let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
     Command::DeclareRoutedTopic(DeclareRoutedTopic { id, name, settings, by_policy: false, is_given: false })
-}
-
-fn bind(source: &str, destination: BindTo) -> Command {
-    Command::Bind(Bind { source: source.into(), destination, key: Arc::from(*b"#"), arguments: Arguments::default() })
 }
 
 #[test]
@@ -117,27 +113,16 @@ fn a_peer_ignores_orders_from_an_earlier_life_of_the_home() {
         system.members[1].shard.handle_message(system.now, ShardId::META, message);
         system.members[1].shard.figures().partitions
     };
-    assert_eq!(partitions_after(&mut system, ShardMessage::Reconcile { epoch, topics: Vec::new() }), 1);
-    assert_eq!(partitions_after(&mut system, ShardMessage::Place { epoch, topic: deleted }), 1);
+    assert_eq!(
+        partitions_after(&mut system, ShardMessage::Reconcile { epoch, partition_next: 4, topics: Vec::new() }),
+        1
+    );
+    assert_eq!(partitions_after(&mut system, ShardMessage::Place { epoch, number: 1, topic: deleted }), 1);
     partitions_after(&mut system, ShardMessage::Cells { epoch, cells: Cells::default() });
     let epoch = system.members[0].shard.epoch();
-    assert_eq!(partitions_after(&mut system, ShardMessage::Reconcile { epoch, topics: Vec::new() }), 0);
+    assert_eq!(
+        partitions_after(&mut system, ShardMessage::Reconcile { epoch, partition_next: 4, topics: Vec::new() }),
+        0
+    );
     assert!(matches!(ask(&mut system, SECOND, queue()), Reply::Queue(Ok(_))));
-}
-
-#[test]
-fn a_binding_is_refused_if_its_topic_has_partitions_outside_the_cell() {
-    let mut system = two_cells();
-    for command in [queue(), topic(1, "spread"), routed_topic(2, "spread"), routed_topic(3, "near"), topic(4, "near")] {
-        ask(&mut system, FIRST, command);
-    }
-    let to_queue = |source| bind(source, BindTo::Queue("q".into()));
-    let refused = |error| Reply::Done(Err(QueueError::Bind(error)));
-    assert_eq!(ask(&mut system, FIRST, to_queue("spread")), refused(BindError::SourceSpread));
-    let to_topic = bind("near", BindTo::Topic("spread".into()));
-    assert_eq!(ask(&mut system, FIRST, to_topic), refused(BindError::DestinationSpread));
-    assert_eq!(ask(&mut system, FIRST, to_queue("near")), Reply::Done(Ok(0)));
-    ask(&mut system, SECOND, queue());
-    ask(&mut system, SECOND, topic(5, "spread"));
-    assert_eq!(ask(&mut system, SECOND, to_queue("spread")), Reply::Done(Ok(0)));
 }

@@ -19,6 +19,7 @@ pub(crate) mod measured;
 mod merges;
 mod model_check;
 mod origins;
+mod outbox;
 mod queue_check;
 mod queue_script;
 mod route_script;

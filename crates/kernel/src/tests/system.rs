@@ -250,7 +250,7 @@ pub struct System {
     pub hold_wal: bool,
     pub hold_blobs: bool,
     pub hold_messages: bool,
-    messages: VecDeque<(ShardId, ShardId, ShardMessage)>,
+    pub messages: VecDeque<(ShardId, ShardId, ShardMessage)>,
     /// The hash of each shard's state at each frame.
     pub hashes: BTreeMap<(ShardId, Lsn), u64>,
 }
@@ -533,9 +533,21 @@ impl System {
     }
 
     pub fn crash_without_hello(&mut self, kept: usize) -> Result<(), OpenError> {
-        self.messages.clear();
+        self.reopen(0..self.members.len(), kept)
+    }
+
+    /// Restarts one shard, which loses its unsynced frames and the messages addressed to the shard.
+    pub fn crash_alone(&mut self, index: usize) {
+        self.reopen(index..index + 1, 0).expect("the durable frames open");
+        let epochs = self.members.iter().map(|member| member.shard.epoch()).collect();
+        self.members[index].shard.hello(self.now, epochs);
+        self.drain(index);
+    }
+
+    fn reopen(&mut self, shards: std::ops::Range<usize>, kept: usize) -> Result<(), OpenError> {
+        self.messages.retain(|(_, to, _)| !shards.contains(&(to.0 as usize)));
         let mut lost = BTreeSet::new();
-        for (index, member) in self.members.iter_mut().enumerate() {
+        for (index, member) in self.members.iter_mut().enumerate().filter(|(index, _)| shards.contains(index)) {
             let wal = &mut member.wal;
             let count = kept.min(wal.staged.len());
             wal.durable.extend(wal.staged.drain(..count));

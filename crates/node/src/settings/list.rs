@@ -29,7 +29,7 @@ contract::declare_settings! {
          exit.";
     shards: Option<u64> = "shards", Kind::CountOrAuto { min: 1, max: 64 }, "auto", Some(("shards", "N")),
         "Number of shards, each with its own write-ahead log. Fixed when the data directory is created. auto = 1. \
-         Topics that span several shards cannot be bound to queues.";
+         Records that a binding moves between shards are written once more.";
     insecure_allow_anonymous: bool = "insecure_allow_anonymous",
         Kind::Switch, "false", Some(("insecure-allow-anonymous", "")),
         "Let clients on other machines act without credentials, as the user ANONYMOUS.";

@@ -2,10 +2,9 @@
 //! Vhosts on different shards of the real binary.
 
 use crate::amqp_client::{AmqpClient, Received};
-use crate::client::Client;
 use crate::management::{GUEST, ask};
 use crate::process::{Node, TestDir, polylog};
-use head_amqp::wire::methods::{BasicConsume, BasicQos, ChannelOpen, QueueBind, QueueDeclare};
+use head_amqp::wire::methods::{BasicConsume, BasicQos, ChannelOpen, QueueDeclare};
 use head_amqp::wire::{Method, TableWriter, Value};
 use serde_json::json;
 use std::path::Path;
@@ -102,23 +101,6 @@ fn deleting_a_vhost_frees_its_queues_and_streams() {
     must(&node, "PUT vhosts/one {}");
     assert_eq!(must(&node, "GET queues/one"), json!([]));
     assert_eq!(queues_and_topics(&node), [[1, 1], [0, 0], [1, 1]]);
-}
-
-#[test]
-fn a_binding_to_a_topic_on_another_shard_is_refused_at_once() {
-    let dir = TestDir::new();
-    let node = start(&dir);
-    // Partitions go round the shards, so the second topic lands outside shard 0.
-    let mut kafka = Client::connect(node.kafka);
-    kafka.make_topic("first");
-    kafka.make_topic("orders");
-    must(&node, r#"PUT exchanges/%2F/orders {"type":"topic"}"#);
-    let mut client = AmqpClient::connect(node.amqp());
-    client.declare("q");
-    let answer = client.ask(1, QueueBind { queue: "q".into(), exchange: "orders".into(), ..QueueBind::default() });
-    let Method::ChannelClose(close) = answer else { panic!("{answer:?}") };
-    assert_eq!(close.reply_code, 406);
-    assert!(close.reply_text.to_string().contains("partitions on other shards"), "{close:?}");
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod amqp;
 mod amqp_client;
 mod amqp_parity;
 mod bad_peers;
+mod bindings;
 mod cells;
 mod cli;
 mod client;

@@ -286,7 +286,7 @@ impl Scrape {
 
     fn shards(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let per_shard = |figure: ShardFigure| labelled("shard", self.levels.shards.iter().map(figure).enumerate());
-        let levels: [(&str, Measure, &str, ShardFigure); 16] = [
+        let levels: [(&str, Measure, &str, ShardFigure); _] = [
             ("topics", Measure::Count, "Topics in the shard's catalog", |f| f.topics),
             ("partitions", Measure::Count, "Partitions owned", |f| f.partitions),
             ("queues", Measure::Count, "Queues", |f| f.queues),
@@ -298,6 +298,7 @@ impl Scrape {
             ("producers", Measure::Count, "Idempotent producers remembered, counted per partition", |f| f.producers),
             ("tail", Measure::Bytes, "Log not yet spilled, held in memory", |f| f.tail_bytes),
             ("tail_batches", Measure::Count, "Batches in the memory tail", |f| f.tail_batches),
+            ("outbox", Measure::Bytes, "Records that other shards have not confirmed", |f| f.outbox_bytes),
             ("segments", Measure::Count, "Live segments", |f| f.segment_count),
             ("segment", Measure::Bytes, "Size of live segments", |f| f.segment_bytes),
             (

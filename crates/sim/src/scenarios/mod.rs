@@ -12,6 +12,7 @@ pub mod line;
 pub mod meta;
 pub mod queues;
 pub mod rot;
+pub mod shards;
 pub mod trouble;
 
 use crate::history::History;
@@ -124,6 +125,7 @@ pub const ALL: &[(&str, Run)] = &[
     ("queues", queues::run),
     ("line", line::run),
     ("rot", rot::run),
+    ("shards", shards::run),
     ("meta", meta::run),
 ];
 
@@ -152,6 +154,11 @@ pub fn suited(bug: Bug) -> &'static str {
         Bug::CompactionLosesLast | Bug::TombstoneDroppedEarly | Bug::SupersededKept | Bug::TombstonesKept => {
             "compaction"
         }
+        Bug::ParcelSentEarly
+        | Bug::ParcelConfirmedEarly
+        | Bug::ParcelTakenTwice
+        | Bug::BoundBeforeOwnersKnow
+        | Bug::ActedLater => "shards",
         Bug::AnnouncedLengthReserved | Bug::LengthUnchecked => "kafka",
         Bug::LeaseGivenTwice
         | Bug::AckForgotten

@@ -7,6 +7,7 @@ pub(crate) mod fields;
 pub mod head;
 pub(crate) mod ledger;
 pub mod object;
+pub mod parcel;
 pub(crate) mod queue;
 pub(crate) mod routes;
 pub mod segment;

@@ -12,6 +12,7 @@ use crate::find::StoredRecord;
 use crate::format::v1::entry::entry_bytes;
 use crate::lease::DeadLetters;
 use crate::origin::Origin;
+use crate::outbox::{Link, Parcel, Stage};
 use model::batch::{self, Batch, Builder, Record};
 use model::limits::BATCH_BYTES_MAX;
 use model::planted::{Bug, planted};
@@ -64,19 +65,31 @@ impl LeaseOps<'_> {
         if self.journal.takes_no_publishes() || batch.bytes().len() > BATCH_BYTES_MAX {
             return false;
         }
-        self.partition(to.partition).is_some_and(|partition| {
-            let fits = partition.hosted.compaction.is_none() || batch::first_key(batch).is_some();
-            partition.queue.is_none() && partition.hosted.namespace == namespace && fits
-        })
+        if to.shard != self.journal.config().shard {
+            return self.journal.has_outbox_room(Link { peer: to.shard, stage: Stage::Publish });
+        }
+        let can_feed = self.queues.with(self.journal).can_feed(self.now, &publish(to, batch.clone()));
+        can_feed
+            && self.partition(to.partition).is_some_and(|partition| {
+                let fits = partition.hosted.compaction.is_none() || batch::first_key(batch).is_some();
+                partition.queue.is_none() && partition.hosted.namespace == namespace && fits
+            })
     }
 
-    fn send(&mut self, _namespace: NamespaceId, to: &DeadLetters, batch: Batch) {
+    fn send(&mut self, namespace: NamespaceId, to: &DeadLetters, batch: Batch) {
+        if to.shard != self.journal.config().shard {
+            self.journal.send_parcel(to.shard, &Parcel::Publish { namespace, partition: to.partition, batch });
+            return;
+        }
         let Some(partition) = self.partition(to.partition) else { return };
         let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
-        let (partition, origin) = (partition.id, Origin::of_stored(batch.header()));
-        let publish = Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true };
-        self.queues.with(self.journal).append_and_feed(self.now, &publish, place);
+        self.queues.with(self.journal).append_and_feed(self.now, &publish(to, batch), place);
     }
+}
+
+fn publish(to: &DeadLetters, batch: Batch) -> Publish {
+    let origin = Origin::of_stored(batch.header());
+    Publish { partition: to.partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true }
 }
 
 /// Copies a record with its origin and adds the group's headers.

@@ -39,7 +39,7 @@ impl QueueOps<'_> {
                 let ready = live.map_or(0, |live| live.ledger.depth().ready as usize);
                 self.fits_frame(ready * RANGE_BYTES).and_then(|()| self.purge(now, ctx, &queue))
             }
-            command => return self.change(now, ctx, command),
+            command => return self.change_and_subscribe(now, ctx, command),
         };
         self.reply_to(done, Reply::Done)
     }

@@ -20,7 +20,6 @@
 //! If all copies together exceed one frame, they span several frames. A crash in between can then duplicate the dead
 //! letter.
 
-use crate::format::v1::entry::entry_bytes;
 use crate::journal::RecordBytes;
 use crate::origin::Origin;
 use crate::queue::{AttributeValue, Attributes, DeadLetter, DeadLetterRoute, Death, Queue, Route};
@@ -85,6 +84,12 @@ struct Letter {
     due_ms: Option<u64>,
 }
 
+impl Letter {
+    fn load(&self, origin: Origin) -> QueueBatch<'_> {
+        QueueBatch { batch: &self.batch, origin, priority: self.priority, chosen: self.chosen }
+    }
+}
+
 /// The result of routing a discarded record.
 enum Disposition {
     Goes(Letter),
@@ -115,21 +120,21 @@ impl QueueOps<'_> {
             };
             let origin = found.as_ref().map(|found| found.origin);
             let letter = match found.and_then(|found| self.fate(now, id, why, found)) {
-                Some(Disposition::Stays) => {
+                // No destination accepts the record, so it is only settled.
+                None => None,
+                Some(Disposition::Goes(letter)) if self.can_reach(&letter.queues) => Some(letter),
+                Some(Disposition::Goes(_) | Disposition::Stays) => {
                     self.set_queue_timer(id, now.mono_us_after_ms(ROOM_AGAIN_MS));
                     return is_any;
                 }
-                // No destination accepts the record, so it is only settled.
-                None => None,
-                Some(Disposition::Goes(letter)) => Some(letter),
             };
             *left -= 1;
             is_any = true;
             self.queues.leaving.is_done(id);
             // Log earlier outcomes first, so that the atomic group holds only this dead letter.
             self.log_decided(id);
-            let bytes =
-                letter.as_ref().map_or(0, |letter| letter.queues.len() * entry_bytes(letter.batch.bytes().len()));
+            let sized = letter.as_ref().zip(origin);
+            let bytes = sized.map_or(0, |(letter, origin)| self.frame_bytes_of(&letter.queues, letter.load(origin)));
             let append = |ops: &mut Self| {
                 if let (Some(letter), Some(origin)) = (&letter, origin) {
                     ops.append_letter(now, letter, origin);
@@ -150,8 +155,7 @@ impl QueueOps<'_> {
     }
 
     fn append_letter(&mut self, now: Now, letter: &Letter, origin: Origin) {
-        let Letter { batch, queues, priority, chosen, due_ms } = letter;
-        let load = QueueBatch { batch, origin, priority: *priority, chosen: *chosen };
+        let (Letter { queues, due_ms, .. }, load) = (letter, letter.load(origin));
         match (due_ms, &queues[..]) {
             (Some(due_ms), [held]) => self.append_held(now, (*held, *due_ms), load),
             _ => self.append_to_each(now, queues, load, false),
@@ -219,7 +223,8 @@ impl QueueOps<'_> {
         (later, keys, priority): (DelayedRoute, Vec<Bytes>, u8),
     ) -> Option<Letter> {
         let fields = record.without_first_header();
-        let record = Record::of(&fields, record.timestamp_ms)?;
+        // Retention counts from the timestamp, so a long delay would expire the record on arrival in its partition.
+        let record = Record::of(&fields, later.partition.map_or(record.timestamp_ms, |_| now.wall_ms as i64))?;
         let DelayedRoute { topic, ttl_ms, partition, .. } = later;
         let attributes = Some(Box::new(attributes(&record)));
         let plain = Route::plain(topic, keys, alone(&record, origin), origin);
@@ -264,7 +269,7 @@ impl QueueOps<'_> {
         if why != SettleReason::Rejected {
             queues.retain(|id| {
                 // A log mirrors the queue of the same name, so the same cycle check applies.
-                let log_name = || self.journal.state().partitions.get(*id).map(|log| &log.hosted.name);
+                let log_name = || self.journal.state().topics.of_log(*id).map(|log| &log.name);
                 let name = self.queue(*id).map(|live| &live.queue.name).or_else(log_name);
                 !name.is_some_and(|name| record_meta.would_cycle(name))
             });
@@ -283,8 +288,8 @@ impl QueueOps<'_> {
             let (namespace, queue) = (live.namespace, live.queue.clone());
             for record in Records::of(&batch.bytes()[batch::HEADER_BYTES..], batch.header()).map_while(Result::ok) {
                 let letter = self.build_dead_letter(now, namespace, &queue, SettleReason::Dropped, (&record, origin));
-                let Some(Letter { batch, queues, priority, .. }) = letter else { continue };
-                self.append_to_each(now, &queues, QueueBatch { batch: &batch, origin, priority, chosen: None }, true);
+                let Some(letter) = letter.filter(|letter| self.can_reach(&letter.queues)) else { continue };
+                self.append_to_each(now, &letter.queues, letter.load(origin), true);
             }
         }
     }

@@ -14,10 +14,14 @@
 //! A record is therefore in the queues if and only if it is in the log, and no cursor is needed. Copies that exceed one
 //! frame are logged before the batch. A crash in between can duplicate them, because the producer resends the batch.
 //!
+//! A partition outside the cell logs a parcel in place of the copies, and the cell routes the parcel (`spread.rs`).
+//!
 //! Logs do not support transactions yet. Transactional records will have to be fed at commit.
 
 use crate::command::{Origin, Publish};
 use crate::format::v1::entry::entry_bytes;
+use crate::journal::Journal;
+use crate::outbox::{NOTE_BYTES, Parcel, Stage};
 use crate::queue::{Attributes, Route};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
@@ -27,7 +31,7 @@ use bytes::Bytes;
 use model::batch::{self, Batch, Builder, Record, Records};
 use model::limits::FRAME_BODY_BYTES_MAX;
 use model::planted::{Bug, planted};
-use model::{LeaderEpoch, Lsn, Now, Offset, PartitionId, TopicId};
+use model::{LeaderEpoch, Lsn, NamespaceId, Now, Offset, PartitionId, ShardId, TopicId};
 use std::sync::Arc;
 
 /// The header that overrides the record's key as its routing key.
@@ -64,9 +68,16 @@ struct Source {
     name: Arc<str>,
     routed_topic: TopicId,
     /// The topic's own log, which already has the records.
-    log: PartitionId,
+    log: Option<PartitionId>,
     /// The origin of the copies.
     origin: Origin,
+}
+
+/// The entries that bring one batch to a topic's bindings.
+enum Feed {
+    Copies(Vec<QueueCopy>),
+    /// Only the meta shard spreads topics, so the meta shard is the cell.
+    ToCell(Parcel),
 }
 
 impl QueueOps<'_> {
@@ -78,66 +89,132 @@ impl QueueOps<'_> {
         place: (Offset, LeaderEpoch),
     ) -> Lsn {
         let Publish { partition, origin, batch, .. } = publish;
-        let copies = self.fed(now, publish);
-        if copies.is_empty() {
-            return self.journal.log_append(now, *partition, (*origin, 0), batch, place);
-        }
-        let copies_bytes: usize = copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.load())).sum();
-        let bytes = copies_bytes + entry_bytes(batch.bytes().len());
-        let feed = |ops: &mut Self| {
-            let queues_now = ops.queues.clock.at(now);
-            for copy in &copies {
-                let (routed, _) = ops.append_to_each(queues_now, &copy.queues, copy.load(), false);
-                ops.received(&copy.batch, routed);
-            }
-        };
-        let append = |ops: &mut Self| {
-            feed(ops);
-            ops.journal.log_append(now, *partition, (*origin, 0), batch, place)
-        };
+        let append = |journal: &mut Journal| journal.log_append(now, *partition, (*origin, 0), batch, place);
+        let Some(feed) = self.feed_of(now, publish) else { return append(self.journal) };
         if planted(Bug::FedLater) {
-            let lsn = self.journal.log_append(now, *partition, (*origin, 0), batch, place);
+            let lsn = append(self.journal);
             self.journal.close_frame();
-            feed(self);
-            return lsn;
+            return self.log_feed(now, &feed, 0, |_| lsn);
         }
-        if bytes <= FRAME_BODY_BYTES_MAX { self.in_one_frame(bytes, append) } else { append(self) }
+        self.log_feed(now, &feed, entry_bytes(batch.bytes().len()), append)
+    }
+
+    /// Like `append_and_feed`, and lets `mark` log one note of the outbox in the batch's frame.
+    pub(in crate::shard) fn append_and_feed_with(
+        &mut self,
+        now: Now,
+        publish: &Publish,
+        place: (Offset, LeaderEpoch),
+        mark: impl FnOnce(&mut Journal),
+    ) {
+        let Publish { partition, origin, batch, .. } = publish;
+        let feed = self.feed_of(now, publish).unwrap_or(Feed::Copies(Vec::new()));
+        self.log_feed(now, &feed, entry_bytes(batch.bytes().len()) + NOTE_BYTES, |journal| {
+            journal.log_append(now, *partition, (*origin, 0), batch, place);
+            mark(journal);
+        });
+    }
+
+    /// Routes a batch that another shard has appended, and lets `mark` log one note of the outbox in the same frame.
+    pub(in crate::shard) fn feed_from_owner(
+        &mut self,
+        now: Now,
+        (namespace, name): (NamespaceId, &Arc<str>),
+        (origin, batch): (Origin, &Batch),
+        mark: impl FnOnce(&mut Journal),
+    ) {
+        let source = self.source(namespace, name, origin);
+        if let (None, Some(topic)) = (&source, self.journal.state().topics.catalog.named(namespace, name)) {
+            self.journal.subscribe(topic.id, false);
+        }
+        let copies = source.map_or(Vec::new(), |source| self.copies(now, &source, batch));
+        self.log_feed(now, &Feed::Copies(copies), NOTE_BYTES, mark);
+    }
+
+    /// True if the outbox has room for the parcels that this publish causes.
+    pub(in crate::shard) fn can_feed(&mut self, now: Now, publish: &Publish) -> bool {
+        let reaches_cell = self.journal.has_stage_room(Stage::Feed);
+        if reaches_cell && self.journal.has_stage_room(Stage::Append) {
+            return true;
+        }
+        self.feed_of(now, publish).is_none_or(|feed| match feed {
+            Feed::Copies(copies) => copies.iter().all(|copy| self.can_reach(&copy.queues)),
+            Feed::ToCell(_) => reaches_cell,
+        })
+    }
+
+    /// Logs a feed and then its cause of `cause_bytes`, in one frame if they fit.
+    fn log_feed<R>(&mut self, now: Now, feed: &Feed, cause_bytes: usize, cause: impl FnOnce(&mut Journal) -> R) -> R {
+        let feed_bytes = match feed {
+            Feed::Copies(copies) => copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.load())).sum(),
+            Feed::ToCell(parcel) => parcel.batch_bytes().len() + NOTE_BYTES,
+        };
+        let log = |ops: &mut Self| {
+            match feed {
+                Feed::Copies(copies) => copies.iter().for_each(|copy| ops.append_copy(now, copy)),
+                Feed::ToCell(parcel) => drop(ops.journal.send_parcel(ShardId::META, parcel)),
+            }
+            ops.in_one_frame(cause_bytes, |ops| cause(ops.journal))
+        };
+        let bytes = feed_bytes + cause_bytes;
+        if bytes <= FRAME_BODY_BYTES_MAX { self.in_one_frame(bytes, log) } else { log(self) }
+    }
+
+    fn append_copy(&mut self, now: Now, copy: &QueueCopy) {
+        let (routed, _) = self.append_to_each(self.queues.clock.at(now), &copy.queues, copy.load(), false);
+        self.received(&copy.batch, routed);
+    }
+
+    /// Returns `None` if the topic has no bindings.
+    fn feed_of(&mut self, now: Now, publish: &Publish) -> Option<Feed> {
+        let state = self.journal.state();
+        let has_bindings = state.routes.router().binding_count() > 0;
+        let is_owner = self.journal.config().shard != ShardId::META;
+        if !publish.feeds_queues || !(has_bindings || is_owner) {
+            return None;
+        }
+        let hosted = &state.partitions.get(publish.partition)?.hosted;
+        if is_owner && self.journal.outbox().feeds(hosted.topic) {
+            let (namespace, topic, batch) = (hosted.namespace, hosted.name.clone(), publish.batch.clone());
+            return Some(Feed::ToCell(Parcel::Feed { namespace, topic, origin: publish.origin, batch }));
+        }
+        let source = self.source(hosted.namespace, &hosted.name, publish.origin)?;
+        Some(Feed::Copies(self.copies(now, &source, &publish.batch)))
+    }
+
+    /// The routed topic of this name, if that topic has a binding or an alternate.
+    pub(super) fn leads_on(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<TopicId> {
+        let routes = &self.journal.state().routes;
+        let topic = routes.named(namespace, name)?;
+        (routes.router().bindings_from(topic.id) > 0 || topic.settings.alternate.is_some()).then_some(topic.id)
+    }
+
+    fn source(&self, namespace: NamespaceId, name: &Arc<str>, writer: Origin) -> Option<Source> {
+        let routed_topic = self.leads_on(namespace, name)?;
+        // A parcel can outlive its topic. A stream does not join the routed topic of its name.
+        let log = match self.journal.state().topics.catalog.named(namespace, name) {
+            Some(topic) => Some(topic.routed_log()?),
+            None => None,
+        };
+        let origin = if writer == Origin::VERBATIM { Origin::COPIED } else { writer };
+        Some(Source { name: name.clone(), routed_topic, log, origin })
     }
 
     /// Builds the queue copies of a batch, in record order.
-    fn fed(&mut self, now: Now, publish: &Publish) -> Vec<QueueCopy> {
-        let router = self.journal.state().routes.router();
-        if !publish.feeds_queues || router.binding_count() == 0 {
-            return Vec::new();
-        }
-        let partition = self.journal.state().partitions.get(publish.partition);
-        let source = partition.and_then(|partition| {
-            let routed_topic = self.journal.state().routes.named(partition.hosted.namespace, &partition.hosted.name)?;
-            let own =
-                self.journal.state().topics.get(partition.hosted.topic)?.routed_log(self.journal.config().shard)?;
-            let leads_on = router.bindings_from(routed_topic.id) > 0 || routed_topic.settings.alternate.is_some();
-            let origin = if publish.origin == Origin::VERBATIM { Origin::COPIED } else { publish.origin };
-            leads_on.then(|| Source {
-                name: routed_topic.name.clone(),
-                routed_topic: routed_topic.id,
-                log: own,
-                origin,
-            })
-        });
-        let Some(source) = source else { return Vec::new() };
-        let Ok(inner) = batch::inflate(publish.batch.bytes(), publish.batch.header()) else {
+    fn copies(&mut self, now: Now, source: &Source, batch: &Batch) -> Vec<QueueCopy> {
+        let Ok(inner) = batch::inflate(batch.bytes(), batch.header()) else {
             self.queues.totals.malformed_batches += 1;
             return Vec::new();
         };
         let mut copies = Vec::new();
         let mut open: Option<OpenCopy> = None;
-        for record in Records::of(&inner, publish.batch.header()).map_while(Result::ok) {
+        for record in Records::of(&inner, batch.header()).map_while(Result::ok) {
             let said = record.headers().find(|(name, _)| *name == SUBJECT).and_then(|(_, subject)| subject);
             let key = record.key.unwrap_or_default();
             let subject = said.unwrap_or(key);
             let asked = if record.header_count > 0 { attributes(&record) } else { Attributes::default() };
             let Ok(set) = self.route_set(source.routed_topic, &[subject], &asked) else { continue };
-            if set.queues.iter().all(|queue| *queue == source.log) {
+            if set.queues.iter().all(|queue| Some(*queue) == source.log) {
                 continue;
             }
             // Metadata applies to a whole batch, so a record that needs its own metadata gets its own batch.
@@ -145,17 +222,17 @@ impl QueueOps<'_> {
             let bytes = record.fields.len() + source.name.len() + RECORD_OVERHEAD_BYTES;
             let takes_record = |open: &OpenCopy| open.set.id == set.id && open.bytes + bytes <= COPY_BYTES_MAX;
             if let Some(before) = open.take_if(|open| !is_like_others || !takes_record(open)) {
-                copies.push(self.copy(now, &source, before));
+                copies.push(self.copy(now, source, before));
             }
             let subject = inner.slice_ref(subject);
             let gathered = open.get_or_insert_with(|| OpenCopy { set, records: Builder::default(), subject, bytes: 0 });
             gathered.bytes += bytes;
             put(&mut gathered.records, &record);
             if !is_like_others && let Some(alone) = open.take() {
-                copies.push(self.copy(now, &source, alone));
+                copies.push(self.copy(now, source, alone));
             }
         }
-        copies.extend(open.map(|last| self.copy(now, &source, last)));
+        copies.extend(open.map(|last| self.copy(now, source, last)));
         copies
     }
 
@@ -163,7 +240,7 @@ impl QueueOps<'_> {
     fn copy(&self, now: Now, source: &Source, gathered: OpenCopy) -> QueueCopy {
         let OpenCopy { set, records, subject, .. } = gathered;
         let mut queues = self.journal.state().with_logs(set.queues.to_vec());
-        queues.retain(|queue| *queue != source.log);
+        queues.retain(|queue| Some(*queue) != source.log);
         let batch = records.finish(source.origin.numbering());
         let route = Route::plain(source.name.clone(), vec![subject], batch, source.origin);
         QueueCopy { batch: self.with_record_meta(now, &queues, &route, true).into_owned(), queues }

@@ -244,7 +244,7 @@ impl QueueOps<'_> {
             Destination::Queue(id) => {
                 let name = match self.queue(id) {
                     Some(live) => &live.queue.name,
-                    None => &self.journal.state().partitions.get(id)?.hosted.name,
+                    None => &self.journal.state().topics.of_log(id)?.name,
                 };
                 BindTo::Queue(may_see(ctx, Resource::Queue { namespace, name }).then(|| name.clone())?)
             }

@@ -10,6 +10,7 @@
 use crate::command::{Ctx, Origin};
 use crate::format::v1::entry::{SHARE_PLACE_BYTES, ShareTarget, entry_bytes, weigh};
 use crate::queue::{Atomic, Lease, QueueError, Route, Routed, VOLATILE_FROM};
+use crate::quota::DELAY_MS_MAX;
 use crate::reply::Reply;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::delays::DelayTarget;
@@ -107,6 +108,9 @@ impl QueueOps<'_> {
             return Ok(Plan { queues, batch, origin: *origin, priority: 0, chosen: None, held: Some(held) });
         }
         let queues = self.destinations_with(ctx.namespace, Publisher::Client(ctx), route, chosen)?;
+        if !self.can_reach(&queues) {
+            return Err(QueueError::Overloaded { retry_after_ms: Some(DELAY_MS_MAX as u32) });
+        }
         let batch = self.with_record_meta(now, &queues, route, self.names_topic(ctx.namespace, route));
         Ok(Plan { queues, batch, origin: *origin, priority: *priority, chosen, held: None })
     }

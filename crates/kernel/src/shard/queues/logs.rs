@@ -8,14 +8,14 @@
 //! partition that a log client would choose for the same key. Record metadata is stripped because log readers would see
 //! it, so a dead letter in a log has no history.
 //!
-//! Limit: the partitions must be in the namespace's cell. A topic whose first partition is on another shard cannot be
-//! bound.
+//! Records for a partition on another shard go through the outbox. The publisher's reply waits only for the outbox.
 
 use crate::auth::Action;
+use crate::catalog::Placement;
 use crate::command::Ctx;
+use crate::outbox::Parcel;
 use crate::queue::{Denied, QueueError, Route};
 use crate::record_meta;
-use crate::routing::BindError;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::intake::{QueueBatch, singles};
 use crate::shard::queues::routes::Publisher;
@@ -41,7 +41,6 @@ impl QueueOps<'_> {
     ) -> Result<Option<ChosenPartition>, QueueError> {
         let Some(index) = route.partition.map(|index| index as usize) else { return Ok(None) };
         let topic = self.journal.state().topics.catalog.named(namespace, &route.topic);
-        let topic = topic.filter(|topic| topic.is_beside_queues(self.journal.config().shard));
         let topic = topic.filter(|topic| index < topic.partitions.len()).ok_or(QueueError::NoTopic)?;
         Ok(Some(ChosenPartition { log: topic.partitions[0].partition, index }))
     }
@@ -64,17 +63,17 @@ impl QueueOps<'_> {
         Ok(queues)
     }
 
-    /// The routing id of the named topic, if its first partition is on this shard.
+    /// The routing id of the named topic.
     pub(super) fn log_id(&self, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
         let first = self.journal.state().topics.catalog.named(namespace, name)?.partitions.first()?;
-        (first.shard == self.journal.config().shard).then_some(first.partition)
+        Some(first.partition)
     }
 
     /// Like `log_id`, with the permission check and errors for bind and unbind.
     pub(super) fn find_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
-        self.journal.state().topics.catalog.named(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
+        let log = self.log_id(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
         self.may_use_topic(ctx, name, Action::Write)?;
-        self.log_id(ctx.namespace, name).ok_or(QueueError::Bind(BindError::Elsewhere))
+        Ok(log)
     }
 
     /// The default topic's fallback when no queue has the name: a single-partition topic. With several partitions, the
@@ -97,14 +96,11 @@ impl QueueOps<'_> {
 
     /// Appends records to a topic. `None` if the topic is gone, or if it is compacted and a record has no key.
     pub(super) fn append_to_log(&mut self, now: Now, first: PartitionId, load: QueueBatch<'_>) -> Option<Lsn> {
-        let hosted = self.journal.state().partitions.get(first)?.hosted.clone();
-        let topic = self.journal.state().topics.get(hosted.topic)?.clone();
-        let shard = self.journal.config().shard;
-        let here = || topic.partitions.iter().filter(|placement| placement.shard == shard);
-        let count = here().count();
+        let topic = self.journal.state().topics.of_log(first)?.clone();
+        let count = topic.partitions.len();
         let batch = record_meta::strip_all(load.batch);
         let mut unbounded = usize::MAX;
-        if hosted.compaction.is_some()
+        if topic.settings.compaction.is_some()
             && batch::look_for_keys(batch.bytes(), batch.header(), &mut unbounded) != Some(Keys::All)
         {
             return None;
@@ -114,7 +110,12 @@ impl QueueOps<'_> {
         let parts = if count > 1 && chosen.is_none() { singles(&batch) } else { vec![batch.into_owned()] };
         for batch in parts {
             let at = chosen.unwrap_or_else(|| batch::first_key(&batch).map_or(0, |key| place_of(key, count)));
-            let partition = self.journal.state().partitions.get(here().nth(at)?.partition)?;
+            let Placement { partition, shard, .. } = *topic.partitions.get(at)?;
+            if shard != self.journal.config().shard {
+                last = self.journal.send_parcel(shard, &Parcel::Append { partition, origin: load.origin, batch });
+                continue;
+            }
+            let partition = self.journal.state().partitions.get(partition)?;
             let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
             last = self.journal.log_append(now, partition.id, (load.origin, 0), &batch, place);
         }

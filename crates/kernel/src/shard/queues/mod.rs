@@ -31,6 +31,7 @@ mod records;
 mod rights;
 mod routes;
 mod scratch;
+mod spread;
 
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::{Command, Ctx, Origin};
@@ -177,8 +178,12 @@ impl QueueOps<'_> {
                 self.answer(ctx, ticket, received, Reply::Received);
             }
             command => {
-                let (reply, after) = self.change(now, ctx, command);
-                self.journal.reply_after(after, ctx.holder, ticket, reply);
+                let awaits_owners = self.spread_source(ctx, &command).is_some();
+                let (reply, after) = self.change_and_subscribe(now, ctx, command);
+                match awaits_owners {
+                    true => self.journal.reply_when_subscribed(after, (ctx.holder, ticket, reply)),
+                    false => self.journal.reply_after(after, ctx.holder, ticket, reply),
+                }
             }
         }
     }
@@ -219,9 +224,6 @@ impl QueueOps<'_> {
             Err(QueueError::NoQueue) => (Err(QueueError::NoQueue), self.journal.state().queue_names.last_lsn),
             Err(error @ (QueueError::NoTopic | QueueError::Bind(BindError::NoDestination))) => {
                 (Err(error), self.journal.state().routes.last_lsn)
-            }
-            Err(error @ QueueError::Bind(BindError::SourceSpread | BindError::DestinationSpread)) => {
-                (Err(error), self.journal.state().topics.last_lsn)
             }
             Err(error) => (Err(error), Lsn(0)),
         };

@@ -47,7 +47,7 @@ impl QueueOps<'_> {
     fn routed_topic_or_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<Arc<RoutedTopic>, QueueError> {
         self.routed_topic_named(ctx, name).or_else(|missing| {
             let topic = self.journal.state().topics.catalog.named(ctx.namespace, name);
-            let topic = topic.filter(|topic| topic.routed_log(self.journal.config().shard).is_some()).ok_or(missing)?;
+            let topic = topic.filter(|topic| topic.routed_log().is_some()).ok_or(missing)?;
             let settings = Arc::new(RoutedTopicSettings::plain(Kind::Pattern));
             Ok(Arc::new(RoutedTopic { id: topic.id, name: topic.name.clone(), settings }))
         })
@@ -142,10 +142,6 @@ impl QueueOps<'_> {
             BindTo::Topic(name) => Some(name),
             BindTo::Queue(_) => None,
         };
-        self.refuse_spread(ctx, &bind.source, Action::Read, BindError::SourceSpread)?;
-        if let Some(name) = named {
-            self.refuse_spread(ctx, name, Action::Write, BindError::DestinationSpread)?;
-        }
         let (source, destination) = self.ends_of(ctx, &bind)?;
         if bind.arguments.stored.len() > STORED_BYTES_MAX {
             return Err(QueueError::TooLarge { bytes_max: STORED_BYTES_MAX as u32 });
@@ -171,18 +167,6 @@ impl QueueOps<'_> {
         let binding = Binding { source: source.id, destination, key, arguments, user, number };
         router.check_cost(&binding).map_err(QueueError::Bind)?;
         Ok((0, self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
-    }
-
-    /// Refuses to bind a topic with partitions on other shards, because a binding moves records within one shard only.
-    ///
-    /// A bound topic never spreads later: new partitions stay in the cell while a route has the topic's name.
-    fn refuse_spread(&self, ctx: &Ctx, name: &Arc<str>, action: Action, error: BindError) -> Result<(), QueueError> {
-        let topic = self.journal.state().topics.catalog.named(ctx.namespace, name);
-        if topic.is_none_or(|topic| topic.is_beside_queues(self.journal.config().shard)) {
-            return Ok(());
-        }
-        self.may_use_topic(ctx, name, action)?;
-        Err(QueueError::Bind(error))
     }
 
     pub(super) fn unbind(&mut self, ctx: &Ctx, unbind: &Bind) -> Outcome<u64> {

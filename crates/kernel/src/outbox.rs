@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The state of exactly-once delivery between shards: unconfirmed parcels, and the last parcel taken from each peer.
+//!
+//! Owns: the notes that store this state. Must not know: when parcels leave (`journal/parcels.rs`), or their effects
+//! (`shard/inbox.rs`).
+//!
+//! ```text
+//! sender:   one frame { the cause, the parcel }    -> durable -> ShardMessage::Parcel
+//! receiver: one frame { the effect, the number }   -> durable -> ShardMessage::Confirm -> the sender drops the parcel
+//!
+//! note key (little-endian)                 value
+//! 0 | peer u32 | stage u8 | number u64     an unconfirmed parcel (`format/v1/parcel.rs`)
+//! 1 | peer u32 | stage u8                  number u64 of the last parcel taken
+//! 2 | topic id 16 B                        1 u8: the topic's owners feed the cell
+//! ```
+//! Invariant: a shard's parcel numbers only grow, even across a salvage, because each number starts with the epoch.
+
+pub use crate::format::v1::parcel::{Parcel, Stage};
+
+use crate::command::Ctx;
+use crate::coordinator::{Coordinator, Decision, Note};
+use crate::format::v1::fields::Fields;
+use crate::reply::Reply;
+use bytes::Bytes;
+use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket, TopicId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The coordinator number of the outbox, as stored on media.
+pub const OUTBOX: u8 = 130;
+
+/// An upper bound on the frame bytes of a parcel's note without its batch, or of any other note of the outbox.
+pub(crate) const NOTE_BYTES: usize = 384;
+/// The memory of one parcel in the sender's and the receiver's tables.
+const ROW_BYTES: u64 = 256;
+/// 44 bits last for 200 days at a million parcels a second, and leave room for a million starts.
+const COUNT_BITS: u32 = 44;
+
+/// An ordered stream of parcels between this shard and a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Link {
+    pub peer: ShardId,
+    pub stage: Stage,
+}
+
+/// The subject of a note.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Key {
+    Parcel(Link, u64),
+    Taken(Link),
+    Feeds(TopicId),
+}
+
+impl Key {
+    pub(crate) fn note(self, value: Option<Bytes>) -> Note {
+        let of_link = |kind: u8, link: Link, rest: &[u8]| {
+            [&[kind][..], &link.peer.0.to_le_bytes(), &[link.stage as u8], rest].concat()
+        };
+        let key = match self {
+            Key::Parcel(link, number) => of_link(0, link, &number.to_le_bytes()),
+            Key::Taken(link) => of_link(1, link, &[]),
+            Key::Feeds(topic) => [&[2][..], &topic.0].concat(),
+        };
+        Note { key: key.into(), value }
+    }
+
+    fn decode(key: &[u8]) -> Option<Key> {
+        let link = |fields: &mut Fields<'_>| {
+            Some(Link { peer: ShardId(fields.u32()), stage: *Stage::ALL.get(usize::from(fields.u8()))? })
+        };
+        let mut fields = Fields::of(key);
+        let key = match fields.u8() {
+            0 => Key::Parcel(link(&mut fields)?, fields.u64()),
+            1 => Key::Taken(link(&mut fields)?),
+            2 => Key::Feeds(TopicId(fields.id())),
+            _ => return None,
+        };
+        fields.end().ok().map(|()| key)
+    }
+}
+
+/// The unconfirmed parcels of one link. Only `parcels` is durable.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    pub parcels: BTreeMap<u64, Bytes>,
+    pub bytes: u64,
+    /// The peer has confirmed the parcels up to this number. They stay until the log has room for their removal.
+    pub confirmed: u64,
+    /// The time of the next probe, unless a confirmation arrives first.
+    pub probe_us: Option<u64>,
+    /// A whole probe interval has passed without a confirmation.
+    pub is_stalled: bool,
+}
+
+/// A reply that waits until the peers have confirmed every `Subscribe` parcel up to `number`.
+#[derive(Debug)]
+pub(crate) struct HeldReply {
+    pub number: u64,
+    pub after: Lsn,
+    pub reply: (HolderId, Ticket, Reply),
+}
+
+/// One shard's side of all its links.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    /// Only links with parcels have a backlog.
+    pub backlogs: BTreeMap<Link, Backlog>,
+    taken: BTreeMap<Link, u64>,
+    feeding: BTreeSet<TopicId>,
+
+    // Volatile.
+    pub number_last: u64,
+    pub held: VecDeque<HeldReply>,
+}
+
+impl Outbox {
+    pub(crate) fn new(epoch: ShardEpoch) -> Outbox {
+        Outbox { number_last: u64::from(epoch.0) << COUNT_BITS, ..Outbox::default() }
+    }
+
+    /// The number of the last parcel taken from a link, or 0.
+    pub(crate) fn taken(&self, link: Link) -> u64 {
+        self.taken.get(&link).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn feeds(&self, topic: TopicId) -> bool {
+        self.feeding.contains(&topic)
+    }
+
+    fn value(&self, key: Key) -> Option<Bytes> {
+        match key {
+            Key::Parcel(link, number) => self.backlogs.get(&link)?.parcels.get(&number).cloned(),
+            Key::Taken(link) => self.taken.get(&link).map(|number| Bytes::copy_from_slice(&number.to_le_bytes())),
+            Key::Feeds(topic) => self.feeds(topic).then_some(Bytes::from_static(&[1])),
+        }
+    }
+
+    fn set_parcel(&mut self, link: Link, number: u64, parcel: Option<&Bytes>) {
+        let backlog = self.backlogs.entry(link).or_default();
+        if let Some(before) = backlog.parcels.remove(&number) {
+            backlog.bytes -= before.len() as u64 + ROW_BYTES;
+        }
+        if let Some(parcel) = parcel {
+            backlog.bytes += parcel.len() as u64 + ROW_BYTES;
+            backlog.parcels.insert(number, parcel.clone());
+        }
+        if backlog.parcels.is_empty() {
+            self.backlogs.remove(&link);
+        }
+    }
+}
+
+impl Coordinator for Outbox {
+    fn which(&self) -> u8 {
+        OUTBOX
+    }
+
+    /// The journal writes the notes, so a request changes nothing.
+    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, _input: &Bytes) -> Decision {
+        Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
+    }
+
+    /// The journal probes at the end of the drain that this timeout starts.
+    fn poll_timeout(&self) -> Option<u64> {
+        self.backlogs.values().filter_map(|backlog| backlog.probe_us).min()
+    }
+
+    fn apply(&mut self, note: &Note) {
+        match (Key::decode(&note.key), &note.value) {
+            (Some(Key::Parcel(link, number)), parcel) => self.set_parcel(link, number, parcel.as_ref()),
+            (Some(Key::Taken(link)), Some(number)) => drop(self.taken.insert(link, Fields::of(number).u64())),
+            (Some(Key::Feeds(topic)), Some(_)) => drop(self.feeding.insert(topic)),
+            (Some(Key::Feeds(topic)), None) => drop(self.feeding.remove(&topic)),
+            (Some(Key::Taken(_)), None) | (None, _) => {}
+        }
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        let backlogs = self.backlogs.iter();
+        let parcels = backlogs.flat_map(|(link, backlog)| backlog.parcels.keys().map(|at| Key::Parcel(*link, *at)));
+        let taken = self.taken.keys().copied().map(Key::Taken);
+        for key in parcels.chain(taken).chain(self.feeding.iter().copied().map(Key::Feeds)) {
+            emit(key.note(self.value(key)));
+        }
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.value(Key::decode(key)?)
+    }
+}

@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A coordinator that notes a record and publishes the record in one decision, as a transaction's commit does.
+
+use bytes::Bytes;
+use kernel::command::Origin;
+use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
+use kernel::queue::Route;
+use kernel::{Command, Ctx, Reply};
+use model::batch::{NewRecord, build};
+use model::{Now, Ticket};
+use std::collections::BTreeSet;
+
+pub const COMMITTER: u8 = 127;
+const ORIGIN: Origin = Origin::of_head(255);
+
+/// A publish of the record with this id. The record's key is the id, and its size varies with the id.
+pub fn route(topic: &str, id: u64) -> Route {
+    let key = Bytes::from(id.to_string());
+    let value = Some(vec![b'x'; (id * 131 % 700) as usize].into());
+    let batch = build(&[NewRecord { key: Some(key.clone()), value, ..NewRecord::default() }], ORIGIN.numbering());
+    Route::plain(topic.into(), vec![key], batch, ORIGIN)
+}
+
+/// The input names a topic, and the ticket is the record's id. An empty input lists the noted ids, 8 bytes each.
+#[derive(Default)]
+pub struct Committer {
+    noted: BTreeSet<Bytes>,
+}
+
+fn note(ticket: Ticket, is_kept: bool) -> Note {
+    let key = Bytes::copy_from_slice(&ticket.0.to_le_bytes());
+    Note { value: is_kept.then(|| key.clone()), key }
+}
+
+impl Coordinator for Committer {
+    fn which(&self) -> u8 {
+        COMMITTER
+    }
+
+    fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+        if input.is_empty() {
+            let ids = self.noted.iter().flatten().copied().collect();
+            return Decision { replies: vec![(ctx.holder, ticket, ids)], ..Decision::default() };
+        }
+        let command = Command::Route(Box::new(route(&String::from_utf8_lossy(input), ticket.0)));
+        let acts = vec![Act { ctx: ctx.clone(), ticket, command }];
+        Decision { notes: vec![note(ticket, true)], acts, replies: Vec::new() }
+    }
+
+    /// Answers 1 for a published record. A refused record loses its note and gets 0.
+    fn acted(&mut self, _now: Now, results: Vec<Acted>) -> Decision {
+        let mut decision = Decision::default();
+        for Acted { holder, ticket, reply } in results {
+            let is_published = matches!(reply, Reply::Routed(Ok(_)));
+            decision.notes.extend((!is_published).then(|| note(ticket, false)));
+            decision.replies.push((holder, ticket, vec![u8::from(is_published)].into()));
+        }
+        decision
+    }
+
+    fn apply(&mut self, note: &Note) {
+        match note.value {
+            Some(_) => self.noted.insert(note.key.clone()),
+            None => self.noted.remove(&note.key),
+        };
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        self.noted.iter().for_each(|key| emit(Note { key: key.clone(), value: Some(key.clone()) }));
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.noted.get(key).cloned()
+    }
+}

@@ -1,0 +1,299 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Records cross shards on every path, while the disk fails, the process crashes and single shards restart.
+//!
+//! The run uses two shards more than the setup asks for, and both topics have partitions on every shard.
+//!
+//! ```text
+//! append -> source -> bindings -> queue, sink        route, delay, dead letter, coordinator's act -> sink
+//! ```
+
+mod committer;
+mod judge;
+
+use super::drive::{self, Checked, Drive, Planned, SETTLE_US_MAX};
+use super::kernel::plan::draw_options;
+use super::trouble::Trouble;
+use super::{Outcome, Setup};
+use crate::history::History;
+use crate::process::Output;
+use crate::rng::Rng;
+use crate::world::{Death, World};
+use bytes::Bytes;
+use committer::{COMMITTER, Committer, route};
+use judge::{Found, Path, Sent};
+use kernel::auth::Principal;
+use kernel::catalog::Placement;
+use kernel::command::{DeclareTopic, Isolation, Publish, Read, TopicSettings};
+use kernel::error::{CoordinatorError, DeclareError, PublishError};
+use kernel::log::read::Walk;
+use kernel::queue::{Bind, BindTo, DeadLetter, DeclareQueue, QueueError, QueueSettings, Route};
+use kernel::routing::Arguments;
+use kernel::{Command, Ctx, Reply, subscription};
+use model::batch::{Record, Records, inflate};
+use model::{HolderId, NamespaceId, Offset, ShardId, Ticket, TopicId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const CLIENT: Ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(1) };
+const PARTITIONS: usize = 4;
+const SOURCE: &str = "source";
+const SINK: &str = "sink";
+const QUEUE: &str = "queue";
+/// Every record of this queue expires at once and becomes a dead letter.
+const EXPIRING: &str = "expiring";
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Send(Path),
+    /// Binds the source, and appends to every partition as soon as the bindings are confirmed.
+    Bind,
+    Restart(ShardId),
+    Trouble(Trouble),
+}
+
+struct Run {
+    world: World,
+    /// The last ticket, which is also the id of a record.
+    ticket: u64,
+    sent: BTreeMap<u64, Sent>,
+    is_bound: bool,
+    /// The reply to the last ticket. `Some(None)` after a crash.
+    answer: Option<Option<Reply>>,
+}
+
+pub fn run(setup: &Setup) -> Outcome {
+    let shard_count = setup.shard_count + 2;
+    let (mut options, _) = draw_options(setup.seed, shard_count);
+    options.settings.coordinators = || vec![Box::<Committer>::default()];
+    options.settings.retention_check_ms = 5_000;
+    let mut rng = Rng::of(setup.seed, 3);
+    let gap_bits = rng.pick(&[6, 10, 13]);
+    let plan = (0..120).map(|number| {
+        let append = Path::Append { index: rng.below(PARTITIONS as u64) as usize };
+        let path = rng.pick(&[append, append, append, Path::Route, Path::Delay, Path::DeadLetter, Path::Act]);
+        let step = match options.odds.trouble(&mut rng) {
+            _ if number == 10 => Step::Bind,
+            Some(trouble) => Step::Trouble(trouble),
+            None if rng.percent(5) => Step::Restart(ShardId(rng.below(shard_count.into()) as u32)),
+            None => Step::Send(path),
+        };
+        Planned { gap_us: rng.magnitude(gap_bits), step }
+    });
+    let world = World::new(setup.seed, options.settings.clone(), options.knobs.clone());
+    let run = Run { world, ticket: 0, sent: BTreeMap::new(), is_bound: false, answer: None };
+    drive::play(setup, &options, plan.collect(), run, |run, plan| {
+        run.start()?;
+        run.declare()?;
+        run.carry_out(plan)?;
+        run.finish()
+    })
+}
+
+fn id_of(record: Option<Record<'_>>) -> Result<u64, String> {
+    record.and_then(|record| str::from_utf8(record.key?).ok()?.parse().ok()).ok_or("a record that nobody sent".into())
+}
+
+impl Run {
+    fn submit(&mut self, shard: ShardId, command: Command) {
+        (self.ticket, self.answer) = (self.ticket + 1, None);
+        self.world.process().submit(shard, &CLIENT, Ticket(self.ticket), command);
+    }
+
+    /// Repeats a command, across crashes, until `accept` takes a reply.
+    fn insist<T>(&mut self, shard: ShardId, command: &Command, accept: fn(Reply) -> Option<T>) -> Result<T, String> {
+        let (what, end_us) = (format!("{command:?}"), self.world.clock.us() + SETTLE_US_MAX);
+        while self.world.clock.us() < end_us {
+            self.submit(shard, command.clone());
+            if let Some(value) = self.await_answer(&what, |run| run.answer.take())?.and_then(accept) {
+                return Ok(value);
+            }
+            self.run_for(20_000)?;
+        }
+        Err(format!("stuck: {what} never succeeds"))
+    }
+
+    fn change(&mut self, command: &Command) -> Checked {
+        self.insist(ShardId::META, command, |reply| match reply {
+            Reply::Declared(Ok(_) | Err(DeclareError::Exists)) | Reply::Queue(Ok(_)) | Reply::Done(Ok(_)) => Some(()),
+            _ => None,
+        })
+    }
+
+    fn declare(&mut self) -> Checked {
+        for (id, name) in [(1, SOURCE), (2, SINK)] {
+            let (topic, name, partition_count) = (TopicId([id; 16]), name.into(), PARTITIONS as u32);
+            let settings = TopicSettings { retention_ms: None, ..TopicSettings::default() };
+            let declare = DeclareTopic { topic, name, partition_count, settings, validate_only: false };
+            self.change(&Command::DeclareTopic(declare))?;
+        }
+        let ledger = Arc::new(subscription::Settings { ttl_ms: Some(0), has_dead_letters: true, ..Default::default() });
+        let dead_letter = Some(DeadLetter { topic: SINK.into(), key: None });
+        let expiring = QueueSettings { ledger, dead_letter, ..QueueSettings::default() };
+        for (name, settings) in [(QUEUE, QueueSettings::default()), (EXPIRING, expiring)] {
+            let declare = DeclareQueue { name: name.into(), settings: Some(Arc::new(settings)), by_policy: false };
+            self.change(&Command::DeclareQueue(declare))?;
+        }
+        Ok(())
+    }
+
+    fn bind(&mut self) -> Checked {
+        for name in [QUEUE, SINK] {
+            let (destination, key, arguments) = (BindTo::Queue(name.into()), Arc::from(*b"#"), Arguments::default());
+            self.change(&Command::Bind(Bind { source: SOURCE.into(), destination, key, arguments }))?;
+        }
+        self.is_bound = true;
+        (0..PARTITIONS).try_for_each(|index| self.send(Path::Append { index }))
+    }
+
+    fn placement(&mut self, topic: &str, index: usize) -> Result<Placement, String> {
+        let found = self.world.process().catalog().by_name(&CLIENT, topic);
+        Ok(found.ok_or_else(|| format!("the topic {topic} is lost"))?.partitions[index])
+    }
+
+    fn send(&mut self, path: Path) -> Checked {
+        let id = self.ticket + 1;
+        let to_cell = |route| (ShardId::META, Command::Route(Box::new(route)));
+        let (shard, command) = match path {
+            Path::Append { index } => {
+                let Placement { partition, shard, .. } = self.placement(SOURCE, index)?;
+                let Route { batch, origin, .. } = route(SOURCE, id);
+                let publish =
+                    Publish { partition, leader_epoch: None, batch, has_keys: true, origin, feeds_queues: true };
+                (shard, Command::Publish(publish))
+            }
+            Path::Route => to_cell(route(SINK, id)),
+            Path::Delay => {
+                let (delay_ms, partition) = (Some(1 + id % 20), Some(id as u32 % PARTITIONS as u32));
+                to_cell(Route { delay_ms, insists_on_delay: true, partition, ..route(SINK, id) })
+            }
+            Path::DeadLetter => to_cell(Route { keys: vec![EXPIRING.into()], ..route("", id) }),
+            Path::Act => (ShardId::META, Command::PublishVia { which: COMMITTER, input: SINK.into() }),
+        };
+        self.sent.insert(id, Sent { path, was_bound: self.is_bound, is_accepted: None });
+        self.submit(shard, command);
+        Ok(())
+    }
+
+    /// Ends the faults without a last restart, which would hide a parcel that only a restart resends.
+    fn finish(&mut self) -> Checked {
+        self.world.heal();
+        self.wait(1_000_000, SETTLE_US_MAX, |run| {
+            let process = run.world.process();
+            let is_moving = process.figures().any(|figures| figures.outbox_bytes + figures.queue_unsettled > 0);
+            (is_moving || !process.idle()).then(|| "records are still on their way".into())
+        })?;
+        // A queue retries a failed read after a second.
+        self.run_for(10_000_000)?;
+        let list = Command::Coordinator { which: COMMITTER, input: Bytes::new() };
+        let noted = self.insist(ShardId::META, &list, |reply| match reply {
+            Reply::Coordinated(Ok(ids)) => Some(ids.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()),
+            _ => None,
+        })?;
+        let mut read = |topic| (0..PARTITIONS).map(|index| self.read(topic, index)).collect::<Result<_, _>>();
+        let (source, sink) = (read(SOURCE)?, read(SINK)?);
+        let found = Found { source, sink, queue: self.take_all()?, noted };
+        judge::judge(&self.sent, &found)
+    }
+
+    fn read(&mut self, topic: &str, index: usize) -> Result<Vec<u64>, String> {
+        let Placement { partition, shard, .. } = self.placement(topic, index)?;
+        let mut ids = Vec::new();
+        loop {
+            let (from, isolation) = (Offset(ids.len() as u64), Isolation::High);
+            let read = Read { partition, from, bytes_max: 1 << 20, isolation, leader_epoch: None, watch: None };
+            let bytes = self.insist(shard, &Command::Read(read), |reply| match reply {
+                Reply::Read(Ok(read)) => Some(Bytes::from(read.pieces.concat())),
+                _ => None,
+            })?;
+            if bytes.is_empty() {
+                return Ok(ids);
+            }
+            for batch in Walk::of(&bytes) {
+                let (at, header) = batch.map_err(|_| "a malformed batch")?;
+                let inner = inflate(&bytes.slice(at..at + header.bytes), &header).map_err(|_| "malformed records")?;
+                for record in Records::of(&inner, &header) {
+                    ids.push(id_of(record.ok())?);
+                }
+            }
+        }
+    }
+
+    fn take_all(&mut self) -> Result<Vec<u64>, String> {
+        let take = Command::Take { queue: QUEUE.into(), no_ack: true };
+        let accept = |reply| if let Reply::Taken(taken) = reply { taken.ok() } else { None };
+        let mut ids = Vec::new();
+        while let Some(taken) = self.insist(ShardId::META, &take, accept)? {
+            ids.push(id_of(Record::of(&taken.delivery.record, 0))?);
+        }
+        Ok(ids)
+    }
+}
+
+fn is_accepted(reply: &Reply) -> Option<bool> {
+    match reply {
+        Reply::Published(Err(PublishError::LogFailed))
+        | Reply::Routed(Err(QueueError::LogFailed))
+        | Reply::Coordinated(Err(CoordinatorError::LogFailed)) => None,
+        Reply::Coordinated(Ok(answer)) => Some(answer[..] == [1]),
+        reply => Some(matches!(reply, Reply::Published(Ok(_)) | Reply::Routed(Ok(_)))),
+    }
+}
+
+impl Drive for Run {
+    type Step = Step;
+    const REMOTE_CLIENTS: bool = false;
+
+    fn world(&mut self) -> &mut World {
+        &mut self.world
+    }
+
+    fn take_history(&mut self) -> History {
+        History::default()
+    }
+
+    fn step(&mut self, step: Step) -> Checked {
+        match step {
+            Step::Send(path) => self.send(path),
+            Step::Bind => self.bind(),
+            Step::Restart(shard) if self.world.restart_shard(shard) => Ok(()),
+            Step::Restart(_) => self.die(Death::Kill),
+            Step::Trouble(trouble) => self.inject(trouble),
+        }
+    }
+
+    fn take(&mut self, outputs: Vec<Output>) -> Checked {
+        for output in outputs {
+            let Output::Reply { ticket, reply, .. } = output else { continue };
+            if let Some(sent) = self.sent.get_mut(&ticket.0) {
+                sent.is_accepted = is_accepted(&reply);
+            } else if ticket.0 == self.ticket {
+                self.answer = Some(Some(reply));
+            }
+        }
+        Ok(())
+    }
+
+    fn act(&mut self) -> Result<bool, String> {
+        Ok(false)
+    }
+
+    fn due_after(&self, _now_us: u64) -> Option<u64> {
+        None
+    }
+
+    fn died(&mut self, _death: Death) {
+        self.answer.get_or_insert(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_cross_shards_exactly_once() {
+        for seed in 1..=8 {
+            assert_eq!(run(&Setup::of(seed, 1 + seed as u32 % 2)).failure, None, "seed {seed}");
+        }
+    }
+}
