@@ -13,6 +13,7 @@ import shutil
 import signal
 import subprocess
 import time
+import urllib.request
 
 from case import expect, until
 
@@ -49,6 +50,10 @@ class Served:
         """Sends SIGKILL, which clients experience like a power cut."""
         self.process.send_signal(signal.SIGKILL)
         self.process.wait(self.stop_s_max)
+
+    def demoted(self):
+        """Returns the broker for the client suites. Only Polylog changes its default user."""
+        return self
 
     def alive(self):
         return self.process.poll() is None
@@ -140,6 +145,22 @@ class Broker(Served):
                     expect(piece, lambda: f"the broker ended before it was ready:\n{self.log()}")
                     line += piece
         self.ready = json.loads(line)
+
+    def demoted(self):
+        """Takes the administrator tag from `guest`, so that every client must get by with an ordinary user's grants."""
+        self.operate("PUT", "users/guest", {"tags": ["management"]})
+        if self.protocol == "kafka":
+            # The cases for Kafka's tools change ACLs and broker settings.
+            for action in ("alter", "alter_settings"):
+                self.operate("POST", "rules", {"user": "guest", "effect": "allow", "action": action, "resource": "namespace"})
+        return self
+
+    def operate(self, method, path, body):
+        """Sends a request to /v1 as the owner of the data directory."""
+        with open(os.path.join(self.data_dir, "operator.token"), encoding="ascii") as file:
+            headers = {"Content-Type": "application/json", "Authorization": f"Bearer {file.read().split()[1]}"}
+        request = urllib.request.Request(f"http://{self.http_address}/v1/{path}", json.dumps(body).encode(), headers, method=method)
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=READY_S_MAX).close()
 
     def served_at(self, door):
         told = self.ready[door]

@@ -64,6 +64,9 @@ class Elsewhere:
         host, port = address.rsplit(":", 1)
         self.host_port = host, int(port)
 
+    def demoted(self):
+        return self
+
     def alive(self):
         return True
 

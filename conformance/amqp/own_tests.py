@@ -105,7 +105,7 @@ def main(kind, name, program, python, broker, scratch):
     Broker.program, Served.scratch = broker, scratch
     kind, missing = (Polylog, TESTS[name]) if kind == Polylog.brand else (RabbitMq, {})
     management = {"amqp.management_bind": f"127.0.0.1:{MANAGEMENT_PORT}"} if kind is Polylog else {"management": MANAGEMENT_PORT}
-    with kind(management if name in MANAGERS else None) as served:
+    with kind(management) if name in MANAGERS else kind().demoted() as served:
         outcomes = SUITES[name](python, program, served)
         again = [test for test, told in outcomes.items() if told[0] == "failed" and test not in missing]
         if again:

@@ -42,14 +42,14 @@ class Shared:
     def broker(self):
         with self.lock:
             if self.current is None or not self.current.alive():
-                self.current = self.kind()
+                self.current = self.kind().demoted()
             return self.current
 
     def fresh(self, settings=None):
         """Starts a private broker for one case."""
         if self.kind not in (Polylog, RabbitMq):
             raise Skip("the broker is somebody else's")
-        return self.kind(settings)
+        return self.kind(settings).demoted()
 
     def listed(self, run, reason):
         """Wraps a case as an expected failure if `missing.py` gives a reason."""

@@ -270,7 +270,7 @@ def mirror_properties(source, target, topics):
         "refresh.topics.interval.seconds": 2,
         "refresh.groups.interval.seconds": 2,
         "offset.lag.max": 0,
-        # There are no ACLs to mirror.
+        # This case mirrors no ACLs.
         "sync.topic.acls.enabled": "false",
         **{f"{each}replication.factor": 1 for each in one},
         **QUICK,

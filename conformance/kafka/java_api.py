@@ -35,7 +35,7 @@ TITLES = {
     "admin_groups": "Admin: listGroups, describeConsumerGroups, describeClassicGroups, deleteConsumerGroups",
     "admin_group_offsets": "Admin: listConsumerGroupOffsets, alterConsumerGroupOffsets, deleteConsumerGroupOffsets",
     "admin_group_members": "Admin: removeMembersFromConsumerGroup",
-    "not_there": "Unsupported features fail at once: group.protocol=consumer, transactions, share groups, ACLs",
+    "not_there": "Unsupported features fail at once: group.protocol=consumer, transactions, share groups",
 }
 
 

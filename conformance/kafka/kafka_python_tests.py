@@ -24,7 +24,6 @@ TRIES_MAX = 6
 TEST_S_MAX = 120
 # Expected failures: test -> reason.
 MISSING = {
-    "test_admin_integration.py::test_create_describe_delete_acls": "ACLs",
     "test_producer_integration.py::test_transactional_producer_messages": "transactions",
     "test_producer_integration.py::test_transactional_producer_offsets": "transactions",
 }

@@ -8,6 +8,7 @@ import shutil
 import sys
 import threading
 
+import acls
 import bad_groups
 import bad_input
 import clients
@@ -30,7 +31,7 @@ from group_wire import GroupWire
 
 
 # Modules with their own cases, listed by `cases(shared)`.
-MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, logins, connect, command_line]
+MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, acls, logins, connect, command_line]
 # Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 
@@ -52,12 +53,12 @@ class Shared:
 
     def fresh(self, settings=None):
         """Starts a private broker for one case."""
-        return self.kind(settings)
+        return self.kind(settings).demoted()
 
     def broker(self):
         with self.lock:
             if self.current is None or not self.current.alive():
-                self.current = self.kind()
+                self.current = self.kind().demoted()
             return self.current
 
     def client(self, kind):

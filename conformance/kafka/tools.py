@@ -85,10 +85,10 @@ class KafkaTools(LineProgram):
         self.command = self.java("Tools")
         super().__init__(address)
 
-    def start(self, main, *arguments, input=""):
+    def start(self, main, *arguments, input="", address=None):
         """Starts a tool and does not wait for it."""
         run = self.handle("run")
-        where = ("--bootstrap-server", self.address)
+        where = ("--bootstrap-server", address or self.address)
         # The cluster tool needs its subcommand before the address.
         arguments = (arguments[0], *where, *arguments[1:]) if main == CLUSTER else (*where, *arguments)
         self.ask("start", run=run, main=main, arguments=[str(each) for each in arguments], input=input)

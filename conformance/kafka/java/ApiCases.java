@@ -77,7 +77,6 @@ import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicCollection;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.Uuid;
-import org.apache.kafka.common.acl.AclBindingFilter;
 import org.apache.kafka.common.acl.AclOperation;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.ApiException;
@@ -1000,7 +999,6 @@ public final class ApiCases {
                 return null;
             });
         }
-        refused(UnsupportedVersionException.class, () -> admin.describeAcls(AclBindingFilter.ANY).values().get());
         refused(UnsupportedVersionException.class, () -> admin.listTransactions().all().get());
     }
 

@@ -35,6 +35,8 @@ pub enum Question {
     Respond(Secret),
     /// Admits the logged-in user to a namespace, within the connection limits of both.
     Enter { namespace: Option<Arc<str>> },
+    /// Like `Enter` without a name, but the user needs no right in its default namespace. Each request then fails.
+    Visit,
     /// Authenticates one request in a single step. The connection's own identity stays unchanged.
     Request { proof: Proof, namespace: Option<Arc<str>> },
     /// Creates, changes or deletes a user. The node hashes or encrypts the secrets.
@@ -175,6 +177,7 @@ pub fn renew(ctx: &Arc<Ctx>, access: &Access) -> Result<Arc<Ctx>, Revocation> {
 pub fn trust(question: &Question, ctx: &Ctx, catalog: &Catalog) -> Verdict {
     let namespace = match question {
         Question::Enter { namespace } | Question::Request { namespace, .. } => namespace,
+        Question::Visit => &None,
         Question::Login(_) | Question::Respond(_) => {
             return Verdict::LoggedIn { message: Secret::default(), expires_at_ms: None };
         }

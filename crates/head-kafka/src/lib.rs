@@ -12,6 +12,7 @@
 //! ([`coordinator`]).
 //! Must not know: sockets, threads, clocks, random sources, other heads.
 
+mod acl;
 pub mod admin;
 mod config;
 pub mod coordinator;

@@ -74,7 +74,7 @@ impl Login {
     /// The reason to close the connection.
     pub fn implicit_verdict(&mut self, verdict: &Verdict) -> Result<(), String> {
         match verdict {
-            Verdict::LoggedIn { .. } => self.question = Some(Question::Enter { namespace: None }),
+            Verdict::LoggedIn { .. } => self.question = Some(Question::Visit),
             Verdict::Granted(_) => self.phase = WITHOUT_SASL,
             Verdict::Refused(Refusal::Credentials) | Verdict::Challenge(_) | Verdict::Edited(_) => {
                 return Err("the client must log in with SASL, or with the certificate of a user".to_owned());

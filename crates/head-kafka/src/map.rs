@@ -17,7 +17,7 @@ use crate::wire::messages::offset_for_leader_epoch::EpochEndOffset;
 use crate::wire::messages::produce::{BatchIndexAndErrorMessage, PartitionProduceResponse};
 use crate::wire::{ErrorCode, Records, Text, Uuid};
 use bytes::Bytes;
-use kernel::auth::{self, Action, Resource, Verdict};
+use kernel::auth::{Action, Resource};
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{
     AlterTopic, Compaction, Condition, DeclareTopic, Describe, Isolation, Locate, LocateBy, Origin, Publish, Read,
@@ -63,21 +63,43 @@ pub enum TopicKey {
 }
 
 impl TopicKey {
-    /// Looks up the topic by name or id.
+    /// Looks up the topic by name or id, for reading.
     pub fn find<'a>(&self, catalog: &'a Catalog, who: &Ctx) -> Result<&'a Arc<Topic>, ErrorCode> {
         match self {
-            TopicKey::Name(name) => topic_named(catalog, who, name),
-            TopicKey::Id(id) => topic_with_id(catalog, who, *id),
+            TopicKey::Name(name) => topic_named(catalog, who, name, Action::Read),
+            TopicKey::Id(id) => topic_with_id(catalog, who, *id, Action::Read),
         }
     }
 }
 
-pub fn topic_named<'a>(catalog: &'a Catalog, who: &Ctx, name: &str) -> Result<&'a Arc<Topic>, ErrorCode> {
-    catalog.by_name(who, name).filter(|_| is_topic_name(name)).ok_or(ErrorCode::UnknownTopicOrPartition)
+/// Looks up a topic for `action`. The right comes first, so that an unauthorised client cannot probe for names.
+pub fn topic_named<'a>(
+    catalog: &'a Catalog,
+    who: &Ctx,
+    name: &str,
+    action: Action,
+) -> Result<&'a Arc<Topic>, ErrorCode> {
+    if who.may_topic(name, action) {
+        any_topic_named(catalog, who, name)
+    } else {
+        Err(ErrorCode::TopicAuthorizationFailed)
+    }
 }
 
-pub fn topic_with_id<'a>(catalog: &'a Catalog, who: &Ctx, id: Uuid) -> Result<&'a Arc<Topic>, ErrorCode> {
-    catalog.by_id(who, TopicId(id)).filter(|topic| is_topic_name(&topic.name)).ok_or(ErrorCode::UnknownTopicId)
+/// Looks up a topic for a client whose right the caller checks.
+pub fn any_topic_named<'a>(catalog: &'a Catalog, who: &Ctx, name: &str) -> Result<&'a Arc<Topic>, ErrorCode> {
+    catalog.by_name(&who.as_system(), name).filter(|_| is_topic_name(name)).ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+pub fn topic_with_id<'a>(
+    catalog: &'a Catalog,
+    who: &Ctx,
+    id: Uuid,
+    action: Action,
+) -> Result<&'a Arc<Topic>, ErrorCode> {
+    let exists_here = |topic: &&Arc<Topic>| topic.namespace == who.namespace && is_topic_name(&topic.name);
+    let topic = catalog.by_id(&who.as_system(), TopicId(id)).filter(exists_here).ok_or(ErrorCode::UnknownTopicId)?;
+    if who.may_topic(&topic.name, action) { Ok(topic) } else { Err(ErrorCode::TopicAuthorizationFailed) }
 }
 
 /// Resolves a partition index.
@@ -540,64 +562,14 @@ pub fn delete(catalog: &Catalog, who: &Ctx, topic: &Topic) -> (ShardId, Command)
     (catalog.cell(who.namespace), Command::DeleteTopic { topic: topic.id })
 }
 
-/// The client's authorised operations on a topic, as a bit set of ACL operation codes.
-pub fn topic_operations(who: &Ctx, topic: &Topic) -> i32 {
-    let resource = Resource::Topic { namespace: topic.namespace, name: &topic.name };
-    // Read, write, create, delete, alter, describe, describe configs, alter configs.
-    const BITS: [(Action, u8); 8] = [
-        (Action::Read, 3),
-        (Action::Write, 4),
-        (Action::Create, 5),
-        (Action::Delete, 6),
-        (Action::Alter, 7),
-        (Action::Describe, 8),
-        (Action::Describe, 10),
-        (Action::Alter, 11),
-    ];
-    operations(who, resource, &BITS)
+/// Whether the client may perform `action` on the cluster, which is the client's namespace.
+pub fn may_cluster(who: &Ctx, action: Action) -> bool {
+    who.may(Resource::Namespace, action)
 }
 
-/// The topic, if the client may read it.
-pub fn readable<'a>(who: &Ctx, topic: &'a Arc<Topic>) -> Result<&'a Topic, ErrorCode> {
-    let resource = Resource::Topic { namespace: topic.namespace, name: &topic.name };
-    match auth::decide(&who.principal, who.namespace, resource, Action::Read) {
-        Verdict::Allow => Ok(topic),
-        Verdict::Deny => Err(ErrorCode::TopicAuthorizationFailed),
-    }
-}
-
-/// The client's authorised operations on the cluster.
-pub fn cluster_operations(who: &Ctx) -> i32 {
-    // Create, alter, describe, cluster action, describe configs, alter configs, idempotent write.
-    const BITS: [(Action, u8); 7] = [
-        (Action::Create, 5),
-        (Action::Alter, 7),
-        (Action::Describe, 8),
-        (Action::Alter, 9),
-        (Action::Describe, 10),
-        (Action::Alter, 11),
-        (Action::Write, 12),
-    ];
-    operations(who, Resource::Node, &BITS)
-}
-
-/// The client's authorised operations on a group.
-pub fn group_operations(who: &Ctx) -> i32 {
-    // Read, delete, describe, describe configs, alter configs.
-    const BITS: [(Action, u8); 5] =
-        [(Action::Read, 3), (Action::Delete, 6), (Action::Describe, 8), (Action::Describe, 10), (Action::Alter, 11)];
-    operations(who, Resource::Node, &BITS)
-}
-
-fn operations(who: &Ctx, resource: Resource<'_>, bits: &[(Action, u8)]) -> i32 {
-    bits.iter()
-        .filter(|(action, _)| auth::decide(&who.principal, who.namespace, resource, *action) == Verdict::Allow)
-        .fold(0, |all, (_, bit)| all | 1 << bit)
-}
-
-/// Whether the client may perform `action` on the cluster.
+/// Whether the client may perform `action` on objects that all namespaces share, such as users.
 pub fn may(who: &Ctx, action: Action) -> bool {
-    auth::decide(&who.principal, who.namespace, Resource::Node, action) == Verdict::Allow
+    who.may(Resource::Node, action)
 }
 
 /// The shard and command for a request to the config coordinator.

@@ -52,7 +52,7 @@ pub struct Session {
     /// Length of the started prefix of `queue`.
     started: usize,
     queue_bytes: usize,
-    commands: VecDeque<(ShardId, Ticket, Command)>,
+    commands: VecDeque<(ShardId, Ticket, Command, verbs::Sender)>,
     output: VecDeque<Bytes>,
     output_bytes: usize,
     served: VecDeque<Served>,
@@ -170,8 +170,12 @@ impl contract::Session for Session {
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
-        let (shard, ticket, command) = self.commands.pop_front()?;
-        Some(Submission { shard, ctx: self.ctx.clone(), ticket, command })
+        let (shard, ticket, command, sender) = self.commands.pop_front()?;
+        let ctx = match sender {
+            verbs::Sender::Client => self.ctx.clone(),
+            verbs::Sender::Broker => Arc::new(self.ctx.as_system()),
+        };
+        Some(Submission { shard, ctx, ticket, command })
     }
 
     fn poll_served(&mut self) -> Option<Served> {

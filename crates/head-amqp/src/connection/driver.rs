@@ -7,15 +7,18 @@ use super::{Connection, PendingReply};
 use crate::errors::Refusal;
 use crate::map;
 use crate::session::{ChannelKey, Opened};
+use crate::verbs::basic_consume::{concerns_reply_queue, is_reply_queue};
+use crate::wire::methods::BasicConsume;
 use crate::wire::{MethodId, ShortString};
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, Question, Revocation, Verdict};
 use contract::view::{ClientView, ConsumerView};
 use contract::{Activity, Close, Event, Served, Stream, Submission};
-use kernel::auth::Principal;
-use kernel::queue::{Notice, SettleAction};
+use kernel::auth::{Action, Principal, Resource};
+use kernel::queue::{Denied, Notice, QueueError, SettleAction};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{Now, PartitionId, Ticket};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// RabbitMQ's close reason when the broker stops.
@@ -59,7 +62,10 @@ impl contract::Session for Connection {
                 }
             }
             Event::Verdict(verdict) => self.handle_verdict(now, catalog, verdict),
-            Event::Access(Ok(ctx)) => self.adopt(catalog, ctx),
+            Event::Access(Ok(ctx)) => {
+                self.adopt(catalog, ctx);
+                self.end_forbidden_consumers(now);
+            }
             Event::Access(Err(Revocation::UserDeleted)) => {
                 let reason = format!("user '{}' is deleted", self.session.user());
                 self.session.handle_forced_close(now, &reason);
@@ -97,7 +103,8 @@ impl contract::Session for Connection {
             self.return_credit();
         }
         let (shard, ticket, command) = self.commands.pop_front()?;
-        Some(Submission { shard, ctx: self.ctx.clone(), ticket, command })
+        let ctx = if concerns_reply_queue(&command) { Arc::new(self.ctx.as_system()) } else { self.ctx.clone() };
+        Some(Submission { shard, ctx, ticket, command })
     }
 
     fn poll_served(&mut self) -> Option<Served> {
@@ -212,6 +219,22 @@ impl Connection {
             // The node logs unreadable policies when it applies them.
             self.policies = self.policy_cache.of(vhost, |_| {});
         }
+    }
+
+    /// Closes each channel that consumes from a queue which the user may no longer read.
+    fn end_forbidden_consumers(&mut self, now: Now) {
+        let may_read = |name: &str| self.ctx.may(Resource::Queue { namespace: self.ctx.namespace, name }, Action::Read);
+        let queues =
+            self.consumers.iter().filter_map(|(id, channel, _)| Some((channel, self.consumers.queue(id)?.to_string())));
+        let forbidden: BTreeMap<_, _> = queues.filter(|(_, name)| !is_reply_queue(name) && !may_read(name)).collect();
+        for (channel, queue) in forbidden {
+            self.session.handle_refusal(now, channel, BasicConsume::ID, self.read_refusal(queue.into()));
+        }
+    }
+
+    pub(super) fn read_refusal(&self, name: Arc<str>) -> Refusal {
+        let what = Denied::Queue { name, action: Action::Read };
+        crate::errors::of_kernel(QueueError::Denied { what }, &self.about())
     }
 
     /// Refuses a method and counts the refusal.

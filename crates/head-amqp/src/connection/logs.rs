@@ -19,6 +19,7 @@ use crate::session::{ChannelKey, Delivery};
 use crate::wire::Value;
 use crate::wire::methods::{BasicConsume, BasicConsumeOk};
 use bytes::{Buf, Bytes};
+use kernel::auth::Action;
 use kernel::catalog::Topic;
 use kernel::command::{Isolation, Locate, LocateBy, Read};
 use kernel::error::{LocateError, ReadError};
@@ -109,6 +110,9 @@ impl Connection {
         prefetch: Option<std::num::NonZeroU16>,
     ) -> Result<(), Refusal> {
         let queue = crate::errors::ErrorContext { queue: method.queue.clone(), ..self.about() }.queue();
+        if !self.ctx.may_topic(&topic.name, Action::Read) {
+            return Err(self.read_refusal(topic.name.clone()));
+        }
         if method.no_ack {
             return Err(Refusal::StreamWithoutAcks { queue });
         }

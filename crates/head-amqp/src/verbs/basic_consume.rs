@@ -75,6 +75,21 @@ pub fn start(
     Ok((declare, command))
 }
 
+/// Only this head creates such queues, and each is exclusive to its connection.
+pub fn is_reply_queue(name: &str) -> bool {
+    name.starts_with(REPLY_TO)
+}
+
+/// True for the commands behind direct reply-to, which needs no permission.
+pub fn concerns_reply_queue(command: &Command) -> bool {
+    match command {
+        Command::DeclareQueue(DeclareQueue { name, .. })
+        | Command::Consume(Consume { queue: name, .. })
+        | Command::DeleteQueue { name, .. } => is_reply_queue(name),
+        _ => false,
+    }
+}
+
 /// Declares an exclusive reply queue.
 fn own_queue(cx: &Cx<'_>, queue: &ShortString) -> Result<Command, Refusal> {
     let declare = QueueDeclare { queue: queue.clone(), exclusive: true, ..QueueDeclare::default() };

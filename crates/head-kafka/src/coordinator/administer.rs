@@ -10,7 +10,9 @@ use super::rebalance::GroupContext;
 use super::stored::{Group, Stored};
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
-use model::{NamespaceId, TopicId};
+use kernel::Ctx;
+use kernel::auth::{Action, Resource};
+use model::TopicId;
 
 /// All groups use the classic protocol.
 const CLASSIC: &str = "classic";
@@ -74,7 +76,7 @@ pub fn described_dead() -> Answer {
 }
 
 /// Lists a namespace's groups that match the state and type filters. Fails if the list exceeds [`LIST_BYTES_MAX`].
-pub fn list(stored: &Stored, namespace: NamespaceId, list: &List) -> Answer {
+pub fn list(stored: &Stored, who: &Ctx, list: &List) -> Answer {
     let is_one_of = |filters: &[Text], value: &str| {
         filters.is_empty() || filters.iter().any(|filter| filter.as_str().trim().eq_ignore_ascii_case(value))
     };
@@ -83,9 +85,10 @@ pub fn list(stored: &Stored, namespace: NamespaceId, list: &List) -> Answer {
     states.retain(|state| is_one_of(&list.states, state.name()) && is_one_of(&list.types, CLASSIC));
     let mut bytes = 0;
     let mut groups = Vec::new();
-    for group in stored.by_name().filter(|group| group.name.namespace == namespace) {
+    let sees_all = who.may(Resource::Namespace, Action::Describe);
+    for group in stored.by_name().filter(|group| group.name.namespace == who.namespace) {
         let state = group.live.as_ref().map_or_else(|| asleep_state(group), |live| live.state);
-        if !states.contains(&state) {
+        if !states.contains(&state) || !(sees_all || who.may_group(group.name.group.as_str(), Action::Describe)) {
             continue;
         }
         let listed = ListedGroup {

@@ -18,6 +18,7 @@ use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
 use bytes::{BufMut, Bytes, BytesMut};
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
+use kernel::auth::{self, Action};
 use kernel::coordinator::{Coordinator, Decision, Note};
 use model::{NamespaceId, Now, Ticket};
 use std::collections::BTreeMap;
@@ -249,6 +250,19 @@ impl Coordinator for Configs {
             let given: Overrides = settings.into_iter().map(setting).collect();
             self.bytes += bytes_of(&key, &given);
             self.given.insert(key, given);
+        }
+    }
+
+    fn permits(&self, ctx: &Ctx, input: &Bytes) -> bool {
+        match Ask::decode(input.clone()) {
+            // Every new topic needs the broker's defaults. DescribeConfigs checks each resource that it shows.
+            Ok(Ask::Get(_)) => true,
+            Ok(Ask::Alter(Alter { resource, .. })) if resource.resource_type == GROUP => {
+                ctx.may_group(resource.resource_name.as_str(), Action::AlterSettings)
+            }
+            Ok(Ask::Alter(_)) => ctx.may(auth::Resource::Namespace, Action::AlterSettings),
+            Ok(Ask::List(_)) => ctx.may(auth::Resource::Namespace, Action::DescribeSettings),
+            Err(_) => false,
         }
     }
 

@@ -9,6 +9,8 @@
 
 use crate::wire::{ErrorCode, Field, Format, Malformed, Reader, Text, Uuid, Writer};
 use bytes::Bytes;
+use kernel::Ctx;
+use kernel::auth::Action;
 
 const FORMAT: Format = Format { version: 0, flexible: true };
 
@@ -344,6 +346,23 @@ numbered! {
 pub(super) use numbered;
 
 impl Ask {
+    /// Whether the client has the right on the group that an encoded request needs. The group is the first field.
+    pub fn is_permitted(who: &Ctx, bytes: &Bytes) -> bool {
+        let mut reader = Reader::new(bytes.clone());
+        let action = match reader.i8() {
+            // Join, Sync, Heartbeat, Leave, Commit.
+            Ok(0..=4) => Action::Read,
+            // FetchOffsets, Describe.
+            Ok(5 | 7) => Action::Describe,
+            // DeleteOffsets, Delete.
+            Ok(6 | 9) => Action::Delete,
+            // List filters its answer instead.
+            Ok(8) => return true,
+            _ => return false,
+        };
+        Text::read(&mut reader, FORMAT).is_ok_and(|group| who.may_group(group.as_str(), action))
+    }
+
     /// Whether an encoded request leaves the persistent state unchanged.
     pub fn only_reads(bytes: &Bytes) -> bool {
         // Heartbeat, FetchOffsets, Describe, List.

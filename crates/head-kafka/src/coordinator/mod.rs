@@ -49,7 +49,7 @@ use kernel::coordinator::{Coordinator, DECISION_BYTES_MAX, Decision, Note};
 use messages::{
     Answer, Ask, Commit, DeleteOffsets, DeletedOffsets, Done, Heartbeat, Join, Leave, Left, LeftMember, Sync,
 };
-use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
+use model::{HolderId, Now, Ticket, TopicId};
 use notes::GroupName;
 use rebalance::{GroupContext, answer, refused_join, refused_sync};
 use std::collections::BTreeSet;
@@ -164,8 +164,8 @@ impl Groups {
         self.settle(number);
     }
 
-    fn decide(&mut self, now: Now, namespace: NamespaceId, requester: Requester, ask: Ask, out: &mut Decision) {
-        let name = |group: &Text| GroupName { namespace, group: group.clone() };
+    fn decide(&mut self, now: Now, who: &Ctx, requester: Requester, ask: Ask, out: &mut Decision) {
+        let name = |group: &Text| GroupName { namespace: who.namespace, group: group.clone() };
         match ask {
             Ask::Join(join) => self.join(now, &name(&join.group), requester, &join, out),
             Ask::Sync(sync) => self.sync(now, &name(&sync.group), requester, &sync, out),
@@ -182,7 +182,7 @@ impl Groups {
                 Some(number) => self.visit(now, number, out, |turn| turn.describe(requester)),
                 None => answer(out, requester, &administer::described_dead()),
             },
-            Ask::List(list) => answer(out, requester, &administer::list(&self.stored, namespace, &list)),
+            Ask::List(list) => answer(out, requester, &administer::list(&self.stored, who, &list)),
             Ask::Delete(delete) => match self.stored.number(&name(&delete.group)) {
                 Some(number) => self.visit(now, number, out, |turn| turn.delete(requester)),
                 None => {
@@ -350,7 +350,7 @@ impl Coordinator for Groups {
         self.wake_up(now);
         let mut out = Decision::default();
         match Ask::decode(input.clone()) {
-            Ok(ask) => self.decide(now, ctx.namespace, Requester { holder: ctx.holder, ticket }, ask, &mut out),
+            Ok(ask) => self.decide(now, ctx, Requester { holder: ctx.holder, ticket }, ask, &mut out),
             // The request is malformed. The sender detects the empty answer.
             Err(_) => out.replies.push((ctx.holder, ticket, Bytes::new())),
         }
@@ -385,6 +385,10 @@ impl Coordinator for Groups {
             }
         }
         out
+    }
+
+    fn permits(&self, ctx: &Ctx, input: &Bytes) -> bool {
+        Ask::is_permitted(ctx, input)
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {

@@ -100,6 +100,17 @@ macro_rules! all_agree {
 mod agree {
     use super::*;
 
+    #[test]
+    fn acls() {
+        use messages::acls::*;
+        agrees_in_all::<DescribeAclsRequest, oracle::DescribeAclsRequest>(ApiKey::DescribeAcls);
+        agrees_in_all::<DescribeAclsResponse, oracle::DescribeAclsResponse>(ApiKey::DescribeAcls);
+        agrees_in_all::<CreateAclsRequest, oracle::CreateAclsRequest>(ApiKey::CreateAcls);
+        agrees_in_all::<CreateAclsResponse, oracle::CreateAclsResponse>(ApiKey::CreateAcls);
+        agrees_in_all::<DeleteAclsRequest, oracle::DeleteAclsRequest>(ApiKey::DeleteAcls);
+        agrees_in_all::<DeleteAclsResponse, oracle::DeleteAclsResponse>(ApiKey::DeleteAcls);
+    }
+
     all_agree! {
         offset_commit: OffsetCommit, OffsetCommitRequest, OffsetCommitResponse;
         offset_fetch: OffsetFetch, OffsetFetchRequest, OffsetFetchResponse;
@@ -268,6 +279,9 @@ fn header_versions_agree() {
     check::<oracle::AlterReplicaLogDirsRequest>(ApiKey::AlterReplicaLogDirs);
     check::<oracle::DescribeLogDirsRequest>(ApiKey::DescribeLogDirs);
     check::<oracle::CreatePartitionsRequest>(ApiKey::CreatePartitions);
+    check::<oracle::DescribeAclsRequest>(ApiKey::DescribeAcls);
+    check::<oracle::CreateAclsRequest>(ApiKey::CreateAcls);
+    check::<oracle::DeleteAclsRequest>(ApiKey::DeleteAcls);
     check::<oracle::DeleteGroupsRequest>(ApiKey::DeleteGroups);
     check::<oracle::ElectLeadersRequest>(ApiKey::ElectLeaders);
     check::<oracle::IncrementalAlterConfigsRequest>(ApiKey::IncrementalAlterConfigs);

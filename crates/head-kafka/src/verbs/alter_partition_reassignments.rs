@@ -18,12 +18,12 @@ pub fn answer(cx: &Cx<'_>, request: AlterPartitionReassignmentsRequest) -> Outco
         error_message: None,
         responses: Vec::new(),
     };
-    if !map::may(cx.who, Action::Alter) {
+    if !map::may_cluster(cx.who, Action::Alter) {
         response.error_code = ErrorCode::ClusterAuthorizationFailed.number();
         return cx.answer(&response, response.error_code);
     }
     for topic in request.topics {
-        let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str());
+        let found = map::any_topic_named(cx.catalog, cx.who, topic.name.as_str());
         let partition = |index: i32, replicas: Option<&Vec<i32>>| {
             let decided = found
                 .and_then(|topic| map::place(cx.catalog, topic, index))

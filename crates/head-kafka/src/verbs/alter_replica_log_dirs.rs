@@ -11,12 +11,12 @@ use crate::wire::messages::alter_replica_log_dirs::{
 use kernel::auth::Action;
 
 pub fn answer(cx: &Cx<'_>, request: AlterReplicaLogDirsRequest) -> Outcome {
-    let may_alter = map::may(cx.who, Action::Alter);
+    let may_alter = map::may_cluster(cx.who, Action::Alter);
     let mut results = Vec::new();
     for dir in request.dirs {
         let is_here = dir.path.as_str() == &*cx.settings.log_dir;
         for topic in dir.topics {
-            let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str());
+            let found = map::any_topic_named(cx.catalog, cx.who, topic.name.as_str());
             let partition = |partition_index: i32| {
                 let place = found.and_then(|topic| map::place(cx.catalog, topic, partition_index));
                 let code = match place {

@@ -4,7 +4,7 @@
 //! Topic configs live in the catalog. A topic change is a compare-and-swap, attempted up to `TRIES_MAX` times.
 //! `coordinator/configs.rs` handles all other resources.
 
-use super::{Cx, Outcome, first_error, topic_defaults};
+use super::{Cx, Outcome, Sender, first_error, topic_defaults};
 use crate::config::change::{self, Change, ConfigError, Operation};
 use crate::config::topic::Defaults;
 use crate::config::{TopicConfig, topic};
@@ -94,6 +94,16 @@ pub fn start(
     }
 }
 
+/// Checks the right to describe or alter the configs of a resource.
+pub fn authorize(cx: &Cx<'_>, resource_type: i8, name: &str, action: Action) -> std::result::Result<(), ConfigError> {
+    let (is_allowed, code) = match resource_type {
+        TOPIC => (cx.who.may_topic(name, action), ErrorCode::TopicAuthorizationFailed),
+        GROUP => (cx.who.may_group(name, action), ErrorCode::GroupAuthorizationFailed),
+        _ => (map::may_cluster(cx.who, action), ErrorCode::ClusterAuthorizationFailed),
+    };
+    if is_allowed { Ok(()) } else { refuse(code, "") }
+}
+
 fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> std::result::Result<T, ConfigError> {
     Err((code, message.into()))
 }
@@ -143,18 +153,13 @@ impl Running {
 
     fn plan(&self, cx: &Cx<'_>, wanted: &ResourceChanges) -> std::result::Result<(ShardId, Command), ConfigError> {
         let name = wanted.resource_name.as_str();
+        authorize(cx, wanted.resource_type, name, Action::AlterSettings)?;
         match wanted.resource_type {
             TOPIC => return self.plan_topic(cx, wanted),
-            BROKER => {
-                is_this_broker(cx, name)?;
-                if !map::may(cx.who, Action::Alter) {
-                    return refuse(ErrorCode::ClusterAuthorizationFailed, "");
-                }
-            }
+            BROKER => is_this_broker(cx, name)?,
             GROUP if name.is_empty() => {
                 return refuse(ErrorCode::InvalidRequest, "Default group resources are not allowed.");
             }
-            GROUP if !map::may(cx.who, Action::Alter) => return refuse(ErrorCode::GroupAuthorizationFailed, ""),
             GROUP => {}
             BROKER_LOGGER => {
                 is_this_broker(cx, name)?;
@@ -187,7 +192,7 @@ impl Running {
         if !map::is_topic_name(name) {
             return refuse(ErrorCode::InvalidTopicException, "The topic name is invalid.");
         }
-        let Ok(topic) = map::topic_named(cx.catalog, cx.who, name) else {
+        let Ok(topic) = map::any_topic_named(cx.catalog, cx.who, name) else {
             return refuse(ErrorCode::UnknownTopicOrPartition, format!("The topic '{name}' does not exist."));
         };
         let mut changes = Vec::with_capacity(wanted.operations.len());
@@ -312,15 +317,16 @@ impl Running {
 
     /// Applies the changed defaults to the next topics.
     fn propagation(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
+        let broker = cx.who.as_system();
         while self.propagation.in_flight < PROPAGATION_WINDOW {
-            let Some(topic) = cx.catalog.topics_after(cx.who, &self.propagation.behind).next() else { break };
+            let Some(topic) = cx.catalog.topics_after(&broker, &self.propagation.behind).next() else { break };
             self.propagation.behind = topic.name.to_string();
             let config = TopicConfig::stored(&topic.settings.stored).under(&self.defaults);
             if let Some(command) = map::follow(cx.catalog, cx.who, topic, &config) {
                 let part = self.propagation.sent.len() as u32;
                 self.propagation.sent.push((topic.id, TRIES_MAX));
                 self.propagation.in_flight += 1;
-                cx.send(part, command);
+                cx.send_as(Sender::Broker, part, command);
             }
         }
         if self.propagation.in_flight == 0 { self.finished(cx) } else { None }
@@ -340,13 +346,13 @@ impl Running {
             // A deleted topic needs no update.
             Ok(_) | Err(AlterError::NotFound) => {}
             Err(AlterError::Changed) if may_try => {
-                let topic = cx.catalog.by_id(cx.who, id);
+                let topic = cx.catalog.by_id(&cx.who.as_system(), id);
                 let config = topic.map(|topic| TopicConfig::stored(&topic.settings.stored).under(&self.defaults));
                 let command =
                     topic.zip(config).and_then(|(topic, config)| map::follow(cx.catalog, cx.who, topic, &config));
                 if let Some(command) = command {
                     self.propagation.in_flight += 1;
-                    cx.send(part, command);
+                    cx.send_as(Sender::Broker, part, command);
                 }
             }
             Err(error) => self.not_followed(errors::alter(&error)),

@@ -11,6 +11,7 @@ use crate::wire::messages::create_partitions::{
 };
 use crate::wire::{ErrorCode, Text};
 use kernel::Command;
+use kernel::auth::Action;
 use kernel::error::AlterError;
 use kernel::reply::Altered;
 use model::ShardId;
@@ -78,8 +79,10 @@ fn result(name: &Text, code: ErrorCode, message: Option<String>) -> CreatePartit
 
 fn plan(cx: &Cx<'_>, wanted: &CreatePartitionsTopic, validate_only: bool) -> Result<(ShardId, Command), Refusal> {
     let name = wanted.name.as_str();
-    let topic = map::topic_named(cx.catalog, cx.who, name)
-        .map_err(|code| Refusal::new(code, format!("The topic '{name}' does not exist.")))?;
+    let topic = map::topic_named(cx.catalog, cx.who, name, Action::Alter).map_err(|code| match code {
+        ErrorCode::TopicAuthorizationFailed => Refusal::new(code, ""),
+        _ => Refusal::new(code, format!("The topic '{name}' does not exist.")),
+    })?;
     let (current, invalid) =
         (topic.partitions.len(), |message: String| Refusal::new(ErrorCode::InvalidPartitions, message));
     let count = usize::try_from(wanted.count).unwrap_or(0);

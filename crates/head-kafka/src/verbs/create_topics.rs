@@ -12,6 +12,7 @@ use crate::wire::messages::create_topics::{
 };
 use crate::wire::{ErrorCode, Text};
 use bytes::Bytes;
+use kernel::auth::Action;
 use kernel::error::{CoordinatorError, DeclareError};
 use kernel::reply::Declared;
 use std::collections::BTreeMap;
@@ -80,13 +81,16 @@ pub fn start(cx: &mut Cx<'_>, request: CreateTopicsRequest) -> Result<Running, O
 /// Validates a topic in Apache Kafka's order, name and existence first. Returns its partition count and config.
 fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refusal> {
     let name = topic.name.as_str();
+    if !cx.who.may_topic(name, Action::Create) {
+        return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed."));
+    }
     if !map::is_topic_name(name) {
         return Err(Refusal::new(
             ErrorCode::InvalidTopicException,
             "A topic name is 1 to 249 letters, digits, dots, underscores and dashes, and neither . nor ..",
         ));
     }
-    if map::topic_named(cx.catalog, cx.who, name).is_ok() {
+    if map::any_topic_named(cx.catalog, cx.who, name).is_ok() {
         return Err(Refusal::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
     if let Some(other) = map::colliding(cx.catalog, cx.who, name) {
@@ -183,6 +187,7 @@ impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<Declared, DeclareError>) -> Option<Outcome> {
         let (topic_at, _, config) = self.sent.get(part as usize)?;
         let topic = self.response.topics.get_mut(*topic_at as usize)?;
+        let may_see_configs = cx.who.may_topic(topic.name.as_str(), Action::DescribeSettings);
         *topic = match result {
             Ok(declared) => CreatableTopicResult {
                 name: topic.name.clone(),
@@ -191,7 +196,7 @@ impl Running {
                 error_message: None,
                 num_partitions: declared.partition_count as i32,
                 replication_factor: 1,
-                configs: Some(configs(config)),
+                configs: Some(if may_see_configs { configs(config) } else { Vec::new() }),
             },
             Err(error) => {
                 if let DeclareError::Overloaded { retry_after_ms } = error {

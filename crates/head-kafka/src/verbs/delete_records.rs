@@ -11,6 +11,7 @@ use crate::wire::ErrorCode;
 use crate::wire::messages::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
+use kernel::auth::Action;
 use kernel::error::TrimError;
 use kernel::reply::Trimmed;
 use std::collections::BTreeSet;
@@ -28,7 +29,7 @@ pub fn start(cx: &mut Cx<'_>, request: DeleteRecordsRequest) -> Result<Running, 
         sent: PendingReplies::none(),
     };
     for topic in request.topics {
-        let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str());
+        let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Delete);
         let mut seen = BTreeSet::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {

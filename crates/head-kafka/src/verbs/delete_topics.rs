@@ -7,6 +7,7 @@ use crate::errors;
 use crate::map;
 use crate::wire::messages::delete_topics::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
 use crate::wire::{ErrorCode, Text, Uuid};
+use kernel::auth::Action;
 use kernel::error::DeleteError;
 use std::collections::BTreeSet;
 
@@ -29,8 +30,8 @@ pub fn start(cx: &mut Cx<'_>, request: DeleteTopicsRequest) -> Result<Running, O
     let mut deleted = BTreeSet::new();
     for (name, id) in named.chain(stated) {
         let found = match (&name, id) {
-            (Some(name), NO_ID) => map::topic_named(cx.catalog, cx.who, name.as_str()),
-            (None, id) if id != NO_ID => map::topic_with_id(cx.catalog, cx.who, id),
+            (Some(name), NO_ID) => map::topic_named(cx.catalog, cx.who, name.as_str(), Action::Describe),
+            (None, id) if id != NO_ID => map::topic_with_id(cx.catalog, cx.who, id, Action::Describe),
             // Exactly one of name and id must be set.
             (_, _) => Err(ErrorCode::InvalidRequest),
         };

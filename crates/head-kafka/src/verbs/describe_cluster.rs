@@ -2,7 +2,7 @@
 //! DescribeCluster: reports this broker as the whole cluster.
 
 use super::{Cx, Outcome};
-use crate::map;
+use crate::acl;
 use crate::wire::messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse};
 use crate::wire::{ErrorCode, Text};
 
@@ -32,7 +32,7 @@ pub fn answer(cx: &Cx<'_>, request: DescribeClusterRequest) -> Outcome {
         controller_id: if is_refused { -1 } else { cx.settings.node_id },
         brokers: if is_refused { Vec::new() } else { vec![broker] },
         cluster_authorized_operations: if request.include_cluster_authorized_operations && !is_refused {
-            map::cluster_operations(cx.who)
+            acl::cluster_operations(cx.who)
         } else {
             i32::MIN
         },

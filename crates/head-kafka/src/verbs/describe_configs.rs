@@ -3,7 +3,7 @@
 //!
 //! One request to `coordinator/configs.rs` fetches the dynamic values for all resources.
 
-use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC, is_this_broker};
+use super::config_changes::{BROKER_LOGGER, CLIENT_METRICS, TOPIC, authorize, is_this_broker};
 use super::{Cx, Outcome, first_error};
 use crate::config::change::ConfigError;
 use crate::config::{Definition, Kind, TopicConfig, broker, group, topic};
@@ -131,7 +131,7 @@ impl Running {
     ) -> Result<Vec<DescribeConfigsResourceResult>, ConfigError> {
         let name = resource.resource_name.as_str();
         let refuse = |code: ErrorCode, message: &str| Err((code, message.to_owned()));
-        let may_describe = map::may(cx.who, Action::Describe);
+        authorize(cx, resource.resource_type, name, Action::DescribeSettings)?;
         let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
         let keys = keys.map(|keys| keys.iter().map(Text::as_str).collect());
         let writer = Rows { running: self, keys };
@@ -139,23 +139,18 @@ impl Running {
             TOPIC if !map::is_topic_name(name) => {
                 refuse(ErrorCode::InvalidTopicException, "The topic name is invalid.")
             }
-            TOPIC => match map::topic_named(cx.catalog, cx.who, name) {
+            TOPIC => match map::any_topic_named(cx.catalog, cx.who, name) {
                 Err(code) => refuse(code, ""),
                 Ok(topic) => Ok(writer.topic(&TopicConfig::stored(&topic.settings.stored), given)),
             },
             BROKER => {
                 is_this_broker(cx, name)?;
-                match may_describe {
-                    false => refuse(ErrorCode::ClusterAuthorizationFailed, ""),
-                    true if name.is_empty() => Ok(writer.all_brokers(given)),
-                    true => Ok(writer.broker(cx, given)),
-                }
+                Ok(if name.is_empty() { writer.all_brokers(given) } else { writer.broker(cx, given) })
             }
             // Polylog has no per-logger levels.
             BROKER_LOGGER if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Broker id must not be empty."),
             BROKER_LOGGER => is_this_broker(cx, name).map(|()| Vec::new()),
             GROUP if name.is_empty() => refuse(ErrorCode::InvalidRequest, "Group name must not be empty."),
-            GROUP if !may_describe => refuse(ErrorCode::GroupAuthorizationFailed, ""),
             GROUP => Ok(writer.group(given.groups.get(&resource.resource_name))),
             CLIENT_METRICS => refuse(ErrorCode::InvalidRequest, "This broker does not collect client metrics."),
             other => refuse(ErrorCode::InvalidRequest, &format!("Unexpected resource type {other}.")),

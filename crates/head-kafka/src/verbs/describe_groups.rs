@@ -4,8 +4,8 @@
 
 use super::asks::{GroupReply, GroupRequests, GroupResult};
 use super::{Cx, Outcome, first_error, unexpected_reply};
+use crate::acl;
 use crate::coordinator::messages::{self, Answer, Ask, Describe, Described};
-use crate::map;
 use crate::wire::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
@@ -36,8 +36,11 @@ pub fn start(cx: &mut Cx<'_>, request: DescribeGroupsRequest) -> Result<Running,
 impl Running {
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, coordinated: GroupReply) -> Option<Outcome> {
         let told = self.asks.take(coordinated);
-        let operations = if self.include_authorized_operations { map::group_operations(cx.who) } else { i32::MIN };
         let group = self.response.groups.get_mut(part as usize)?;
+        let operations = match self.include_authorized_operations {
+            true => acl::group_operations(cx.who, group.group_id.as_str()),
+            false => i32::MIN,
+        };
         match told {
             GroupResult::Answer(Answer::Described(described)) => *group = answered(cx, group, described, operations),
             GroupResult::Answer(_) => return Some(unexpected_reply()),

@@ -23,7 +23,7 @@ pub struct Running {
 }
 
 pub fn start(cx: &mut Cx<'_>, request: DescribeLogDirsRequest) -> Result<Running, Outcome> {
-    if !map::may(cx.who, Action::Describe) {
+    if !map::may_cluster(cx.who, Action::Describe) {
         let code = ErrorCode::ClusterAuthorizationFailed.number();
         // Before version 3, the empty result signals the error.
         return Err(

@@ -9,6 +9,7 @@ use crate::wire::ErrorCode;
 use crate::wire::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
 };
+use kernel::auth::Action;
 use kernel::error::DescribeError;
 use kernel::reply::Described;
 
@@ -23,7 +24,10 @@ pub struct Running {
 pub fn start(cx: &mut Cx<'_>, request: DescribeProducersRequest) -> Result<Running, Outcome> {
     let mut walk = Walk::new(0);
     for topic in request.topics {
-        walk.add(cx, topic.name, &topic.partition_indexes);
+        match cx.who.may_topic(topic.name.as_str(), Action::Read) {
+            true => walk.add(cx, topic.name, &topic.partition_indexes),
+            false => walk.deny(topic.name, &topic.partition_indexes),
+        }
     }
     walk.limit_producers((PRODUCERS_MAX / walk.len().max(1)).max(1) as u32);
     let mut running = Running { walk };

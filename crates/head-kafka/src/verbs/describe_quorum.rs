@@ -12,7 +12,7 @@ use kernel::auth::Action;
 const METADATA: &str = "__cluster_metadata";
 
 pub fn answer(cx: &Cx<'_>, request: DescribeQuorumRequest) -> Outcome {
-    if !map::may(cx.who, Action::Describe) {
+    if !map::may_cluster(cx.who, Action::Describe) {
         let code = ErrorCode::ClusterAuthorizationFailed.number();
         let response =
             DescribeQuorumResponse { error_code: code, error_message: None, topics: Vec::new(), nodes: Vec::new() };

@@ -2,12 +2,14 @@
 //! DescribeTopicPartitions: pages through partitions in topic-name order, with a cursor.
 
 use super::{Cx, Outcome, first_error};
+use crate::acl;
 use crate::map;
 use crate::wire::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic, TopicRequest,
 };
 use crate::wire::{ErrorCode, Nullable, Text};
+use kernel::auth::Action;
 use kernel::catalog::Topic;
 use std::collections::BTreeSet;
 
@@ -37,8 +39,9 @@ pub fn answer(cx: &Cx<'_>, request: DescribeTopicPartitionsRequest) -> Outcome {
             response.next_cursor = Nullable(Some(Cursor { topic_name: name, partition_index: 0 }));
             break;
         }
-        let Ok(topic) = map::topic_named(cx.catalog, cx.who, name.as_str()) else {
+        let Ok(topic) = map::topic_named(cx.catalog, cx.who, name.as_str(), Action::Describe) else {
             let code = match map::is_topic_name(name.as_str()) {
+                _ if !cx.who.may_topic(name.as_str(), Action::Describe) => ErrorCode::TopicAuthorizationFailed,
                 true => ErrorCode::UnknownTopicOrPartition,
                 false => ErrorCode::InvalidTopicException,
             };
@@ -61,7 +64,7 @@ pub fn answer(cx: &Cx<'_>, request: DescribeTopicPartitionsRequest) -> Outcome {
 /// Enough topic names to fill a page, plus one for the next cursor.
 fn all_from(cx: &Cx<'_>, from: Option<&Cursor>, partitions_max: usize) -> BTreeSet<Text> {
     let name = from.map_or("", |cursor| cursor.topic_name.as_str());
-    let at = map::topic_named(cx.catalog, cx.who, name).ok();
+    let at = map::topic_named(cx.catalog, cx.who, name, Action::Describe).ok();
     let topics =
         at.into_iter().chain(cx.catalog.topics_after(cx.who, name)).filter(|topic| map::is_topic_name(&topic.name));
     topics.take(partitions_max + 1).map(|topic| Text::from(&*topic.name)).collect()
@@ -97,6 +100,6 @@ fn described(cx: &Cx<'_>, topic: &Topic, indexes: std::ops::Range<usize>) -> Des
         topic_id: topic.id.0,
         is_internal: false,
         partitions: indexes.map(partition).collect(),
-        topic_authorized_operations: map::topic_operations(cx.who, topic),
+        topic_authorized_operations: acl::topic_operations(cx.who, &topic.name),
     }
 }

@@ -11,14 +11,14 @@ use kernel::auth::Action;
 
 pub fn answer(cx: &Cx<'_>, request: ElectLeadersRequest) -> Outcome {
     let code = match request.election_type {
-        _ if !map::may(cx.who, Action::Alter) => ErrorCode::ClusterAuthorizationFailed,
+        _ if !map::may_cluster(cx.who, Action::Alter) => ErrorCode::ClusterAuthorizationFailed,
         0 | 1 => ErrorCode::None,
         _ => ErrorCode::InvalidRequest,
     };
     let mut results = Vec::new();
     // A request for all partitions lists only changed leaders, so its response is empty.
     for topic in request.topic_partitions.into_iter().flatten() {
-        let found = map::topic_named(cx.catalog, cx.who, topic.topic.as_str());
+        let found = map::any_topic_named(cx.catalog, cx.who, topic.topic.as_str());
         let partition = |partition_id: i32| {
             let (code, message) = match found.and_then(|topic| map::place(cx.catalog, topic, partition_id)) {
                 _ if code != ErrorCode::None => (code, "No election was held."),

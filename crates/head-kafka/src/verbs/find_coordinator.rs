@@ -4,36 +4,47 @@
 //! Transactional ids and share partitions get the same answer, although both are unsupported. The client then fails
 //! fast on the missing API instead of searching for a coordinator forever.
 
-use super::{Cx, Outcome};
+use super::{Cx, Outcome, first_error};
 use crate::wire::messages::find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
 use crate::wire::{ErrorCode, Text};
+use kernel::auth::{Action, Resource};
 
-/// Group, transaction, and from version 6 on share partition.
-fn is_key_type(key_type: i8, version: i16) -> bool {
-    matches!(key_type, 0 | 1) || (key_type == 2 && version >= 6)
-}
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+/// From version 6.
+const SHARE: i8 = 2;
 
 pub fn answer(cx: &mut Cx<'_>, request: FindCoordinatorRequest) -> Outcome {
-    let known = is_key_type(request.key_type, cx.format.version);
-    let error = if known { ErrorCode::None } else { ErrorCode::InvalidRequest };
-    let error_message = (!known).then(|| Text::from("There are no coordinators of that type."));
-    let here = || Coordinator {
-        key: Text::EMPTY,
-        node_id: if known { cx.settings.node_id } else { -1 },
-        host: if known { Text::from(&*cx.settings.advertised_host) } else { Text::EMPTY },
-        port: if known { i32::from(cx.settings.advertised_port) } else { -1 },
-        error_code: error.number(),
-        error_message: error_message.clone(),
+    let find = |key| coordinator(cx, request.key_type, key);
+    let coordinators: Vec<_> = request.coordinator_keys.into_iter().map(find).collect();
+    let Coordinator { node_id, host, port, error_code, error_message, .. } = find(request.key);
+    let first = match cx.format.version {
+        ..4 => error_code,
+        _ => first_error(coordinators.iter().map(|coordinator| coordinator.error_code)),
     };
-    let one = here();
-    let response = FindCoordinatorResponse {
-        throttle_time_ms: 0,
-        error_code: one.error_code,
-        error_message: one.error_message,
-        node_id: one.node_id,
-        host: one.host,
-        port: one.port,
-        coordinators: request.coordinator_keys.into_iter().map(|key| Coordinator { key, ..here() }).collect(),
+    let response =
+        FindCoordinatorResponse { throttle_time_ms: 0, error_code, error_message, node_id, host, port, coordinators };
+    cx.answer(&response, first)
+}
+
+fn coordinator(cx: &Cx<'_>, key_type: i8, key: Text) -> Coordinator {
+    let code = check(cx, key_type, key.as_str());
+    let (node_id, host, port) = match code {
+        ErrorCode::None => (cx.settings.node_id, &*cx.settings.advertised_host, i32::from(cx.settings.advertised_port)),
+        _ => (-1, "", -1),
     };
-    cx.answer(&response, error.number())
+    let message = (code == ErrorCode::InvalidRequest).then(|| Text::from("There are no coordinators of that type."));
+    Coordinator { key, node_id, host: Text::from(host), port, error_code: code.number(), error_message: message }
+}
+
+fn check(cx: &Cx<'_>, key_type: i8, name: &str) -> ErrorCode {
+    let transaction = Resource::Transaction { namespace: cx.who.namespace, name };
+    match key_type {
+        GROUP if !cx.who.may_group(name, Action::Describe) => ErrorCode::GroupAuthorizationFailed,
+        TRANSACTION if !cx.who.may(transaction, Action::Describe) => ErrorCode::TransactionalIdAuthorizationFailed,
+        SHARE if cx.format.version < 6 => ErrorCode::InvalidRequest,
+        SHARE if !cx.who.may(Resource::Namespace, Action::Replicate) => ErrorCode::ClusterAuthorizationFailed,
+        GROUP | TRANSACTION | SHARE => ErrorCode::None,
+        _ => ErrorCode::InvalidRequest,
+    }
 }

@@ -9,11 +9,14 @@ use crate::errors;
 use crate::map;
 use crate::wire::ErrorCode;
 use crate::wire::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use kernel::auth::{Action, Resource};
 use kernel::error::ProducerError;
 use kernel::reply::ProducerReady;
 
 pub fn start(cx: &mut Cx<'_>, request: InitProducerIdRequest) -> Result<(), Outcome> {
+    let may_write = |name: &str| cx.who.may(Resource::Transaction { namespace: cx.who.namespace, name }, Action::Write);
     match &request.transactional_id {
+        Some(id) if !may_write(id.as_str()) => return Err(refuse(cx, ErrorCode::TransactionalIdAuthorizationFailed)),
         Some(id) if id.as_str().is_empty() => return Err(refuse(cx, ErrorCode::InvalidRequest)),
         Some(_) => return Err(refuse(cx, ErrorCode::UnsupportedVersion)),
         None => {}

@@ -31,14 +31,15 @@ pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Result<Run
     if types.iter().any(|kind| !KNOWN.contains(kind)) {
         return Err(answer(cx, ErrorCode::UnsupportedVersion, Vec::new()));
     }
-    if !map::may(cx.who, Action::Describe) {
+    if !map::may_cluster(cx.who, Action::DescribeSettings) {
         return Err(answer(cx, ErrorCode::ClusterAuthorizationFailed, Vec::new()));
     }
     let mut resources = Vec::new();
     for kind in KNOWN.into_iter().filter(|kind| types.contains(kind)) {
         match kind {
             TOPIC => {
-                let topics = map::topics(cx.catalog, cx.who);
+                let broker = cx.who.as_system();
+                let topics = map::topics(cx.catalog, &broker);
                 resources.extend(topics.map(|topic| resource(Text::from(&*topic.name), TOPIC)));
             }
             BROKER | BROKER_LOGGER => resources.push(resource(Text::from(cx.settings.node_id.to_string()), kind)),

@@ -10,6 +10,7 @@ use crate::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
+use kernel::auth::Action;
 use kernel::error::LocateError;
 use kernel::reply::Located;
 use std::collections::BTreeSet;
@@ -28,7 +29,7 @@ pub fn start(cx: &mut Cx<'_>, request: ListOffsetsRequest) -> Result<Running, Ou
     };
     let isolation = IsolationLevel { committed_only: request.isolation_level == 1 };
     for topic in request.topics {
-        let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str());
+        let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Describe);
         let mut seen = BTreeSet::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {

@@ -10,7 +10,7 @@ use crate::wire::messages::list_partition_reassignments::{
 use kernel::auth::Action;
 
 pub fn answer(cx: &Cx<'_>, _request: ListPartitionReassignmentsRequest) -> Outcome {
-    let may = map::may(cx.who, Action::Describe);
+    let may = map::may_cluster(cx.who, Action::Describe);
     let code = if may { ErrorCode::None } else { ErrorCode::ClusterAuthorizationFailed };
     let response = ListPartitionReassignmentsResponse {
         throttle_time_ms: 0,

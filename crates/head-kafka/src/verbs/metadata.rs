@@ -5,6 +5,7 @@
 //! instead returns LEADER_NOT_AVAILABLE and lets the client retry.
 
 use super::{Cx, Outcome, first_error, topic_defaults};
+use crate::acl;
 use crate::config::TopicConfig;
 use crate::errors;
 use crate::map;
@@ -14,6 +15,7 @@ use crate::wire::messages::metadata::{
 };
 use crate::wire::{ErrorCode, Field, Text, Uuid, Writer};
 use bytes::Bytes;
+use kernel::auth::Action;
 use kernel::catalog::Topic;
 use kernel::error::{CoordinatorError, DeclareError};
 use kernel::reply::Declared;
@@ -69,7 +71,8 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
         if cx.settings.auto_create_topics && request.allow_auto_topic_creation {
             for topic in topics.iter().filter(|topic| topic.topic_id == NO_ID) {
                 let Some(name) = &topic.name else { continue };
-                let missing = map::topic_named(cx.catalog, cx.who, name.as_str()).is_err();
+                let found = map::topic_named(cx.catalog, cx.who, name.as_str(), Action::Describe);
+                let missing = found == Err(ErrorCode::UnknownTopicOrPartition);
                 if !missing || !map::is_topic_name(name.as_str()) || running.creating.len() >= CREATIONS_MAX {
                     continue;
                 }
@@ -151,17 +154,18 @@ impl Running {
 
     fn find(&self, cx: &Cx<'_>, wanted: &MetadataRequestTopic, creating: &BTreeSet<&Text>) -> MetadataTopic {
         if wanted.topic_id != NO_ID {
-            return match map::topic_with_id(cx.catalog, cx.who, wanted.topic_id) {
+            return match map::topic_with_id(cx.catalog, cx.who, wanted.topic_id, Action::Describe) {
                 Ok(topic) => self.topic(cx, topic),
                 Err(code) => nothing(None, wanted.topic_id, code),
             };
         }
         let Some(name) = &wanted.name else { return nothing(None, NO_ID, ErrorCode::UnknownTopicId) };
-        match map::topic_named(cx.catalog, cx.who, name.as_str()) {
+        match map::topic_named(cx.catalog, cx.who, name.as_str(), Action::Describe) {
             Ok(topic) => self.topic(cx, topic),
             Err(unknown) => {
                 let code = match self.failed.get(name) {
                     Some(code) => *code,
+                    None if unknown == ErrorCode::TopicAuthorizationFailed => unknown,
                     // The new topic is not visible yet, so the client should retry.
                     None if creating.contains(name) => ErrorCode::LeaderNotAvailable,
                     None if !map::is_topic_name(name.as_str()) => ErrorCode::InvalidTopicException,
@@ -190,7 +194,7 @@ impl Running {
             is_internal: false,
             partitions: (0..topic.partitions.len()).map(partition).collect(),
             topic_authorized_operations: if self.include_topic_operations {
-                map::topic_operations(cx.who, topic)
+                acl::topic_operations(cx.who, &topic.name)
             } else {
                 i32::MIN
             },
@@ -215,7 +219,7 @@ impl Running {
             controller_id: cx.settings.node_id,
             topics,
             cluster_authorized_operations: if self.include_cluster_operations {
-                map::cluster_operations(cx.who)
+                acl::cluster_operations(cx.who)
             } else {
                 i32::MIN
             },

@@ -10,11 +10,14 @@ pub mod alter_replica_log_dirs;
 pub mod api_versions;
 pub mod asks;
 mod config_changes;
+pub mod create_acls;
 pub mod create_partitions;
 pub mod create_topics;
+pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
 pub mod delete_topics;
+pub mod describe_acls;
 pub mod describe_cluster;
 pub mod describe_configs;
 pub mod describe_groups;
@@ -75,12 +78,20 @@ pub struct Cx<'a> {
     pub login: &'a mut Login,
     pub random: &'a mut Random,
     pub fetches: &'a mut FetchState,
-    pub commands: &'a mut VecDeque<(ShardId, Ticket, Command)>,
+    pub commands: &'a mut VecDeque<(ShardId, Ticket, Command, Sender)>,
     /// The request's sequence number on this connection.
     pub sequence: u32,
     pub correlation_id: i32,
     pub key: ApiKey,
     pub format: Format,
+}
+
+/// The principal of a command.
+#[derive(Clone, Copy, Debug)]
+pub enum Sender {
+    Client,
+    /// The verb has checked a right on the cluster, which covers all topics.
+    Broker,
 }
 
 /// How a request ends.
@@ -97,9 +108,13 @@ pub enum Outcome {
 
 impl Cx<'_> {
     /// Sends a command; its reply comes back to this request with the same `part`.
-    pub fn send(&mut self, part: u32, (shard, command): (ShardId, Command)) {
+    pub fn send(&mut self, part: u32, command: (ShardId, Command)) {
+        self.send_as(Sender::Client, part, command);
+    }
+
+    pub fn send_as(&mut self, sender: Sender, part: u32, (shard, command): (ShardId, Command)) {
         let ticket = Ticket(u64::from(self.sequence) << 32 | u64::from(part));
-        self.commands.push_back((shard, ticket, command));
+        self.commands.push_back((shard, ticket, command, sender));
     }
 
     /// Sends this request's only command to the group coordinator.
@@ -134,11 +149,14 @@ pub enum Request {
     AlterReplicaLogDirs(wire::alter_replica_log_dirs::AlterReplicaLogDirsRequest),
     AlterUserScramCredentials(wire::alter_user_scram_credentials::AlterUserScramCredentialsRequest),
     ApiVersions(Option<wire::api_versions::ApiVersionsRequest>),
+    CreateAcls(wire::acls::CreateAclsRequest),
     CreatePartitions(wire::create_partitions::CreatePartitionsRequest),
     CreateTopics(wire::create_topics::CreateTopicsRequest),
+    DeleteAcls(wire::acls::DeleteAclsRequest),
     DeleteGroups(wire::delete_groups::DeleteGroupsRequest),
     DeleteRecords(wire::delete_records::DeleteRecordsRequest),
     DeleteTopics(wire::delete_topics::DeleteTopicsRequest),
+    DescribeAcls(wire::acls::DescribeAclsRequest),
     DescribeCluster(wire::describe_cluster::DescribeClusterRequest),
     DescribeConfigs(wire::describe_configs::DescribeConfigsRequest),
     DescribeGroups(wire::describe_groups::DescribeGroupsRequest),
@@ -190,11 +208,14 @@ impl Request {
             ApiKey::AlterPartitionReassignments => Request::AlterPartitionReassignments(Field::read(reader, format)?),
             ApiKey::AlterReplicaLogDirs => Request::AlterReplicaLogDirs(Field::read(reader, format)?),
             ApiKey::AlterUserScramCredentials => Request::AlterUserScramCredentials(Field::read(reader, format)?),
+            ApiKey::CreateAcls => Request::CreateAcls(Field::read(reader, format)?),
             ApiKey::CreatePartitions => Request::CreatePartitions(Field::read(reader, format)?),
             ApiKey::CreateTopics => Request::CreateTopics(Field::read(reader, format)?),
+            ApiKey::DeleteAcls => Request::DeleteAcls(Field::read(reader, format)?),
             ApiKey::DeleteGroups => Request::DeleteGroups(Field::read(reader, format)?),
             ApiKey::DeleteRecords => Request::DeleteRecords(Field::read(reader, format)?),
             ApiKey::DeleteTopics => Request::DeleteTopics(Field::read(reader, format)?),
+            ApiKey::DescribeAcls => Request::DescribeAcls(Field::read(reader, format)?),
             ApiKey::DescribeCluster => Request::DescribeCluster(Field::read(reader, format)?),
             ApiKey::DescribeConfigs => Request::DescribeConfigs(Field::read(reader, format)?),
             ApiKey::DescribeGroups => Request::DescribeGroups(Field::read(reader, format)?),
@@ -232,8 +253,10 @@ impl Request {
 /// A request that awaits replies.
 pub enum Running {
     ConfigChanges(config_changes::Running),
+    CreateAcls(create_acls::Running),
     CreatePartitions(create_partitions::Running),
     CreateTopics(create_topics::Running),
+    DeleteAcls(delete_acls::Running),
     DeleteGroups(delete_groups::Running),
     DeleteRecords(delete_records::Running),
     DeleteTopics(delete_topics::Running),
@@ -271,11 +294,14 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Runn
         Request::AlterPartitionReassignments(request) => Err(alter_partition_reassignments::answer(cx, request)),
         Request::AlterReplicaLogDirs(request) => Err(alter_replica_log_dirs::answer(cx, request)),
         Request::ApiVersions(request) => Err(api_versions::answer(cx, request)),
+        Request::CreateAcls(request) => create_acls::start(cx, &request).map(Running::CreateAcls),
         Request::CreatePartitions(request) => create_partitions::start(cx, request).map(Running::CreatePartitions),
         Request::CreateTopics(request) => create_topics::start(cx, request).map(Running::CreateTopics),
+        Request::DeleteAcls(request) => delete_acls::start(cx, &request).map(Running::DeleteAcls),
         Request::DeleteGroups(request) => delete_groups::start(cx, request).map(Running::DeleteGroups),
         Request::DeleteRecords(request) => delete_records::start(cx, request).map(Running::DeleteRecords),
         Request::DeleteTopics(request) => delete_topics::start(cx, request).map(Running::DeleteTopics),
+        Request::DescribeAcls(request) => Err(describe_acls::answer(cx, &request)),
         Request::DescribeCluster(request) => Err(describe_cluster::answer(cx, request)),
         Request::DescribeConfigs(request) => describe_configs::start(cx, request).map(Running::DescribeConfigs),
         Request::DescribeGroups(request) => describe_groups::start(cx, request).map(Running::DescribeGroups),
@@ -326,6 +352,8 @@ impl Running {
         match (self, reply) {
             (Running::CreateTopics(running), Reply::Declared(result)) => running.reply(cx, part, result),
             (Running::CreateTopics(running), Reply::Coordinated(result)) => running.defaults(cx, result),
+            (Running::CreateAcls(running), Reply::Coordinated(result)) => Some(running.reply(cx, result)),
+            (Running::DeleteAcls(running), Reply::Coordinated(result)) => Some(running.reply(cx, result)),
             (Running::DeleteTopics(running), Reply::Deleted(result)) => running.reply(cx, part, result),
             (Running::Fetch(running), Reply::Read(result)) => running.reply(cx, part, result),
             (Running::InitProducerId, Reply::Producer(result)) => Some(init_producer_id::reply(cx, result)),

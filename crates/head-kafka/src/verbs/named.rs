@@ -47,6 +47,9 @@ impl Request {
             Request::CreateTopics(request) => with(&request.topics, |topic| {
                 with(&topic.assignments, |assignment| assignment.broker_ids.len()) + topic.configs.len()
             }),
+            Request::CreateAcls(request) => request.creations.len(),
+            Request::DeleteAcls(request) => request.filters.len(),
+            Request::DescribeAcls(_) => 1,
             Request::DeleteGroups(request) => request.groups_names.len(),
             Request::DeleteRecords(request) => with(&request.topics, |topic| topic.partitions.len()),
             Request::DeleteTopics(request) => request.topics.len() + request.topic_names.len(),

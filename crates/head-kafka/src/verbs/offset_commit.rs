@@ -10,6 +10,7 @@ use crate::wire::messages::offset_commit::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use crate::{errors, map};
+use kernel::auth::Action;
 use kernel::catalog::Topic;
 
 /// An OffsetCommit request in flight.
@@ -25,8 +26,10 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Result<Running, O
         asked: Vec::new(),
     };
     let mut topics = Vec::new();
+    let may_commit = cx.who.may_group(request.group_id.as_str(), Action::Read);
     for topic in request.topics {
-        let asked = running.add(cx, topic);
+        let found = if may_commit { find(cx, &topic) } else { Err(ErrorCode::GroupAuthorizationFailed) };
+        let asked = running.add(cx, topic, found);
         topics.extend(asked);
     }
     if topics.is_empty() {
@@ -46,17 +49,21 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetCommitRequest) -> Result<Running, O
 /// Resolves a topic and checks the client's read permission.
 fn find<'a>(cx: &Cx<'a>, topic: &OffsetCommitRequestTopic) -> Result<&'a Topic, ErrorCode> {
     let found = if cx.format.version >= 10 {
-        map::topic_with_id(cx.catalog, cx.who, topic.topic_id)
+        map::topic_with_id(cx.catalog, cx.who, topic.topic_id, Action::Read)
     } else {
-        map::topic_named(cx.catalog, cx.who, topic.name.as_str())
+        map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Read)
     };
-    found.and_then(|topic| map::readable(cx.who, topic))
+    found.map(|topic| &**topic)
 }
 
 impl Running {
     /// Adds a topic to the response, and returns its valid partitions for the coordinator.
-    fn add(&mut self, cx: &Cx<'_>, topic: OffsetCommitRequestTopic) -> Option<CommitTopic> {
-        let found = find(cx, &topic);
+    fn add(
+        &mut self,
+        cx: &Cx<'_>,
+        topic: OffsetCommitRequestTopic,
+        found: Result<&Topic, ErrorCode>,
+    ) -> Option<CommitTopic> {
         let mut asked = Vec::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {

@@ -9,6 +9,7 @@ use crate::wire::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use crate::{errors, map};
+use kernel::auth::Action;
 
 /// An OffsetDelete request in flight.
 pub struct Running {
@@ -27,8 +28,7 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetDeleteRequest) -> Result<Running, O
     };
     let mut topics = Vec::new();
     for topic in request.topics {
-        let found =
-            map::topic_named(cx.catalog, cx.who, topic.name.as_str()).and_then(|topic| map::readable(cx.who, topic));
+        let found = map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Read);
         let mut asked = Vec::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {

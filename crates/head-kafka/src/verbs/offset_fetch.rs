@@ -14,6 +14,7 @@ use crate::wire::messages::offset_fetch::{
     OffsetFetchResponseTopics,
 };
 use crate::wire::{ErrorCode, Text, Uuid};
+use kernel::auth::Action;
 use model::TopicId;
 use std::collections::VecDeque;
 
@@ -77,19 +78,19 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetFetchRequest) -> Result<Running, Ou
 fn ask(cx: &Cx<'_>, group: OffsetFetchRequestGroup) -> (Group, Ask) {
     let mut asked = Vec::new();
     let mut find = |topic: OffsetFetchRequestTopics| {
-        let (found, unknown) = if cx.format.version >= 10 {
-            let found = map::topic_with_id(cx.catalog, cx.who, topic.topic_id);
-            (found, ErrorCode::UnknownTopicId.number())
+        let found = if cx.format.version >= 10 {
+            map::topic_with_id(cx.catalog, cx.who, topic.topic_id, Action::Describe)
         } else {
-            (map::topic_named(cx.catalog, cx.who, topic.name.as_str()), 0)
+            map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Describe)
         };
+        let reported = |code: ErrorCode| if code == ErrorCode::UnknownTopicOrPartition { 0 } else { code.number() };
         if let Ok(found) = found {
             asked.push(PartitionsOfTopic { topic_id: found.id.0, partitions: topic.partition_indexes.clone() });
         }
         RequestedTopic {
             name: topic.name,
             topic_id: topic.topic_id,
-            found: found.map(|_| ()).map_err(|_| unknown),
+            found: found.map(|_| ()).map_err(reported),
             partitions: topic.partition_indexes,
         }
     };

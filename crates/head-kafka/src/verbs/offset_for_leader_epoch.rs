@@ -9,6 +9,7 @@ use crate::wire::ErrorCode;
 use crate::wire::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
+use kernel::auth::Action;
 use kernel::error::LocateError;
 use kernel::reply::Located;
 use std::collections::BTreeSet;
@@ -26,7 +27,7 @@ pub fn start(cx: &mut Cx<'_>, request: OffsetForLeaderEpochRequest) -> Result<Ru
         sent: PendingReplies::none(),
     };
     for topic in request.topics {
-        let found = map::topic_named(cx.catalog, cx.who, topic.topic.as_str());
+        let found = map::topic_named(cx.catalog, cx.who, topic.topic.as_str(), Action::Describe);
         let mut seen = BTreeSet::new();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {

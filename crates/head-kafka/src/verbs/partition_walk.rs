@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Describes many partitions for DescribeLogDirs and DescribeProducers, with a bounded number of commands in flight.
+//!
+//! The two requests need different rights, so each request checks its own right.
 
-use super::Cx;
+use super::{Cx, Sender};
 use crate::map;
 use crate::wire::{ErrorCode, Text};
 use kernel::error::DescribeError;
@@ -45,7 +47,7 @@ impl Walk {
 
     /// Adds all partitions of all topics.
     pub fn add_all(&mut self, cx: &Cx<'_>) {
-        for topic in map::topics(cx.catalog, cx.who) {
+        for topic in map::topics(cx.catalog, &cx.who.as_system()) {
             let indexes = 0..topic.partitions.len() as i32;
             let partitions = indexes.map(|index| (index, Err(ErrorCode::UnknownTopicOrPartition))).collect();
             self.topics.push(Visited { name: Text::from(&*topic.name), topic: Some(topic.clone()), partitions });
@@ -54,9 +56,15 @@ impl Walk {
 
     /// Adds some partitions of a topic.
     pub fn add(&mut self, cx: &Cx<'_>, name: Text, indexes: &[i32]) {
-        let topic = map::topic_named(cx.catalog, cx.who, name.as_str()).ok().cloned();
+        let topic = map::any_topic_named(cx.catalog, cx.who, name.as_str()).ok().cloned();
         let partitions = indexes.iter().map(|index| (*index, Err(ErrorCode::UnknownTopicOrPartition))).collect();
         self.topics.push(Visited { name, topic, partitions });
+    }
+
+    /// Adds partitions that the client may not see.
+    pub fn deny(&mut self, name: Text, indexes: &[i32]) {
+        let partitions = indexes.iter().map(|index| (*index, Err(ErrorCode::TopicAuthorizationFailed))).collect();
+        self.topics.push(Visited { name, topic: None, partitions });
     }
 
     /// Fills the window. Returns true when every partition has a result.
@@ -74,7 +82,7 @@ impl Walk {
             let part = self.sent.len() as u32;
             self.sent.push((topic_at as u32, partition_at as u32));
             self.in_flight += 1;
-            cx.send(part, map::describe(&place, self.producers_max));
+            cx.send_as(Sender::Broker, part, map::describe(&place, self.producers_max));
         }
         self.in_flight == 0
     }

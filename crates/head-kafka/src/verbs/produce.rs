@@ -14,6 +14,7 @@ use crate::wire::messages::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
 };
 use kernel::Command;
+use kernel::auth::Action;
 use kernel::command::Condition;
 use kernel::error::PublishError;
 use kernel::reply::Published;
@@ -69,9 +70,9 @@ impl Running {
 
     fn send(&mut self, cx: &mut Cx<'_>, topic: &TopicProduceData) -> Vec<PartitionProduceResponse> {
         let found = if cx.format.version >= 13 {
-            map::topic_with_id(cx.catalog, cx.who, topic.topic_id)
+            map::topic_with_id(cx.catalog, cx.who, topic.topic_id, Action::Write)
         } else {
-            map::topic_named(cx.catalog, cx.who, topic.name.as_str())
+            map::topic_named(cx.catalog, cx.who, topic.name.as_str(), Action::Write)
         };
         let topic_at = self.response.responses.len() as u32;
         let mut responses = Vec::with_capacity(topic.partition_data.len());

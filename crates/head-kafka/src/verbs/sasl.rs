@@ -67,7 +67,7 @@ impl Running {
                     expires_at_ms.map(|at_ms| at_ms.saturating_sub(cx.now.wall_ms).clamp(1, i32::MAX as u64));
                 self.lifetime_ms = token_ms.into_iter().chain(cx.settings.login_lifetime_ms_max).min();
                 self.last_message = message;
-                cx.login.question = Some(Question::Enter { namespace: None });
+                cx.login.question = Some(Question::Visit);
                 None
             }
             Verdict::Granted(_) => {

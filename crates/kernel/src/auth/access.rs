@@ -78,6 +78,12 @@ impl Access {
         self.grants.iter().map(|((namespace, user), granted)| (*namespace, user, &granted.grant))
     }
 
+    /// The grants of a namespace, sorted by user.
+    pub fn grants_in(&self, namespace: NamespaceId) -> impl Iterator<Item = (&Arc<str>, &Grant)> {
+        let grants = self.grants.range((namespace, Arc::from(""))..);
+        grants.map_while(move |((there, user), granted)| (*there == namespace).then_some((user, &granted.grant)))
+    }
+
     /// The rules of a namespace, sorted by user.
     pub fn rules(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<Rule>> {
         let sets = self.rules.range((namespace, Arc::from(EVERYONE))..);

@@ -83,25 +83,22 @@ fn anchored(text: &str) -> Option<Names> {
     }
 }
 
-/// Translates a rule into the expressions `[change, write, read]`.
-///
-/// # Errors
-/// The part of the rule that expressions cannot express.
-pub fn expressions_of(rule: &Rule) -> Result<[String; 3], &'static str> {
+/// Translates a rule into the expressions `[change, write, read]`, if expressions can say the same.
+pub fn expressions_of(rule: &Rule) -> Option<[String; 3]> {
+    if rule.verdict == Verdict::Deny || rule.source.is_some() || rule.kind != Kind::Topic {
+        return None;
+    }
     let expression = match &rule.names {
-        _ if rule.verdict == Verdict::Deny => return Err("a denial"),
-        _ if rule.source.is_some() => return Err("a source address"),
-        _ if rule.kind != Kind::Topic => return Err("this kind of resource"),
-        Names::Keys { .. } => return Err("a key filter"),
+        Names::Keys { .. } => return None,
         Names::Any => ".*".to_owned(),
         Names::Literal(name) => format!("^{}$", regex::escape(name)),
         Names::Prefix(prefix) => format!("^{}", regex::escape(prefix)),
     };
     match rule.action {
-        None => Ok([expression.clone(), expression.clone(), expression]),
-        Some(Action::Write) => Ok([String::new(), expression, String::new()]),
-        Some(Action::Read) => Ok([String::new(), String::new(), expression]),
-        Some(_) => Err("this action alone"),
+        None => Some([expression.clone(), expression.clone(), expression]),
+        Some(Action::Write) => Some([String::new(), expression, String::new()]),
+        Some(Action::Read) => Some([String::new(), String::new(), expression]),
+        Some(_) => None,
     }
 }
 

@@ -17,14 +17,17 @@ use crate::process::random;
 use contract::login::{self, Mechanism, Proof, Question, Refusal, Revocation, Secret, Verdict};
 use contract::users::NAMESPACE_SETTING;
 use kernel::Ctx;
-use kernel::auth::Access;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
-use model::HolderId;
+use kernel::auth::{Access, Principal};
+use model::{HolderId, NamespaceId};
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
 const REFUSED: Verdict = Verdict::Refused(Refusal::Credentials);
+
+/// [`Access::principal`] or [`Access::visitor`].
+type Admit = fn(&Access, NamespaceId, &str) -> Option<Principal>;
 
 pub struct Gate {
     holder: HolderId,
@@ -122,7 +125,13 @@ impl Gate {
             Question::Request { proof, namespace } => self.prove(node, access, proof, Purpose::Request { namespace }),
             Question::Respond(message) => self.finish_scram(node, access, &message).map(Step::Done),
             Question::Enter { namespace } => {
-                let ctx = self.enter(node, access, namespace.as_deref());
+                let ctx = self.enter(node, access, namespace.as_deref(), Access::principal);
+                Some(Step::Done(self.verdict(ctx)))
+            }
+            Question::Visit => {
+                // A stranger must not take the connection slots of any namespace that the stranger can name.
+                let has_picked = self.identity.as_ref().is_some_and(|identity| identity.namespace.is_some());
+                let ctx = self.enter(node, access, None, if has_picked { Access::principal } else { Access::visitor });
                 Some(Step::Done(self.verdict(ctx)))
             }
             Question::EditUser(request) => {
@@ -236,7 +245,7 @@ impl Gate {
             }
             Purpose::Request { namespace } => {
                 let namespace = namespace.as_deref().unwrap_or_else(|| namespace_of(&identity, &self.endpoint, access));
-                let ctx = self.context(access, &identity.user, namespace);
+                let ctx = self.context(access, &identity.user, namespace, Access::principal);
                 Some(self.verdict(ctx))
             }
         }
@@ -247,16 +256,22 @@ impl Gate {
         ctx.map_or_else(Verdict::Refused, Verdict::Granted)
     }
 
-    fn context(&self, access: &Access, user: &str, namespace: &str) -> Result<Arc<Ctx>, Refusal> {
+    fn context(&self, access: &Access, user: &str, namespace: &str, admit: Admit) -> Result<Arc<Ctx>, Refusal> {
         let namespace = access.namespace(namespace).ok_or(Refusal::NoSuchNamespace)?.id;
-        let principal = access.principal(namespace, user).ok_or(Refusal::NoAccess)?;
+        let principal = admit(access, namespace, user).ok_or(Refusal::NoAccess)?.with_address(self.peer);
         Ok(Arc::new(Ctx { principal, namespace, holder: self.holder }))
     }
 
-    fn enter(&mut self, node: &Node, access: &Arc<Access>, namespace: Option<&str>) -> Result<Arc<Ctx>, Refusal> {
+    fn enter(
+        &mut self,
+        node: &Node,
+        access: &Arc<Access>,
+        namespace: Option<&str>,
+        admit: Admit,
+    ) -> Result<Arc<Ctx>, Refusal> {
         let identity @ Identity { user, .. } = self.identity.as_ref().ok_or(Refusal::Credentials)?;
         let namespace = namespace.unwrap_or_else(|| namespace_of(identity, &self.endpoint, access));
-        let ctx = self.context(access, user, namespace)?;
+        let ctx = self.context(access, user, namespace, admit)?;
         if let Some(entered) = &self.entered {
             // A repeated login keeps its namespace and its slot.
             return if entered.ctx.namespace == ctx.namespace { Ok(ctx) } else { Err(Refusal::NoAccess) };

@@ -228,7 +228,7 @@ pub fn table(rows: &[Value], columns: &[Shown]) -> String {
     table.to_text()
 }
 
-fn with_printed_names(mut row: serde_json::Map<String, Value>) -> Value {
+pub fn with_printed_names(mut row: serde_json::Map<String, Value>) -> Value {
     for (own, printed) in PRINTED_NAMES {
         if let Some(value) = row.remove(own) {
             row.insert(printed.to_owned(), value);

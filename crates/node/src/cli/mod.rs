@@ -20,6 +20,7 @@ mod produce;
 mod prompt;
 mod ready;
 mod record_text;
+mod rule;
 mod topic;
 mod user;
 mod vhost;
@@ -82,6 +83,7 @@ pub fn main() -> ExitCode {
         Some(("topic", matches)) => talk(topic::TopicCommand::from_arg_matches(matches), |command| command.run()),
         Some(("group", matches)) => talk(group::GroupCommand::from_arg_matches(matches), group::GroupCommand::run),
         Some(("user", matches)) => talk(user::UserCommand::from_arg_matches(matches), user::UserCommand::run),
+        Some(("rule", matches)) => talk(rule::RuleCommand::from_arg_matches(matches), rule::RuleCommand::run),
         Some(("permission", matches)) => {
             talk(permission::PermissionCommand::from_arg_matches(matches), permission::PermissionCommand::run)
         }
@@ -148,6 +150,7 @@ fn command() -> Command {
         .subcommand(family::<group::GroupCommand>("group", "List, describe, reset and delete consumer groups"))
         .subcommand(family::<user::UserCommand>("user", "Manage users"))
         .subcommand(family::<permission::PermissionCommand>("permission", "Manage user permissions in vhosts"))
+        .subcommand(family::<rule::RuleCommand>("rule", "Allow and deny actions on topics and groups"))
         .subcommand(family::<vhost::VhostCommand>("vhost", "Create, list and delete vhosts"))
         .subcommand(family::<policy::PolicyCommand>(
             "policy",

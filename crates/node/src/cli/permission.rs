@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 //! `polylog permission` manages the permissions of users in vhosts.
 //!
-//! JSON: `list` prints `{"permissions": [{user, vhost, configure, write, read}]}`; the other commands print `{"done":
-//! [user]}`.
+//! JSON: `list` prints `{"permissions": [{user, vhost, configure, write, read, stored, rules}]}`; the other commands
+//! print `{"done": [user]}`.
 
-use super::api::{Api, in_vhost};
+use super::api::{Api, in_vhost, with_printed_names};
 use super::outcome::CommandError;
 use super::output::Column;
 use crate::http::query::encoded;
 use clap::{Args, Subcommand};
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[derive(Subcommand, Debug)]
 pub enum PermissionCommand {
@@ -65,21 +65,44 @@ impl PermissionCommand {
                 api.call(&about(vhost, user), "PUT", &path(vhost, user), Some(&body))?;
                 api.say("changed", std::slice::from_ref(user))
             }
-            PermissionCommand::List(List { api }) => api.list(
-                "permissions",
-                "",
-                &[
-                    (Column::Text("VHOST"), "vhost"),
-                    (Column::Text("USER"), "user"),
-                    (Column::Text("CONFIGURE"), "configure"),
-                    (Column::Text("WRITE"), "write"),
-                    (Column::Text("READ"), "read"),
-                ],
-            ),
+            PermissionCommand::List(List { api }) => list(api),
             PermissionCommand::Clear(Clear { user, vhost, api }) => {
                 api.call(&about(vhost, user), "DELETE", &path(vhost, user), None)?;
                 api.say("cleared", std::slice::from_ref(user))
             }
         }
     }
+}
+
+fn list(api: &Api) -> Result<(), CommandError> {
+    let permissions: Vec<Value> = api.rows("permissions", "")?.into_iter().map(with_printed_names).collect();
+    let mut columns = vec![
+        (Column::Text("VHOST"), "vhost"),
+        (Column::Text("USER"), "user"),
+        (Column::Text("CONFIGURE"), "configure"),
+        (Column::Text("WRITE"), "write"),
+        (Column::Text("READ"), "read"),
+    ];
+    if permissions.iter().any(|permission| permission["rules"].is_object()) {
+        columns.push((Column::Text("NOTE"), "note"));
+    }
+    let rows: Vec<Value> = permissions.iter().flat_map(table_rows).collect();
+    api.print(&json!({ "permissions": permissions }), &rows, &columns)
+}
+
+/// Returns a row for the permission, a row for the expressible rules, and a row for each other rule.
+fn table_rows(permission: &Value) -> Vec<Value> {
+    let noted = |mut row: Value, note: String| {
+        (row["vhost"], row["user"]) = (permission["vhost"].clone(), permission["user"].clone());
+        row["note"] = note.into();
+        row
+    };
+    let rules = &permission["rules"];
+    let mut rows = Vec::from_iter((permission["stored"] == true).then(|| permission.clone()));
+    if let Some(others) = rules["not_expressible"].as_array() {
+        rows.push(noted(rules.clone(), "from rules".to_owned()));
+        let others = others.iter().filter_map(Value::as_str);
+        rows.extend(others.map(|rule| noted(json!({}), format!("not expressible: {rule}"))));
+    }
+    rows
 }

@@ -34,7 +34,7 @@ pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Resu
         _ => Ok(None),
     };
     let error = match user {
-        Ok(Some(user)) => return Ok(Admin::new(host, user)),
+        Ok(Some(user)) => return Ok(Admin::new(host, user, peer(head))),
         Ok(None) => AdminError::new(ErrorKind::Unauthenticated, "Login failed"),
         Err(Overloaded) => AdminError::unavailable("too many logins are waiting; try again later"),
     };

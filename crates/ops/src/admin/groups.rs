@@ -8,7 +8,7 @@
 
 use super::dialect::Commits;
 use super::listing::{Key, Row, Selector};
-use super::{Admin, AdminError, Page, Query, Result, Right, Scope, topics};
+use super::{Admin, AdminError, Page, Query, Result, Scope, topics};
 use crate::api::shape::objects;
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
@@ -119,16 +119,16 @@ impl Commit {
 
 impl Admin {
     pub async fn groups(&self, namespace: &str, query: &Query) -> Result<Page<GroupSummary>> {
-        let system = self.enter(namespace)?.acting_as(Principal::System);
+        let scope = self.enter(namespace)?;
         let mut selector = Selector::new(query)?;
-        let groups = self.host.log_dialect().groups(&system).await?;
+        let groups = self.host.log_dialect().groups(&scope).await?;
         groups.iter().for_each(|group| selector.offer(Key::named(&group.group_id), group));
         Ok(selector.finish().map(Clone::clone))
     }
 
     pub async fn group(&self, namespace: &str, id: &str) -> Result<GroupAnswer> {
         let scope = self.enter(namespace)?;
-        let mut group = self.host.log_dialect().group(&scope.acting_as(Principal::System), id).await?;
+        let mut group = self.host.log_dialect().group(&scope, id).await?;
         for member in &mut group.members {
             member.assigned.retain(|topic, _| topics::find(&scope, topic).is_ok());
         }
@@ -151,7 +151,6 @@ impl Admin {
 
     /// Deletes a group without members, together with its commits.
     pub async fn delete_group(&self, namespace: &str, id: &str) -> Result<()> {
-        self.require(Right::Administer)?;
         self.host.log_dialect().delete_group(&self.enter(namespace)?, id).await
     }
 
@@ -184,7 +183,7 @@ impl Admin {
 }
 
 pub(super) async fn visible_commits(scope: &Scope, id: &str) -> Result<NamedCommits> {
-    let mut commits = scope.host.log_dialect().commits(&scope.acting_as(Principal::System), &[id]).await?;
+    let mut commits = scope.host.log_dialect().commits(scope, &[id]).await?;
     Ok(named(scope, commits.pop().ok_or_else(AdminError::wrong_reply)??))
 }
 

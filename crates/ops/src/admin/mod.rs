@@ -32,6 +32,7 @@ pub mod queues;
 mod registry;
 mod rights;
 pub mod routes;
+pub mod rules;
 mod scope;
 pub mod topics;
 pub mod users;
@@ -43,6 +44,7 @@ pub use scope::Scope;
 
 use crate::api::shape::objects;
 use host::Host;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 /// Named values whose meaning a protocol defines, such as the arguments of a queue.
@@ -55,17 +57,19 @@ pub struct Admin {
     user: Arc<str>,
     /// Only [`Admin::unrestricted`] and [`Admin::operator`] set this flag.
     skips_permissions: bool,
+    /// Rules with a source compare this address.
+    address: IpAddr,
 }
 
 impl Admin {
     /// Acts as `user`, whose credentials the HTTP layer has verified.
-    pub fn new(host: Arc<dyn Host>, user: Arc<str>) -> Admin {
-        Admin { host, user, skips_permissions: false }
+    pub fn new(host: Arc<dyn Host>, user: Arc<str>, address: IpAddr) -> Admin {
+        Admin { host, user, skips_permissions: false, address }
     }
 
     /// Acts with every right and without an account: for the node itself, and for the owner of the data directory.
     pub fn operator(host: Arc<dyn Host>) -> Admin {
-        Admin { host, user: "".into(), skips_permissions: true }
+        Admin { host, user: "".into(), skips_permissions: true, address: Ipv4Addr::LOCALHOST.into() }
     }
 
     fn is_operator(&self) -> bool {

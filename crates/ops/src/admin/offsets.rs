@@ -6,8 +6,9 @@
 //! Owns: the meaning of a [`Position`]. Must not know: how a coordinator stores commits.
 
 use super::error::optional;
-use super::{Admin, AdminError, Result, Right, Scope, groups, topics};
+use super::{Admin, AdminError, Result, Scope, groups, topics};
 use crate::api::shape::{objects, requests, words};
+use kernel::auth::Action;
 use kernel::catalog::{Placement, Topic};
 use kernel::command::{self, Isolation, Locate, LocateBy};
 use kernel::{Command, Reply};
@@ -105,7 +106,6 @@ impl Admin {
     }
 
     pub async fn reset_group(&self, namespace: &str, id: &str, reset: Reset) -> Result<Moves> {
-        self.require(Right::Administer)?;
         let scope = self.enter(namespace)?;
         let dialect = self.host.log_dialect();
         let mut wanted = reset.topics.unwrap_or_default();
@@ -131,6 +131,11 @@ impl Admin {
         let (mut moves, mut offsets) = (Vec::new(), Vec::new());
         for (name, partitions) in wanted {
             let topic = topics::find(&scope, &name)?;
+            if !scope.ctx.may_topic(&name, Action::Read) {
+                return Err(AdminError::forbidden(format!(
+                    "committing offsets needs the right to read topic {name:?}"
+                )));
+            }
             for partition in chosen(&topic, partitions) {
                 let current = commits.get(&(topic.name.clone(), partition)).map(|commit| commit.offset);
                 let planned = plan(&scope, &topic, partition, &reset.to, |_| current).await?;

@@ -4,14 +4,16 @@
 //! Owns: the operations on grants. Must not know: how the kernel evaluates a grant.
 
 use super::listing::{Key, Row, Selector};
+use super::rules::{self, Rule};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope, registry};
 use crate::api::shape::{objects, requests};
-use kernel::auth::Access;
 use kernel::auth::facts::{FactKey, Grant, KeyGrant, NameGrant};
-use std::collections::BTreeMap;
+use kernel::auth::{Access, views};
+use model::NamespaceId;
+use std::collections::{BTreeMap, BTreeSet};
 
 objects! {
-    /// Lets a user into a namespace. The three regular expressions match names of topics, queues and routes.
+    /// Lets a user into a namespace. The three regular expressions match names of topics, queues, routes and groups.
     Permission {
         /// The namespace.
         namespace: String,
@@ -23,6 +25,22 @@ objects! {
         write: String,
         /// The user may consume and bind from these objects.
         read: String,
+        /// False if the user has rules only. The three expressions then repeat the expressions of `rules`.
+        stored: bool,
+        /// The user's rules, which apply in addition.
+        rules: Option<RulesAsPermission>,
+    }
+
+    /// Rules in the words of a permission. These expressions do not cover groups.
+    RulesAsPermission {
+        /// Rules allow creating, altering and deleting these objects.
+        configure: String,
+        /// Rules allow publishing and binding to these objects.
+        write: String,
+        /// Rules allow consuming and binding from these objects.
+        read: String,
+        /// The rules that no permission can express, such as denials.
+        not_expressible: Vec<String>,
     }
 
     /// Restricts a user to some routing keys of one route that matches keys by pattern.
@@ -82,22 +100,49 @@ fn grants<'a>(
     wanted.filter_map(move |(id, user, grant)| Some((Key::within(names.get(&id).copied()?, user), grant)))
 }
 
+fn permission(access: &Access, key: Key<'_>, namespace: NamespaceId, user: &str) -> Permission {
+    let names = access.grant(namespace, user).and_then(|grant| grant.names.as_ref());
+    let rules = rules_as_permission(access, key, namespace, user);
+    let [configure, write, read] = match names {
+        Some(names) => [&names.change, &names.write, &names.read].map(ToString::to_string),
+        None => [&rules.configure, &rules.write, &rules.read].map(Clone::clone),
+    };
+    let rules = access.rules_of(namespace, user).next().map(|_| rules);
+    let (namespace, user) = (key.namespace.to_owned(), key.name.to_owned());
+    Permission { namespace, user, configure, write, read, stored: names.is_some(), rules }
+}
+
+fn rules_as_permission(access: &Access, key: Key<'_>, namespace: NamespaceId, user: &str) -> RulesAsPermission {
+    let (mut expressed, mut not_expressible) = (Vec::new(), Vec::new());
+    for rule in access.rules_of(namespace, user) {
+        match views::expressions_of(rule) {
+            Some(expressions) => expressed.push(expressions),
+            None => not_expressible.push(Rule::show(key.namespace, rule).sentence()),
+        }
+    }
+    let [configure, write, read] = [0, 1, 2].map(|part| {
+        let choices = expressed.iter().map(|expressions| expressions[part].as_str());
+        choices.filter(|choice| !choice.is_empty()).collect::<Vec<_>>().join("|")
+    });
+    RulesAsPermission { configure, write, read, not_expressible }
+}
+
 impl Admin {
-    /// Lists permissions. The query's filter tests the user's name.
+    /// Lists permissions, and rules in the words of permissions. The query's filter tests the user's name.
     pub fn permissions(&self, namespace: Option<&str>, user: Option<&str>, query: &Query) -> Result<Page<Permission>> {
         self.require(Right::Administer)?;
         let catalog = self.host.catalog();
         let mut selector = Selector::new(query)?;
-        for (key, grant) in grants(&catalog.access, namespace, user) {
-            grant.names.iter().for_each(|names| selector.offer(key, names));
+        let access = &catalog.access;
+        for (name, found) in access.namespaces().filter(|(name, _)| namespace.is_none_or(|only| only == &***name)) {
+            let granted = access.grants_in(found.id).filter(|(_, grant)| grant.names.is_some()).map(|(user, _)| user);
+            let holders: BTreeSet<_> = granted.chain(access.rules(found.id).map(|rule| &rule.user)).collect();
+            for holder in holders.into_iter().filter(|holder| user.is_none_or(|only| only == rules::user_word(holder)))
+            {
+                selector.offer(Key::within(name, rules::user_word(holder)), (found.id, holder));
+            }
         }
-        Ok(selector.finish_with(|key, names| Permission {
-            namespace: key.namespace.to_owned(),
-            user: key.name.to_owned(),
-            configure: names.change.to_string(),
-            write: names.write.to_string(),
-            read: names.read.to_string(),
-        }))
+        Ok(selector.finish_with(|key, (id, holder)| permission(access, key, id, holder)))
     }
 
     /// Lists key permissions. The query's filter tests the user's name.
@@ -132,7 +177,14 @@ impl Admin {
     }
 
     pub async fn clear_permission(&self, namespace: &str, user: &str) -> Result<()> {
-        let edit = |grant: &mut Grant| grant.names.take().ok_or_else(|| AdminError::not_found("permission for", user));
+        self.require(Right::Administer)?;
+        let id = Scope::system(&self.host, namespace)?.ctx.namespace;
+        // Tools take "not found" for success, although the rules would still admit the user.
+        let missing = || match self.host.catalog().access.rules_of(id, user).next() {
+            Some(_) => AdminError::conflict("the user has rules only: use `polylog rule remove`"),
+            None => AdminError::not_found("permission for", user),
+        };
+        let edit = |grant: &mut Grant| grant.names.take().ok_or_else(missing);
         self.update_grant(namespace, user, edit).await.map(drop)
     }
 

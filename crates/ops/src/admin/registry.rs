@@ -71,14 +71,11 @@ pub(super) async fn update_namespace<T>(
     update(host, FactKey::Namespace(name.into()), edit).await
 }
 
-/// Removes every user's grant in a namespace, so that no client can enter the namespace.
+/// Removes every grant and rule in a namespace, so that no client can enter the namespace.
 pub(super) async fn remove_grants(host: &dyn Host, namespace: NamespaceId) -> Result<()> {
     let _guard = host.lock(Lock::Registry).await;
-    let mut removals = Vec::new();
-    for (granted_in, user, _) in host.catalog().access.grants() {
-        if granted_in == namespace {
-            removals.push((FactKey::Grant(namespace, user.clone()), None));
-        }
-    }
+    let access = host.catalog().access.clone();
+    let mut removals: Vec<_> = access.rules(namespace).map(|rule| rule.remove(namespace)).collect();
+    removals.extend(access.grants_in(namespace).map(|(user, _)| (FactKey::Grant(namespace, user.clone()), None)));
     host.change_registry(Vec::new(), removals).await.map(drop)
 }

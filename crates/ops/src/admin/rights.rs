@@ -8,7 +8,7 @@
 //! Must not know: how a user logged in.
 
 use super::{Admin, AdminError, Result, Scope};
-use kernel::auth::access::ADMINISTRATOR;
+use kernel::auth::access::{ADMINISTRATOR, SUPERUSER};
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub enum Right {
     Monitor,
     /// Change the policies of the permitted namespaces.
     SetPolicies,
-    /// Change users, namespaces, permissions, limits, operator policies and groups, and close any connection.
+    /// Change users, namespaces, permissions, rules, limits and operator policies, and close any connection.
     Administer,
 }
 
@@ -44,7 +44,7 @@ impl Admin {
         let user = &self.user;
         let catalog = self.host.catalog();
         let mut tags = catalog.access.user(user).into_iter().flat_map(|account| &account.tags);
-        match self.is_operator() || tags.any(|tag| right.tags().contains(&&**tag)) {
+        match self.is_operator() || tags.any(|tag| **tag == *SUPERUSER || right.tags().contains(&&**tag)) {
             true => Ok(user),
             false => Err(AdminError::forbidden(format!("user {user:?} needs the tag {}", right.tags()[0]))),
         }
@@ -58,7 +58,7 @@ impl Admin {
     /// The caller is not an administrator.
     pub fn unrestricted(&self) -> Result<Admin> {
         self.require(Right::Administer)?;
-        Ok(Admin { host: self.host.clone(), user: self.user.clone(), skips_permissions: true })
+        Ok(Admin { host: self.host.clone(), user: self.user.clone(), skips_permissions: true, address: self.address })
     }
 
     pub(super) fn has(&self, right: Right) -> bool {
@@ -73,7 +73,7 @@ impl Admin {
             return Ok(scope);
         }
         match self.host.catalog().access.principal(scope.ctx.namespace, user) {
-            Some(principal) => Ok(scope.acting_as(principal)),
+            Some(principal) => Ok(scope.acting_as(principal.with_address(self.address))),
             None => Err(AdminError::forbidden(format!("user {user:?} has no permission in namespace {namespace:?}"))),
         }
     }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The request and response layouts, one API per file.
 
+pub mod acls;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;

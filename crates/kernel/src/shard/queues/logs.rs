@@ -72,26 +72,17 @@ impl QueueOps<'_> {
     /// Like `log_id`, with the permission check and errors for bind and unbind.
     pub(super) fn find_log(&self, ctx: &Ctx, name: &Arc<str>) -> Result<PartitionId, QueueError> {
         let log = self.log_id(ctx.namespace, name).ok_or(QueueError::NoQueue)?;
-        self.may_use_topic(ctx, name, Action::Write)?;
+        if !ctx.may_topic(name, Action::Write) {
+            return Err(QueueError::Denied { what: Denied::Topic { name: name.clone(), action: Action::Write } });
+        }
         Ok(log)
     }
 
     /// The default topic's fallback when no queue has the name: a single-partition topic. With several partitions, the
     /// key (the topic's name) could not choose one.
-    pub(super) fn log_by_name(
-        &self,
-        namespace: NamespaceId,
-        by: Publisher<'_>,
-        name: &str,
-    ) -> Result<Option<PartitionId>, QueueError> {
-        let topic =
-            self.journal.state().topics.catalog.named(namespace, name).filter(|topic| topic.partitions.len() == 1);
-        let Some(topic) = topic else { return Ok(None) };
-        if let Publisher::Client(ctx) = by {
-            let what = || Denied::Queue { name: topic.name.clone(), action: Action::Write };
-            self.may_use_topic(ctx, &topic.name, Action::Write).map_err(|_| QueueError::Denied { what: what() })?;
-        }
-        Ok(self.log_id(namespace, name))
+    pub(super) fn log_by_name(&self, namespace: NamespaceId, name: &str) -> Option<PartitionId> {
+        self.journal.state().topics.catalog.named(namespace, name).filter(|topic| topic.partitions.len() == 1)?;
+        self.log_id(namespace, name)
     }
 
     /// Appends records to a topic. `None` if the topic is gone, or if it is compacted and a record has no key.

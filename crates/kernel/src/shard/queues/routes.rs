@@ -217,7 +217,7 @@ impl QueueOps<'_> {
             let mut queues = Vec::with_capacity(keys.len());
             for name in keys.iter().filter_map(|key| std::str::from_utf8(key).ok()) {
                 let queue = self.queue_id(namespace, name);
-                queues.extend(queue.map_or_else(|| self.log_by_name(namespace, by, name), |queue| Ok(Some(queue)))?);
+                queues.extend(queue.or_else(|| self.log_by_name(namespace, name)));
             }
             if queues.len() > 1 {
                 queues.sort_unstable();

@@ -22,7 +22,7 @@ use std::collections::HashSet;
 const OPERATOR_POLICY: &str = "operator_policy";
 const VHOST_LIMITS: &str = "vhost-limits";
 /// An import into one vhost skips these lists.
-const BROKER_PARTS: [&str; 4] = ["users", "vhosts", "permissions", "topic_permissions"];
+const BROKER_PARTS: [&str; 5] = ["users", "vhosts", permissions::RULES, "permissions", "topic_permissions"];
 const VHOST_PARTS: [&str; 5] = ["policies", "parameters", "exchanges", "queues", "bindings"];
 const PASSWORD_NOTE: &str = "Users with polylog_credentials have no password_hash, because RabbitMQ cannot verify \
                              Polylog's hashes. Set their passwords after an import into RabbitMQ.";
@@ -79,13 +79,21 @@ fn export_access(admin: &Admin) -> Result<Value> {
     let all = &Query::all();
     let users = admin.users(all)?.map(|user| Ok(users::definition(&user, &admin.credentials(&user.name)?)));
     let users: Vec<Value> = users.rows.into_iter().collect::<Result<_>>()?;
+    let (mut granted, mut rules) = (admin.permissions(None, None, all)?.rows, admin.rules(None, None, all)?.rows);
+    granted.retain(|permission| permission.stored);
+    rules.retain(|rule| rule.stored);
+    // An import that stops halfway must not leave an allowance without its denials.
+    rules.sort_by_key(|rule| rule.effect == "allow");
     let mut access = json!({
         "users": users,
         "vhosts": rows(&admin.namespaces(all)?.rows, vhosts::definition),
-        "permissions": rows(&admin.permissions(None, None, all)?.rows, permissions::row),
+        "permissions": rows(&granted, permissions::definition),
         "topic_permissions": rows(&admin.key_permissions(None, None, all)?.rows, permissions::topic_row),
         "global_parameters": [],
     });
+    if !rules.is_empty() {
+        access[permissions::RULES] = rows(&rules, permissions::rule_definition);
+    }
     if users.iter().any(|user| user.get(users::OWN_CREDENTIALS).is_some()) {
         access["polylog_note"] = PASSWORD_NOTE.into();
     }
@@ -158,6 +166,7 @@ impl Import<'_> {
                 admin.save_namespace(name.clone()?, &vhosts::read(row)).await?;
                 self.limits(Limited::Namespace(name?), row.child("limits")).await
             }
+            (permissions::RULES, _) => admin.add_rule(vhost?, &permissions::read_rule(row)?).await.map(drop),
             ("permissions", _) => {
                 admin.set_permission(vhost?, row.required("user")?, &permissions::read(row)?).await.map(drop)
             }

@@ -3,10 +3,13 @@
 
 use super::{Answer, Body, Request, done, not_found, saved};
 use ops::admin::permissions::{KeyPermission, NewKeyPermission, NewPermission, Permission};
-use ops::admin::{Query, Result};
+use ops::admin::rules::{NewRule, Rule};
+use ops::admin::{AdminError, Query, Result};
 use serde_json::{Value, json};
 use std::future::ready;
 
+/// The field for rules, in a permission and in the definitions. RabbitMQ ignores this field.
+pub const RULES: &str = "polylog_rules";
 const NAMES: &str = "permissions";
 const KEYS: &str = "topic-permissions";
 
@@ -47,8 +50,25 @@ pub fn read_topic(body: Body<'_>) -> Result<NewKeyPermission> {
     Ok(NewKeyPermission { route: text("exchange")?, write: text("write")?, read: text("read")? })
 }
 
-pub fn row(permission: &Permission) -> Value {
-    let Permission { namespace, user, configure, write, read } = permission;
+fn row(permission: &Permission) -> Value {
+    let mut row = definition(permission);
+    if let Some(rules) = &permission.rules {
+        row[RULES] = json!(rules);
+    }
+    row
+}
+
+pub fn rule_definition(rule: &Rule) -> Value {
+    let Rule { namespace, user, effect, action, resource, name, prefix, keys, source, .. } = rule.clone();
+    json!({ "vhost": namespace, "rule": NewRule { user, effect, action, resource, name, prefix, keys, source } })
+}
+
+pub fn read_rule(row: Body<'_>) -> Result<NewRule> {
+    serde_json::from_value(row.child("rule").0.clone()).map_err(|error| AdminError::invalid(error.to_string()))
+}
+
+pub fn definition(permission: &Permission) -> Value {
+    let Permission { namespace, user, configure, write, read, .. } = permission;
     json!({ "user": user, "vhost": namespace, "configure": configure, "write": write, "read": read })
 }
 

@@ -21,6 +21,7 @@ use ops::admin::permissions::{KeyPermission, NewKeyPermission, NewPermission, Pe
 use ops::admin::policies::{NewPolicy, Policy};
 use ops::admin::queues::{NewQueue, Queue, Totals};
 use ops::admin::routes::{NewRoute, Route};
+use ops::admin::rules::{NewRule, Rule};
 use ops::admin::topics::{TopicAnswer, TopicChange, TopicSummary};
 use ops::admin::users::{User, UserChange};
 use ops::admin::{Page, Result, Saved};
@@ -229,6 +230,16 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Removes all key permissions of a user in a namespace.
     clear_key_permissions: DELETE "/v1/key-permissions/{user}", Required, [NAMESPACE] -> () =
         call.admin()?.clear_key_permissions(call.namespace(), call.name()).await;
+
+    /// Lists rules, and permissions in the words of rules. The name filters test the user.
+    rules: GET "/v1/rules", Required, [ANY_NAMESPACE, USER, LIST] -> Page<Rule> =
+        call.admin()?.rules(call.any_namespace(), call.text("user"), &call.query()?);
+    /// Adds a rule to a namespace.
+    add_rule: POST "/v1/rules", Required, [NAMESPACE] (rule: NewRule) -> Saved =
+        call.admin()?.add_rule(call.namespace(), &rule).await;
+    /// Removes exactly this rule from a namespace.
+    remove_rule: POST "/v1/rules/remove", Required, [NAMESPACE] (rule: NewRule) -> () =
+        call.admin()?.remove_rule(call.namespace(), &rule).await;
 
     /// Lists policies.
     policies: GET "/v1/policies", Required, [ANY_NAMESPACE, OPERATOR, LIST] -> Page<Policy> =

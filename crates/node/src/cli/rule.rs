@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog rule` manages the rules that allow and deny actions.
+//!
+//! JSON: `list` prints `{"rules": [...]}` with the rows of `/v1/rules`; the other commands print `{"done": [action]}`.
+
+use super::api::{Api, in_vhost};
+use super::outcome::CommandError;
+use super::output::Column;
+use crate::http::query::encoded;
+use clap::{ArgGroup, Args, Subcommand};
+use ops::admin::rules::Rule;
+use serde_json::{Value, json};
+
+#[derive(Subcommand, Debug)]
+pub enum RuleCommand {
+    /// Allow or deny actions to a user
+    Add(Change),
+    /// Remove the rules that `add` makes from the same arguments
+    Remove(Change),
+    /// List rules, and permissions in the words of rules
+    List(List),
+}
+
+/// A name that ends with * is a prefix, and * alone covers all names.
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("effect").required(true)), group(ArgGroup::new("resource").required(true)))]
+pub struct Change {
+    /// A user, or * for all users
+    user: String,
+    /// all, describe, read, write, create, delete, alter, describe_settings, alter_settings
+    #[arg(long, value_name = "ACTIONS", value_delimiter = ',', group = "effect")]
+    allow: Vec<String>,
+    /// A denial wins over all other rules and permissions
+    #[arg(long, value_name = "ACTIONS", value_delimiter = ',', group = "effect")]
+    deny: Vec<String>,
+    /// A topic, exchange or queue; a final * makes the name a prefix
+    #[arg(long, value_name = "NAME", group = "resource")]
+    topic: Option<String>,
+    /// A consumer group
+    #[arg(long, value_name = "NAME", group = "resource")]
+    group: Option<String>,
+    /// A transactional id
+    #[arg(long, value_name = "NAME", group = "resource")]
+    transaction: Option<String>,
+    /// The vhost itself, which Kafka's tools call the cluster
+    #[arg(long, group = "resource")]
+    namespace: bool,
+    /// Only these routing keys of the topic, such as devices.{client_id}.#
+    #[arg(long, value_name = "FILTER")]
+    keys: Option<String>,
+    /// Only clients with this IP address, or in this CIDR range
+    #[arg(long, value_name = "ADDRESS")]
+    source: Option<String>,
+    #[arg(long, value_name = "NAME", default_value = "/")]
+    vhost: String,
+    #[command(flatten)]
+    api: Api,
+}
+
+#[derive(Args, Debug)]
+pub struct List {
+    /// Only this user
+    user: Option<String>,
+    /// Only this vhost
+    #[arg(long, value_name = "NAME")]
+    vhost: Option<String>,
+    #[command(flatten)]
+    api: Api,
+}
+
+impl RuleCommand {
+    pub fn run(&self) -> Result<(), CommandError> {
+        match self {
+            RuleCommand::Add(change) => change.send("rules", "added"),
+            RuleCommand::Remove(change) => change.send("rules/remove", "removed"),
+            RuleCommand::List(list) => list.print(),
+        }
+    }
+}
+
+impl Change {
+    fn send(&self, path: &str, verb: &str) -> Result<(), CommandError> {
+        let (effect, actions) = if self.deny.is_empty() { ("allow", &self.allow) } else { ("deny", &self.deny) };
+        let path = format!("{path}?{}", in_vhost(Some(&self.vhost)));
+        for action in actions {
+            self.api.call(&format!("{effect} {action}"), "POST", &path, Some(&self.body(effect, action)))?;
+        }
+        self.api.say(verb, actions)
+    }
+
+    fn body(&self, effect: &str, action: &str) -> Value {
+        let named = [("topic", &self.topic), ("group", &self.group), ("transaction", &self.transaction)];
+        let named = named.into_iter().find_map(|(resource, names)| Some((resource, names.as_deref()?)));
+        let (resource, names) = named.unwrap_or(("namespace", "*"));
+        let prefix = names.strip_suffix('*');
+        json!({
+            "user": self.user,
+            "effect": effect,
+            "action": action,
+            "resource": resource,
+            "name": prefix.is_none().then_some(names),
+            "prefix": prefix.filter(|prefix| !prefix.is_empty()),
+            "keys": self.keys,
+            "source": self.source,
+        })
+    }
+}
+
+impl List {
+    fn print(&self) -> Result<(), CommandError> {
+        let user = self.user.as_ref().map(|user| format!("&user={}", encoded(user))).unwrap_or_default();
+        let rules: Vec<Rule> = self.api.rows("rules", &(in_vhost(self.vhost.as_ref()) + &user))?;
+        let row = |rule: &Rule| {
+            let origin = if rule.stored { "rule" } else { "permission" };
+            json!({ "VHOST": rule.namespace, "USER": rule.user, "ORIGIN": origin, "RULE": rule.sentence() })
+        };
+        let columns = ["VHOST", "USER", "ORIGIN", "RULE"].map(|title| (Column::Text(title), title));
+        self.api.print(&json!({ "rules": rules }), &rules.iter().map(row).collect::<Vec<_>>(), &columns)
+    }
+}

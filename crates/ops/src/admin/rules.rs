@@ -1,0 +1,235 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Rules: each rule allows or denies one action on some names to one user.
+//!
+//! Owns: the words for the parts of a rule, and the list that shows permissions beside rules.
+//! Must not know: how the kernel evaluates a rule.
+
+use super::listing::{Key, Row, Selector};
+use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope};
+use crate::api::shape::{objects, requests};
+use kernel::auth::facts::Grant;
+use kernel::auth::registry::{Change, Changed};
+use kernel::auth::{self, Action, EVERYONE, Kind, Names, Verdict, views};
+use model::NamespaceId;
+
+/// Stands for all users.
+const ALL_USERS: &str = "*";
+
+objects! {
+    /// A rule, or a part of a permission in the words of rules.
+    Rule {
+        /// The namespace.
+        namespace: String,
+        /// The user, or `*` for all users.
+        user: String,
+        /// `allow` or `deny`.
+        effect: String,
+        /// The action, or the part of a permission that is not expressible.
+        action: String,
+        /// The kind of object.
+        resource: String,
+        /// The rule covers this name only.
+        name: Option<String>,
+        /// The rule covers the names with this prefix.
+        prefix: Option<String>,
+        /// The rule covers only the routing keys that match this filter.
+        keys: Option<String>,
+        /// The rule covers only clients in this address range.
+        source: Option<String>,
+        /// False if the row shows a part of a permission, and changes only with that permission.
+        stored: bool,
+        /// A regular expression of the permission that no rule can express. The row covers only the matches.
+        not_expressible: Option<String>,
+    }
+}
+
+requests! {
+    /// A rule. Without `name` and `prefix`, the rule covers all names.
+    NewRule {
+        /// The user, or `*` for all users. The user need not exist yet.
+        user: String,
+        /// `allow` or `deny`. A denial wins over all other rules and permissions.
+        effect: String,
+        /// `all`, `describe`, `read`, `write`, `create`, `delete`, `alter`, `describe_settings`, `alter_settings`,
+        /// `replicate` or `init_producer`.
+        action: String,
+        /// `topic` (which includes routes and queues), `group`, `transaction` or `namespace`.
+        resource: String,
+        /// Covers this name only.
+        name: Option<String>,
+        /// Covers the names with this prefix.
+        prefix: Option<String>,
+        /// Covers only these routing keys of the topic `name`, for example `devices.{client_id}.*.#`.
+        keys: Option<String>,
+        /// Covers only clients with this IP address, or in this CIDR range.
+        source: Option<String>,
+    }
+}
+
+impl Row for Rule {
+    const PLURAL: &'static str = "rules";
+}
+
+impl Admin {
+    /// Lists rules, and permissions in the words of rules. The query's filter tests the user's name.
+    pub fn rules(&self, namespace: Option<&str>, user: Option<&str>, query: &Query) -> Result<Page<Rule>> {
+        self.require(Right::Administer)?;
+        let access = self.host.catalog().access.clone();
+        let mut selector = Selector::new(query)?;
+        for (name, found) in access.namespaces().filter(|(name, _)| namespace.is_none_or(|only| only == &***name)) {
+            let stored = access.rules(found.id).map(|rule| Rule::show(name, rule));
+            let shown = access.grants_in(found.id).flat_map(|(user, grant)| show_grant(name, user, grant));
+            for row in stored.chain(shown).filter(|row| user.is_none_or(|only| only == row.user)) {
+                let detail = format!("{} {}", row.sentence(), row.stored);
+                selector.offer(Key { detail: &detail, ..Key::within(name, &row.user) }, row.clone());
+            }
+        }
+        Ok(selector.finish())
+    }
+
+    pub async fn add_rule(&self, namespace: &str, rule: &NewRule) -> Result<Saved> {
+        Ok(Saved { created: self.change_rule(namespace, rule, auth::Rule::put).await? == [Changed::Made] })
+    }
+
+    pub async fn remove_rule(&self, namespace: &str, rule: &NewRule) -> Result<()> {
+        match self.change_rule(namespace, rule, auth::Rule::remove).await?[..] {
+            [Changed::Removed] => Ok(()),
+            _ => Err(AdminError::not_found("such rule for", &rule.user)),
+        }
+    }
+
+    async fn change_rule(
+        &self,
+        namespace: &str,
+        rule: &NewRule,
+        change: fn(&auth::Rule, NamespaceId) -> Change,
+    ) -> Result<Vec<Changed>> {
+        self.require(Right::Administer)?;
+        let namespace = Scope::system(&self.host, namespace)?.ctx.namespace;
+        let change = change(&rule.parse().map_err(AdminError::invalid)?, namespace);
+        self.host.change_registry(Vec::new(), vec![change]).await
+    }
+}
+
+impl Rule {
+    pub(super) fn show(namespace: &str, rule: &auth::Rule) -> Rule {
+        let [name, prefix, keys] = match &rule.names {
+            Names::Any => [None; 3],
+            Names::Literal(name) => [Some(name), None, None],
+            Names::Prefix(prefix) => [None, Some(prefix), None],
+            Names::Keys { topic, filter } => [Some(topic), None, Some(filter)],
+        };
+        Rule {
+            namespace: namespace.to_owned(),
+            user: user_word(&rule.user).to_owned(),
+            effect: effect_word(rule.verdict).to_owned(),
+            action: action_word(rule.action).to_owned(),
+            resource: resource_word(rule.kind).to_owned(),
+            name: name.map(ToString::to_string),
+            prefix: prefix.map(ToString::to_string),
+            keys: keys.map(ToString::to_string),
+            source: rule.source.as_ref().map(ToString::to_string),
+            stored: true,
+            not_expressible: None,
+        }
+    }
+
+    /// Describes the rule without its user, for example `deny read: topic prefix "pay" from "10.0.0.0/8"`.
+    pub fn sentence(&self) -> String {
+        let parts = [
+            ("", &self.name),
+            (" prefix", &self.prefix),
+            (" keys", &self.keys),
+            (" from", &self.source),
+            (", not expressible:", &self.not_expressible),
+        ];
+        let parts = parts.iter().filter_map(|(label, text)| Some(format!("{label} \"{}\"", text.as_ref()?)));
+        format!("{} {}: {}{}", self.effect, self.action, self.resource, parts.collect::<String>())
+    }
+}
+
+fn show_grant(namespace: &str, user: &str, grant: &Grant) -> Vec<Rule> {
+    let show = |rule: &auth::Rule| Rule { stored: false, ..Rule::show(namespace, rule) };
+    let remainder = |names, part: &str, expression: &str| Rule {
+        action: part.to_owned(),
+        not_expressible: Some(expression.to_owned()),
+        ..show(&auth::Rule::allow(user, Action::Read, Kind::Topic, names))
+    };
+    let Some(names) = &grant.names else { return Vec::new() };
+    let mut rows: Vec<Rule> = views::rules_of(user, grant).iter().map(show).collect();
+    for (part, expression) in [("configure", &names.change), ("write", &names.write), ("read", &names.read)] {
+        rows.extend(views::names_of(expression).is_none().then(|| remainder(Names::Any, part, expression)));
+    }
+    for keys in &grant.keys {
+        let parts = [("write keys", &keys.write), ("read keys", &keys.read)];
+        rows.extend(parts.map(|(part, expression)| remainder(Names::Literal(keys.topic.clone()), part, expression)));
+    }
+    rows
+}
+
+impl NewRule {
+    fn parse(&self) -> std::result::Result<auth::Rule, String> {
+        let names = match [&self.name, &self.prefix, &self.keys].map(Option::as_deref) {
+            [None, None, None] => Names::Any,
+            [Some(name), None, None] => Names::Literal(name.into()),
+            [None, Some(prefix), None] => Names::Prefix(prefix.into()),
+            [Some(topic), None, Some(filter)] => Names::Keys { topic: topic.into(), filter: filter.into() },
+            _ => return Err("a rule has a name, a prefix, or a name and keys".to_owned()),
+        };
+        let user = match self.user.as_str() {
+            EVERYONE => return Err(format!("the user must not be empty; {ALL_USERS} stands for all users")),
+            ALL_USERS => EVERYONE,
+            name => name,
+        };
+        let actions = [&[None][..], &Action::ALL.map(Some)].concat();
+        let rule = auth::Rule {
+            user: user.into(),
+            kind: choose("resource", &self.resource, &Kind::ALL, resource_word)?,
+            names,
+            action: choose("action", &self.action, &actions, action_word)?,
+            verdict: choose("effect", &self.effect, &[Verdict::Allow, Verdict::Deny], effect_word)?,
+            source: self.source.as_deref().map(str::parse).transpose()?,
+        };
+        rule.check().map(|()| rule)
+    }
+}
+
+fn choose<T: Copy>(part: &str, given: &str, all: &[T], word: fn(T) -> &'static str) -> std::result::Result<T, String> {
+    let words = || all.iter().copied().map(word).collect::<Vec<_>>().join(", ");
+    all.iter().copied().find(|value| word(*value) == given).ok_or_else(|| format!("the {part} is one of {}", words()))
+}
+
+pub(super) fn user_word(user: &str) -> &str {
+    if user == EVERYONE { ALL_USERS } else { user }
+}
+
+fn effect_word(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Allow => "allow",
+        Verdict::Deny => "deny",
+    }
+}
+
+fn resource_word(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Topic => "topic",
+        Kind::Group => "group",
+        Kind::Transaction => "transaction",
+        Kind::Namespace => "namespace",
+    }
+}
+
+fn action_word(action: Option<Action>) -> &'static str {
+    action.map_or("all", |action| match action {
+        Action::Describe => "describe",
+        Action::Read => "read",
+        Action::Write => "write",
+        Action::Create => "create",
+        Action::Delete => "delete",
+        Action::Alter => "alter",
+        Action::DescribeSettings => "describe_settings",
+        Action::AlterSettings => "alter_settings",
+        Action::Replicate => "replicate",
+        Action::InitProducer => "init_producer",
+    })
+}
