@@ -102,7 +102,7 @@ pub(crate) fn inflated_bytes_max(compression: Compression, bytes: &[u8]) -> usiz
 
 /// A streaming decompressor; the caller limits the total output. `piece_bytes_max` limits a snappy chunk, which must be
 /// decompressed at once.
-pub(crate) fn reader<'a>(
+pub fn reader<'a>(
     compression: Compression,
     bytes: &'a [u8],
     piece_bytes_max: usize,

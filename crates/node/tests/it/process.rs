@@ -90,6 +90,7 @@ pub fn serve(data: &Path) -> Command {
             "--ready-json",
             "1",
         ])
+        .env("POLYLOG_ROCKETMQ_BIND", "127.0.0.1:0")
         .env("POLYLOG_MEMORY_TAIL_BYTES_MAX", "8MiB");
     command
 }

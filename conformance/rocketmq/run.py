@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs RocketMQ's clients against a real broker. `cargo xtask conformance rocketmq` installs the clients first."""
+
+import argparse
+import os
+import shutil
+import threading
+
+import remoting_clients
+from broker import Broker, Served
+from brokers import Apache, Polylog
+from case import Skip, run_all
+
+# Each module lists its cases with `cases(shared)`. A case's name is `rocketmq/CLIENT/FEATURE`.
+MODULES = [remoting_clients]
+# The cases mostly wait for timers.
+LANES_MAX = 3
+
+
+class Shared:
+    """The installed clients, and the broker that most cases share."""
+
+    def __init__(self, kind, programs, absent, quick):
+        self.kind = kind
+        # Installed programs (name -> path) and missing programs (name -> reason).
+        self.programs = programs
+        self.absent = absent
+        self.quick = quick
+        # The names of the cases of this run.
+        self.selected = set()
+        self.current = None
+        self.lock = threading.Lock()
+
+    def includes(self, name):
+        """A program that is neither installed nor reported missing is not part of this run."""
+        return name in self.programs or name in self.absent
+
+    def program(self, name):
+        if name in self.absent:
+            raise Skip(self.absent[name])
+        return self.programs[name]
+
+    def broker(self):
+        with self.lock:
+            self.current = self.current or self.kind()
+            return self.current
+
+    def close(self):
+        if self.current:
+            self.current.stop()
+
+
+def pair(text):
+    name, _, value = text.partition("=")
+    return name, value
+
+
+def main():
+    arguments = argparse.ArgumentParser()
+    arguments.add_argument("--polylog", help="the broker's program")
+    arguments.add_argument("--results", required=True, help="file to be written, one JSON object a case")
+    arguments.add_argument("--scratch", required=True, help="folder for data directories and logs")
+    arguments.add_argument("--with", dest="programs", type=pair, action="append", default=[], help="client=program")
+    arguments.add_argument("--without", dest="absent", type=pair, action="append", default=[], help="client=reason")
+    arguments.add_argument("--only", default="", help="parts of the names of the cases to run, separated by commas")
+    arguments.add_argument("--quick", action="store_true", help="only the cases of a run of all tests")
+    arguments.add_argument("--peer", action="store_true", help="against Apache RocketMQ instead")
+    arguments.add_argument("--list", action="store_true")
+    given = arguments.parse_args()
+    shared = Shared(Apache if given.peer else Polylog, dict(given.programs), dict(given.absent), given.quick)
+    cases = [case for module in MODULES for case in module.cases(shared) if case.peer or not given.peer]
+    cases = [case for case in cases if any(part in case.name for part in given.only.split(","))]
+    if given.list:
+        print("\n".join(case.name for case in cases))
+        return
+    if given.peer:
+        Apache.jars = os.path.join(shared.program("apache"), "jars")
+    else:
+        Broker.program = os.path.abspath(given.polylog)
+    Served.scratch = os.path.abspath(given.scratch)
+    shutil.rmtree(Served.scratch, ignore_errors=True)
+    os.makedirs(Served.scratch)
+    shared.selected = {case.name for case in cases}
+    try:
+        run_all(cases, given.results, LANES_MAX)
+    finally:
+        shared.close()
+
+
+if __name__ == "__main__":
+    # The results file reports failed cases. The exit code only says whether the run completed.
+    main()

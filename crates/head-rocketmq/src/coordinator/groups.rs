@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Decides the verbs on group settings and offsets. An offset names its topic by id, and so ends with that topic.
+
+use super::notes::{self, Key, Kind};
+use super::{Caller, Registry, Tunable, verbs};
+use crate::error::Error;
+use crate::groups::{Committed, GroupSettings, TopicTerms};
+use bytes::Bytes;
+use kernel::auth::Action;
+use model::NamespaceId;
+use std::collections::BTreeMap;
+
+/// Larger settings are rejected, because every consumer's session reads them.
+const SETTINGS_BYTES_MAX: usize = 8 * 1024;
+
+impl Registry {
+    pub(super) fn stored_group(&self, namespace: NamespaceId, group: &str) -> Option<GroupSettings> {
+        self.notes.get(&Key::new(Kind::Group, namespace).text(group))
+    }
+
+    pub(super) fn group(&self, by: Caller<'_>, group: &str) -> Result<GroupSettings, Error> {
+        by.needs_group(group, Action::Describe)?;
+        self.stored_group(by.ctx.namespace, group).ok_or_else(|| Error::NoGroup(group.to_owned()))
+    }
+
+    pub(super) fn groups(&self, by: Caller<'_>) -> BTreeMap<&str, GroupSettings> {
+        let stored = self.notes.under(Key::new(Kind::Group, by.ctx.namespace));
+        let groups = stored.filter_map(|(key, value)| Some((notes::split(key)?.0, verbs::open(value)?.0)));
+        groups.filter(|(group, _)| by.ctx.may_group(group, Action::Describe)).collect()
+    }
+
+    pub(super) fn auto_create_group(&mut self, by: Caller<'_>, group: &str) -> Result<GroupSettings, Error> {
+        by.needs_group(group, Action::Read)?;
+        // mqadmin and the dashboard read messages in this group.
+        let creates = group == "TOOLS_CONSUMER" || self.tuned(by.ctx.namespace, Tunable::AutoCreateGroups) != 0;
+        match self.group(by, group) {
+            Err(Error::NoGroup(_)) if creates => {
+                let settings = GroupSettings::default();
+                self.put(key(Kind::Group, by, group), &settings, &[]).map(|()| settings)
+            }
+            found => found,
+        }
+    }
+
+    pub(super) fn put_group(&mut self, by: Caller<'_>, group: &str, settings: &GroupSettings) -> Result<(), Error> {
+        by.needs_group(group, if self.has_group(by, group) { Action::AlterSettings } else { Action::Create })?;
+        if verbs::seal(settings, &[]).len() > SETTINGS_BYTES_MAX {
+            return Err(Error::Invalid(format!("the settings of a group exceed {SETTINGS_BYTES_MAX} bytes")));
+        }
+        self.put(key(Kind::Group, by, group), settings, &[])
+    }
+
+    pub(super) fn delete_group(&mut self, by: Caller<'_>, group: &str, with_offsets: bool) -> Result<(), Error> {
+        by.needs_group(group, Action::Delete)?;
+        let kinds = [Kind::Group, Kind::Terms].into_iter().chain(with_offsets.then_some(Kind::Offset));
+        let stored = kinds.flat_map(|kind| self.notes.under(key(kind, by, group)));
+        let keys: Vec<Bytes> = stored.map(|(key, _)| key.clone()).collect();
+        keys.into_iter().for_each(|key| self.remove(key));
+        Ok(())
+    }
+
+    pub(super) fn terms(&self, by: Caller<'_>, group: &str, topic: [u8; 16]) -> Result<TopicTerms, Error> {
+        by.needs_group(group, Action::Describe)?;
+        Ok(self.notes.get(&key(Kind::Terms, by, group).bytes(&topic)).unwrap_or_default())
+    }
+
+    pub(super) fn put_terms(
+        &mut self,
+        by: Caller<'_>,
+        group: &str,
+        topic: [u8; 16],
+        terms: TopicTerms,
+    ) -> Result<(), Error> {
+        by.needs_group(group, Action::AlterSettings)?;
+        self.put(key(Kind::Terms, by, group).bytes(&topic), &terms, &[])
+    }
+
+    pub(super) fn offset(
+        &self,
+        by: Caller<'_>,
+        group: &str,
+        topic: [u8; 16],
+        queue: u32,
+    ) -> Result<Option<u64>, Error> {
+        by.needs_group(group, Action::Describe)?;
+        Ok(self.notes.get(&offset_key(by, group, topic, queue)))
+    }
+
+    pub(super) fn offsets(
+        &self,
+        by: Caller<'_>,
+        group: Option<&str>,
+        topic: Option<[u8; 16]>,
+    ) -> Result<Vec<Committed>, Error> {
+        let prefix = match group {
+            Some(group) => by.needs_group(group, Action::Describe).map(|()| key(Kind::Offset, by, group))?,
+            None => Key::new(Kind::Offset, by.ctx.namespace),
+        };
+        let read = |(key, value): (&Bytes, &Bytes)| {
+            let (group, rest) = notes::split(key)?;
+            let (topic_id, queue) = rest.split_first_chunk()?;
+            if topic.is_some_and(|topic| topic != *topic_id) || !by.ctx.may_group(group, Action::Describe) {
+                return None;
+            }
+            let queue = u32::from_be_bytes(queue.try_into().ok()?);
+            Some(Committed { group: group.to_owned(), topic_id: *topic_id, queue, offset: verbs::open(value)?.0 })
+        };
+        Ok(self.notes.under(prefix).filter_map(read).collect())
+    }
+
+    pub(super) fn commit(
+        &mut self,
+        by: Caller<'_>,
+        group: &str,
+        topic: [u8; 16],
+        offsets: &[(u32, u64)],
+    ) -> Result<(), Error> {
+        by.needs_group(group, Action::Read)?;
+        if !self.has_group(by, group) {
+            return Err(Error::NoGroup(group.to_owned()));
+        }
+        offsets.iter().try_for_each(|(queue, offset)| self.put(offset_key(by, group, topic, *queue), offset, &[]))
+    }
+
+    fn has_group(&self, by: Caller<'_>, group: &str) -> bool {
+        self.notes.raw(&key(Kind::Group, by, group).into_bytes()).is_some()
+    }
+}
+
+fn key(kind: Kind, by: Caller<'_>, group: &str) -> Key {
+    Key::new(kind, by.ctx.namespace).text(group)
+}
+
+fn offset_key(by: Caller<'_>, group: &str, topic: [u8; 16], queue: u32) -> Key {
+    key(Kind::Offset, by, group).bytes(&topic).bytes(&queue.to_be_bytes())
+}

@@ -1,0 +1,224 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Half messages: stored, but invisible until their producer commits.
+//!
+//! ```text
+//! Prepare -> note -+- commit ----------> publish to the topic        -+-> remove the note
+//!                  +- too many checks -> publish to UNDECIDED        -+
+//!                  +- rollback ---------------------------------------+
+//! ```
+//! Invariant: a publish and the removal of its note share one frame, so a crash neither loses nor doubles a message.
+//!
+//! A check counts only if a producer was there to ask. The counts are volatile, so a restart grants more checks.
+
+use super::members::Role;
+use super::notes::{Key, Kind};
+use super::{Caller, Registry, Tunable, allowed, verbs};
+use crate::clients::Push;
+use crate::error::Error;
+use crate::message::Message;
+use crate::{properties, send, topics};
+use bytes::Bytes;
+use kernel::auth::{Action, Principal};
+use kernel::coordinator::{Act, Acted, Note};
+use kernel::{Command, Ctx, Reply};
+use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An older half message is given up even if no producer was ever asked. Apache keeps its log this long.
+const AGE_MS_MAX: u64 = 72 * 3_600_000;
+/// One decision stops checking at this size, and the next decision continues.
+const ROUND_BYTES_MAX: usize = 1024 * 1024;
+/// The entries of one half message in the three indexes, with typical names.
+const INDEX_BYTES: usize = 640;
+
+/// The stored description of a half message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Half {
+    pub topic: String,
+    pub topic_id: [u8; 16],
+    pub queue: u32,
+    /// The message's id, which is also the transaction's id.
+    pub id: String,
+    pub producer_group: String,
+    pub stored_ms: u64,
+    /// The producer's own choice of the age at the first check.
+    pub immunity_ms: Option<u64>,
+}
+
+/// Indexes of the notes.
+#[derive(Default)]
+pub(super) struct Halves {
+    by_number: BTreeMap<u64, Entry>,
+    by_id: BTreeSet<(NamespaceId, String, u64)>,
+    /// The wall-clock time of the next check, and the number.
+    checks: BTreeSet<(u64, u64)>,
+    last_number: u64,
+    stored_bytes: usize,
+    /// The request that waits for the result of this decision's publish.
+    committer: Option<(HolderId, Ticket)>,
+}
+
+#[derive(Clone)]
+struct Entry {
+    namespace: NamespaceId,
+    half: Half,
+    bytes: usize,
+    check_ms: u64,
+    check_count: u64,
+}
+
+impl Halves {
+    pub fn next_check_ms(&self) -> Option<u64> {
+        self.checks.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    pub fn index_bytes(&self) -> usize {
+        self.by_number.len() * INDEX_BYTES
+    }
+
+    pub fn keys_of_topic(&self, topic: TopicId) -> impl Iterator<Item = Bytes> {
+        let entries = self.by_number.iter().filter(move |(_, entry)| entry.half.topic_id == topic.0);
+        entries.map(|(number, entry)| key(entry.namespace, *number).into_bytes())
+    }
+
+    fn with_id(&self, namespace: NamespaceId, id: &str) -> impl Iterator<Item = (u64, &Half)> + use<'_> {
+        let numbers = self.by_id.range((namespace, id.to_owned(), 0)..=(namespace, id.to_owned(), u64::MAX));
+        numbers.filter_map(|(_, _, number)| Some((*number, &self.by_number.get(number)?.half)))
+    }
+
+    fn insert(&mut self, number: u64, entry: Entry) {
+        self.by_id.insert((entry.namespace, entry.half.id.clone(), number));
+        self.checks.insert((entry.check_ms, number));
+        self.stored_bytes += entry.bytes;
+        self.last_number = self.last_number.max(number);
+        self.by_number.insert(number, entry);
+    }
+
+    fn take(&mut self, number: u64) -> Option<Entry> {
+        let entry = self.by_number.remove(&number)?;
+        self.by_id.remove(&(entry.namespace, entry.half.id.clone(), number));
+        self.checks.remove(&(entry.check_ms, number));
+        self.stored_bytes -= entry.bytes;
+        Some(entry)
+    }
+}
+
+impl Registry {
+    pub(super) fn index_half(&mut self, note: &Note) {
+        let Some((namespace, number)) = read_key(&note.key) else { return };
+        self.halves.take(number);
+        let Some((half, batch)) = note.value.as_ref().and_then(verbs::open::<Half>) else { return };
+        let age_ms = half.immunity_ms.unwrap_or_else(|| self.tuned(namespace, Tunable::TransactionTimeoutMs));
+        let check_ms = half.stored_ms.saturating_add(age_ms.min(AGE_MS_MAX));
+        let bytes = INDEX_BYTES + batch.len();
+        self.halves.insert(number, Entry { namespace, half, bytes, check_ms, check_count: 0 });
+    }
+
+    pub(super) fn prepare(&mut self, by: Caller<'_>, half: &Half, batch: &[u8]) -> Result<u64, Error> {
+        allowed(by.ctx.may_topic(&half.topic, Action::Write))?;
+        let namespace = by.ctx.namespace;
+        // A producer repeats a send after a timeout. A second half message would be committed by the next check.
+        let earlier = self.halves.with_id(namespace, &half.id).next().filter(|(_, old)| old.topic_id == half.topic_id);
+        if let Some((number, _)) = earlier
+            && self.half_message(namespace, number).map(|old| old.body)
+                == Message::from_batch(batch).map(|new| new.body)
+        {
+            return Ok(number);
+        }
+        if (self.halves.stored_bytes + batch.len()) as u64 > self.declared.half_bytes_max {
+            return Err(Error::Busy);
+        }
+        // The clock keeps a restarted broker from reusing the number of a decided message.
+        let number = (self.halves.last_number + 1).max(by.now.wall_ms << 10);
+        self.reserve(INDEX_BYTES)?;
+        self.put(key(namespace, number), half, batch).map(|()| number)
+    }
+
+    pub(super) fn decide(&mut self, by: Caller<'_>, id: &str, number: Option<u64>, commits: bool) -> Result<(), Error> {
+        let namespace = by.ctx.namespace;
+        let found = self.halves.with_id(namespace, id).find(|(own, _)| number.is_none_or(|number| number == *own));
+        let (number, half) = found.ok_or(Error::NoMessage)?;
+        allowed(by.ctx.may_topic(&half.topic, Action::Write))?;
+        if !commits {
+            self.remove(key(namespace, number).into_bytes());
+            self.out.replies.push((by.ctx.holder, by.ticket, verbs::answer(&(), &[])));
+            return Ok(());
+        }
+        let message = self.half_message(namespace, number).ok_or_else(Error::unexpected)?;
+        let command = Command::Route(Box::new(send::route(&half.topic, half.queue, &message, by.now.wall_ms)));
+        self.out.acts.push(Act { ctx: by.ctx.clone(), ticket: Ticket(number), command });
+        self.halves.committer = Some((by.ctx.holder, by.ticket));
+        Ok(())
+    }
+
+    /// A half message survives a refused publish, and the next check repeats the decision.
+    pub(super) fn published(&mut self, Acted { ticket: Ticket(number), reply, .. }: Acted) {
+        let outcome = match reply {
+            Reply::Routed(routed) => routed.map(drop).map_err(Error::from),
+            _ => Err(Error::unexpected()),
+        };
+        if let (Ok(()) | Err(Error::NoTopic(_)), Some(entry)) = (&outcome, self.halves.by_number.get(&number)) {
+            self.remove(key(entry.namespace, number).into_bytes());
+        }
+        if let Some((holder, ticket)) = self.halves.committer.take() {
+            self.out.replies.push((holder, ticket, verbs::seal(&outcome, &[])));
+        }
+    }
+
+    pub(super) fn check_halves(&mut self, now: Now) {
+        let mut round_bytes = 0;
+        while round_bytes < ROUND_BYTES_MAX
+            && let Some(&(_, number)) = self.halves.checks.first().filter(|(due_ms, _)| *due_ms <= now.wall_ms)
+            && let Some(mut entry) = self.halves.take(number)
+        {
+            let is_over = entry.check_count >= self.tuned(entry.namespace, Tunable::TransactionChecksMax)
+                || now.wall_ms.saturating_sub(entry.half.stored_ms) > AGE_MS_MAX;
+            if is_over {
+                self.give_up(now, number, &entry);
+            } else if self.ask_producer(number, &entry).is_some() {
+                entry.check_count += 1;
+            }
+            entry.check_ms = now.wall_ms + self.tuned(entry.namespace, Tunable::TransactionCheckMs);
+            round_bytes += entry.bytes;
+            self.halves.insert(number, entry);
+        }
+    }
+
+    /// The group's producers take turns. `None` means that no producer got the question.
+    fn ask_producer(&mut self, number: u64, entry: &Entry) -> Option<()> {
+        let Half { topic, queue, id, producer_group, stored_ms, .. } = entry.half.clone();
+        // Anybody can name a producer group, but only the topic's writers may see the message.
+        let members = self.members.named(entry.namespace, Role::Producer, &producer_group);
+        let writers: Vec<_> = members.filter(|(_, member)| member.ctx.may_topic(&topic, Action::Write)).collect();
+        let turn = (stored_ms + entry.check_count).checked_rem(writers.len() as u64)?;
+        let to = writers[turn as usize].0.clone();
+        let mut message = self.half_message(entry.namespace, number)?;
+        message.properties.set(properties::TRANSACTION_CHECK_TIMES, &(entry.check_count + 1).to_string());
+        let push = Push::Check { topic, queue, id, number, stored_ms };
+        self.push(&to, &push, message.to_batch(stored_ms).bytes()).ok()
+    }
+
+    fn give_up(&mut self, now: Now, number: u64, entry: &Entry) {
+        let Some(mut message) = self.half_message(entry.namespace, number) else { return };
+        message.properties.set(properties::REAL_TOPIC, &entry.half.topic);
+        message.properties.set(properties::REAL_QUEUE_ID, &entry.half.queue.to_string());
+        let ctx = Ctx { principal: Principal::System, namespace: entry.namespace, holder: HolderId::default() };
+        let command = Command::Route(Box::new(send::route(topics::UNDECIDED, 0, &message, now.wall_ms)));
+        self.out.acts.push(Act { ctx, ticket: Ticket(number), command });
+    }
+
+    fn half_message(&self, namespace: NamespaceId, number: u64) -> Option<Message> {
+        let (_, batch) = verbs::open::<Half>(self.notes.raw(&key(namespace, number).into_bytes())?)?;
+        Message::from_batch(&batch)
+    }
+}
+
+fn key(namespace: NamespaceId, number: u64) -> Key {
+    Key::new(Kind::Half, namespace).bytes(&number.to_be_bytes())
+}
+
+fn read_key(key: &[u8]) -> Option<(NamespaceId, u64)> {
+    let (namespace, number) = key.strip_prefix(&[Kind::Half as u8])?.split_first_chunk()?;
+    Some((NamespaceId(u64::from_be_bytes(*namespace)), u64::from_be_bytes(number.try_into().ok()?)))
+}

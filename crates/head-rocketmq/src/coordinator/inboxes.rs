@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Carries pushes to connections, and carries the clients' answers back to the operators who asked.
+//!
+//! A connection's open `Listen` takes one push. Further pushes wait here, so a slow client holds bounded memory.
+
+use super::members::ClientKey;
+use super::{Caller, Registry, verbs};
+use crate::clients::{Inquiry, Push};
+use crate::error::Error;
+use bytes::Bytes;
+use kernel::auth::Action;
+use model::{HolderId, Ticket};
+use std::collections::{BTreeMap, VecDeque};
+
+/// An inbox that has reached this size rejects further pushes.
+const INBOX_BYTES_MAX: usize = 1024 * 1024;
+/// The same bound for all inboxes together.
+const ALL_BYTES_MAX: usize = 32 * 1024 * 1024;
+const ENTRY_BYTES: usize = 128;
+/// The time that a client has for its answer.
+const CALL_MS: u64 = 10_000;
+
+#[derive(Default)]
+pub(super) struct Inboxes {
+    by_holder: BTreeMap<HolderId, Inbox>,
+    waiting_bytes: usize,
+    calls: BTreeMap<u64, Call>,
+    last_call: u64,
+}
+
+#[derive(Default)]
+struct Inbox {
+    listener: Option<Ticket>,
+    waiting: VecDeque<Bytes>,
+    bytes: usize,
+}
+
+pub(super) struct Call {
+    asker: (HolderId, Ticket),
+    target: HolderId,
+    pub due_us: u64,
+}
+
+impl Inboxes {
+    pub fn held_bytes(&self) -> usize {
+        self.waiting_bytes + (self.by_holder.len() + self.calls.len()) * ENTRY_BYTES
+    }
+
+    pub fn has_calls(&self) -> bool {
+        !self.calls.is_empty()
+    }
+}
+
+impl Registry {
+    pub(super) fn listen(&mut self, by: Caller<'_>) {
+        let inbox = self.inboxes.by_holder.entry(by.ctx.holder).or_default();
+        if let Some(push) = inbox.waiting.pop_front() {
+            inbox.bytes -= ENTRY_BYTES + push.len();
+            self.inboxes.waiting_bytes -= ENTRY_BYTES + push.len();
+            self.out.replies.push((by.ctx.holder, by.ticket, push));
+        } else if let Some(replaced) = inbox.listener.replace(by.ticket) {
+            self.out.replies.push((by.ctx.holder, replaced, verbs::refusal(Error::Busy)));
+        }
+    }
+
+    pub(super) fn push(&mut self, (holder, _, id): &ClientKey, push: &Push, batch: &[u8]) -> Result<(), Error> {
+        let inbox = self.inboxes.by_holder.entry(*holder).or_default();
+        let is_full = inbox.bytes >= INBOX_BYTES_MAX || self.inboxes.waiting_bytes >= ALL_BYTES_MAX;
+        if is_full && inbox.listener.is_none() {
+            return Err(Error::Busy);
+        }
+        let sealed = verbs::answer(&(id, push), batch);
+        if let Some(ticket) = inbox.listener.take() {
+            self.out.replies.push((*holder, ticket, sealed));
+        } else if inbox.waiting.back() != Some(&sealed) {
+            inbox.bytes += ENTRY_BYTES + sealed.len();
+            self.inboxes.waiting_bytes += ENTRY_BYTES + sealed.len();
+            inbox.waiting.push_back(sealed);
+        }
+        Ok(())
+    }
+
+    pub(super) fn call(
+        &mut self,
+        by: Caller<'_>,
+        group: String,
+        client_id: String,
+        inquiry: Inquiry,
+        batch: &[u8],
+    ) -> Result<(), Error> {
+        // The answers show a consumer's settings and stacks, so describing the group is not enough.
+        by.needs_group(&group, Action::Read)?;
+        let offline = || Error::Offline(format!("The Consumer <{group}> <{client_id}>"));
+        let to = self.members.consumer(by.ctx.namespace, &group, &client_id).ok_or_else(offline)?;
+        self.reserve(ENTRY_BYTES)?;
+        self.inboxes.last_call += 1;
+        let number = self.inboxes.last_call;
+        self.push(&to, &Push::Call { number, group, inquiry }, batch)?;
+        let call = Call { asker: (by.ctx.holder, by.ticket), target: to.0, due_us: by.now.mono_us_after_ms(CALL_MS) };
+        self.inboxes.calls.insert(number, call);
+        Ok(())
+    }
+
+    pub(super) fn answer(&mut self, by: Caller<'_>, number: u64, answer: Result<Bytes, Error>) -> Result<(), Error> {
+        let mut own = self.inboxes.calls.extract_if(number..=number, |_, call| call.target == by.ctx.holder);
+        let (_, Call { asker: (holder, ticket), .. }) = own.next().ok_or(Error::Offline("The operator".to_owned()))?;
+        let reply = answer.map_or_else(verbs::refusal, |body| verbs::answer(&(), &body));
+        self.out.replies.push((holder, ticket, reply));
+        Ok(())
+    }
+
+    pub(super) fn close_inbox(&mut self, holder: HolderId) {
+        if let Some(inbox) = self.inboxes.by_holder.remove(&holder) {
+            self.inboxes.waiting_bytes -= inbox.bytes;
+            self.end_calls(|call| call.target == holder);
+        }
+    }
+
+    pub(super) fn end_calls(&mut self, is_over: impl Fn(&Call) -> bool) {
+        for (_, Call { asker: (holder, ticket), .. }) in self.inboxes.calls.extract_if(.., |_, call| is_over(call)) {
+            let error = Error::Failed("the consumer did not answer".to_owned());
+            self.out.replies.push((holder, ticket, verbs::refusal(error)));
+        }
+    }
+}

@@ -1,0 +1,254 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The state that RocketMQ's connections share, as one coordinator in the namespace's cell.
+//!
+//! | part | holds | durable |
+//! |---|---|---|
+//! | `groups.rs`, `tunables.rs` | group settings, offsets, dynamic broker settings, the key-value store | yes |
+//! | `halves.rs` | half messages | yes |
+//! | `members.rs` | clients, subscriptions, queue locks | no: clients repeat them |
+//! | `inboxes.rs` | pushes and calls on their way to clients | no |
+//!
+//! Must not know: either wire protocol.
+//! Invariant: each handler checks the caller's rights, and reads and writes only the caller's namespace.
+
+mod groups;
+mod halves;
+mod inboxes;
+mod members;
+mod notes;
+mod tunables;
+mod verbs;
+
+pub use halves::Half;
+pub use tunables::Tunable;
+pub use verbs::{Verb, read_answer};
+
+use crate::clients::Push;
+use crate::error::Error;
+use crate::settings::Declared;
+use bytes::Bytes;
+use contract::numbers::CoordinatorNumber;
+use kernel::Ctx;
+use kernel::auth::Action;
+use kernel::coordinator::{Acted, Coordinator, Decision, Note};
+use model::{HolderId, Now, Ticket, TopicId};
+use serde::Serialize;
+
+pub const NUMBER: u8 = CoordinatorNumber::RocketMq as u8;
+/// The interval between looks for silent clients, expired locks and unanswered calls.
+const SWEEP_MS: u64 = 5_000;
+
+/// The coordinator.
+pub struct Registry {
+    declared: Declared,
+    notes: notes::Notes,
+    halves: halves::Halves,
+    members: members::Members,
+    inboxes: inboxes::Inboxes,
+    /// The latest time seen, which relates the two clocks. `None` until the first call after a start.
+    clock: Option<Now>,
+    sweep_us: Option<u64>,
+    room_bytes: u64,
+    /// The decision in the making.
+    out: Decision,
+}
+
+/// One request.
+#[derive(Clone, Copy)]
+struct Caller<'a> {
+    now: Now,
+    ctx: &'a Ctx,
+    ticket: Ticket,
+}
+
+impl Caller<'_> {
+    fn needs_group(&self, group: &str, action: Action) -> Result<(), Error> {
+        crate::groups::check_name(group)?;
+        allowed(self.ctx.may_group(group, action))
+    }
+}
+
+impl Registry {
+    pub fn new(declared: Declared) -> Registry {
+        Registry {
+            declared,
+            notes: notes::Notes::default(),
+            halves: halves::Halves::default(),
+            members: members::Members::default(),
+            inboxes: inboxes::Inboxes::default(),
+            clock: None,
+            sweep_us: None,
+            room_bytes: u64::MAX,
+            out: Decision::default(),
+        }
+    }
+
+    /// `None` means that a later decision answers.
+    fn dispatch(&mut self, by: Caller<'_>, verb: Verb, attachment: Bytes) -> Result<Option<Bytes>, Error> {
+        match verb {
+            Verb::Group { group } => now(self.group(by, &group)),
+            Verb::Groups => now(Ok(self.groups(by))),
+            Verb::AutoCreateGroup { group } => now(self.auto_create_group(by, &group)),
+            Verb::PutGroup { group, settings } => now(self.put_group(by, &group, &settings)),
+            Verb::DeleteGroup { group, with_offsets } => now(self.delete_group(by, &group, with_offsets)),
+            Verb::Terms { group, topic_id } => now(self.terms(by, &group, topic_id)),
+            Verb::PutTerms { group, topic_id, terms } => now(self.put_terms(by, &group, topic_id, terms)),
+            Verb::Offset { group, topic_id, queue } => now(self.offset(by, &group, topic_id, queue)),
+            Verb::Offsets { group, topic_id } => now(self.offsets(by, group.as_deref(), topic_id)),
+            Verb::Commit(one) => now(self.commit(by, &one.group, one.topic_id, &[(one.queue, one.offset)])),
+            Verb::Reset { group, topic, topic_id, offsets } => {
+                self.commit(by, &group, topic_id, &offsets)?;
+                self.tell_group(by.ctx.namespace, &group, &Push::Reset { group: group.clone(), topic, offsets });
+                now(Ok(()))
+            }
+            Verb::Join(client) => now(self.join(by, client)),
+            Verb::Leave { client_id, groups } => {
+                self.leave(&(by.ctx.holder, by.ctx.namespace, client_id), &groups);
+                now(Ok(()))
+            }
+            Verb::Clients(selection) => now(self.members.clients(by, &selection)),
+            Verb::Members { group } => now(self.members.sharing_ids(by, &group)),
+            Verb::Subscription { group, topic } => now(self.members.subscription(by, &group, &topic)),
+            Verb::Lock { group, client_id, queues } => now(self.lock(by, &group, &client_id, queues)),
+            Verb::Unlock { group, client_id, queues } => now(self.members.unlock(by, &group, &client_id, queues)),
+            Verb::Listen => {
+                self.listen(by);
+                Ok(None)
+            }
+            Verb::Reply { client_id, topic, producer_group } => {
+                allowed(by.ctx.may_topic(&topic, Action::Write))?;
+                let to = self.members.with_id(by.ctx.namespace, &client_id).ok_or(Error::Offline(client_id))?;
+                now(self.push(&to, &Push::Reply { topic, producer_group }, &attachment))
+            }
+            Verb::Call { group, client_id, inquiry } => {
+                self.call(by, group, client_id, inquiry, &attachment).map(|()| None)
+            }
+            Verb::Answer { number, error } => now(self.answer(by, number, error.map_or(Ok(attachment), Err))),
+            Verb::Prepare(half) => now(self.prepare(by, &half, &attachment)),
+            Verb::Decide { id, number, commits } => self.decide(by, &id, number, commits).map(|()| None),
+            Verb::Tuned(tunable) => now(Ok(self.tuned(by.ctx.namespace, tunable))),
+            Verb::Tune(changes) => now(self.tune(by, &changes)),
+            Verb::Values { table } => now(self.values(by, &table)),
+            Verb::PutValue { table, key, value } => now(self.put_value(by, &table, &key, value)),
+        }
+    }
+
+    /// Takes memory from the room that the shard granted for this request.
+    fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
+        self.room_bytes = self.room_bytes.checked_sub(bytes as u64).ok_or(Error::Busy)?;
+        Ok(())
+    }
+
+    /// Adds a note to the decision, unless the value is stored already.
+    fn put(&mut self, key: notes::Key, value: &impl Serialize, attachment: &[u8]) -> Result<(), Error> {
+        let (key, value) = (key.into_bytes(), verbs::seal(value, attachment));
+        match self.notes.raw(&key) {
+            Some(old) if *old == value => return Ok(()),
+            // An offset gains a digit now and then, and must be stored even when memory is short.
+            Some(old) => self.reserve(value.len().saturating_sub(old.len().max(32)))?,
+            None => self.reserve(notes::held_bytes(&key, &value))?,
+        }
+        self.out.notes.push(Note { key, value: Some(value) });
+        Ok(())
+    }
+
+    fn remove(&mut self, key: Bytes) {
+        self.out.notes.push(Note { key, value: None });
+    }
+
+    fn finish(&mut self, now: Now) -> Decision {
+        self.clock = Some(now);
+        if self.members.held_bytes() > 0 || self.inboxes.has_calls() {
+            self.sweep_us.get_or_insert(now.mono_us_after_ms(SWEEP_MS.min(self.declared.idle_ms_max)));
+        }
+        std::mem::take(&mut self.out)
+    }
+}
+
+impl Coordinator for Registry {
+    fn which(&self) -> u8 {
+        NUMBER
+    }
+
+    fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
+        true
+    }
+
+    fn only_reads(&self, input: &Bytes) -> bool {
+        input.first() == Some(&1)
+    }
+
+    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+        let request = verbs::open(&input.slice(input.len().min(1)..)).ok_or_else(Error::unexpected);
+        let outcome = request.and_then(|(verb, rest)| self.dispatch(Caller { now, ctx, ticket }, verb, rest));
+        let reply = outcome.unwrap_or_else(|error| {
+            self.out.notes.clear();
+            Some(verbs::refusal(error))
+        });
+        self.out.replies.extend(reply.map(|reply| (ctx.holder, ticket, reply)));
+        self.finish(now)
+    }
+
+    fn acted(&mut self, now: Now, results: Vec<Acted>) -> Decision {
+        results.into_iter().for_each(|result| self.published(result));
+        self.finish(now)
+    }
+
+    fn handle_timeout(&mut self, now: Now) -> Decision {
+        if self.sweep_us.take_if(|due_us| *due_us <= now.mono_us).is_some() {
+            self.expire_members(now);
+            self.end_calls(|call| call.due_us <= now.mono_us);
+        }
+        self.check_halves(now);
+        self.finish(now)
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        let to_us = |due_ms: u64| self.clock.map_or(0, |now| now.mono_us_after_ms(due_ms.saturating_sub(now.wall_ms)));
+        self.halves.next_check_ms().map(to_us).into_iter().chain(self.sweep_us).min()
+    }
+
+    fn handle_gone(&mut self, now: Now, holder: HolderId) -> Decision {
+        self.drop_clients(holder);
+        self.close_inbox(holder);
+        self.finish(now)
+    }
+
+    fn apply(&mut self, note: &Note) {
+        self.index_half(note);
+        self.notes.apply(note);
+    }
+
+    fn forget_topic(&mut self, topic: TopicId) -> Vec<Bytes> {
+        let mut keys = self.notes.keys_of_topic(topic);
+        keys.extend(self.halves.keys_of_topic(topic));
+        keys.iter().for_each(|key| self.apply(&Note { key: key.clone(), value: None }));
+        keys
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        self.notes.all().for_each(emit);
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.notes.raw(key).cloned()
+    }
+
+    fn held_bytes(&self) -> u64 {
+        let volatile_bytes = self.members.held_bytes() + self.inboxes.held_bytes();
+        (self.notes.held_bytes() + self.halves.index_bytes() + volatile_bytes) as u64
+    }
+
+    fn set_room(&mut self, bytes: u64) {
+        self.room_bytes = bytes;
+    }
+}
+
+/// Answers in this decision.
+fn now(outcome: Result<impl Serialize, Error>) -> Result<Option<Bytes>, Error> {
+    outcome.map(|answer| Some(verbs::answer(&answer, &[])))
+}
+
+fn allowed(is_allowed: bool) -> Result<(), Error> {
+    if is_allowed { Ok(()) } else { Err(Error::denied()) }
+}

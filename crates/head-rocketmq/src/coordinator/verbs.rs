@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The requests to the coordinator, and the envelope of requests, answers and half messages.
+//!
+//! ```text
+//! envelope: JSON | line feed | attachment        request: 1 if the verb stores nothing, else 0 | envelope
+//! ```
+//! JSON as written here contains no line feed. The attachment is a record batch or a client's answer.
+
+use super::NUMBER;
+use super::halves::Half;
+use super::tunables::Tunable;
+use crate::clients::{Client, Inquiry, Selection};
+use crate::error::Error;
+use crate::groups::{Committed, GroupSettings, TopicTerms};
+use crate::tasks::Broker;
+use bytes::Bytes;
+use kernel::{Command, Reply};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// A request to the coordinator. A comment names the answer; the other verbs answer with `()`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Verb {
+    /// [`GroupSettings`].
+    Group {
+        group: String,
+    },
+    /// A map from names to [`GroupSettings`].
+    Groups,
+    /// [`GroupSettings`].
+    AutoCreateGroup {
+        group: String,
+    },
+    PutGroup {
+        group: String,
+        settings: GroupSettings,
+    },
+    DeleteGroup {
+        group: String,
+        with_offsets: bool,
+    },
+    /// [`TopicTerms`].
+    Terms {
+        group: String,
+        topic_id: [u8; 16],
+    },
+    PutTerms {
+        group: String,
+        topic_id: [u8; 16],
+        terms: TopicTerms,
+    },
+    /// `Option<u64>`.
+    Offset {
+        group: String,
+        topic_id: [u8; 16],
+        queue: u32,
+    },
+    /// A list of [`Committed`].
+    Offsets {
+        group: Option<String>,
+        topic_id: Option<[u8; 16]>,
+    },
+    Commit(Committed),
+    Reset {
+        group: String,
+        topic: String,
+        topic_id: [u8; 16],
+        offsets: Vec<(u32, u64)>,
+    },
+
+    Join(Client),
+    Leave {
+        client_id: String,
+        groups: Selection,
+    },
+    /// A list of [`Client`].
+    Clients(Selection),
+    /// The ids of the members that share the group's queues.
+    Members {
+        group: String,
+    },
+    /// The newest `Option<Subscription>`, preferably of this connection's own client.
+    Subscription {
+        group: String,
+        topic: String,
+    },
+    /// The (topic, queue) pairs that the client now holds.
+    Lock {
+        group: String,
+        client_id: String,
+        queues: Vec<(String, u32)>,
+    },
+    Unlock {
+        group: String,
+        client_id: String,
+        queues: Vec<(String, u32)>,
+    },
+
+    /// A client id and a `Push`, as soon as there is a push.
+    Listen,
+    Reply {
+        client_id: String,
+        topic: String,
+        producer_group: String,
+    },
+    Call {
+        group: String,
+        client_id: String,
+        inquiry: Inquiry,
+    },
+    Answer {
+        number: u64,
+        error: Option<Error>,
+    },
+
+    /// The half message's number.
+    Prepare(Half),
+    Decide {
+        id: String,
+        number: Option<u64>,
+        commits: bool,
+    },
+
+    /// `u64`.
+    Tuned(Tunable),
+    Tune(Vec<(Tunable, u64)>),
+    /// A map from keys to values: one table of the name server's key-value store.
+    Values {
+        table: String,
+    },
+    PutValue {
+        table: String,
+        key: String,
+        value: Option<String>,
+    },
+}
+
+impl Verb {
+    /// Verbs that store nothing are served on a full disk too, so consumers can still join and read.
+    fn stores(&self) -> bool {
+        matches!(
+            self,
+            Verb::AutoCreateGroup { .. }
+                | Verb::PutGroup { .. }
+                | Verb::DeleteGroup { .. }
+                | Verb::PutTerms { .. }
+                | Verb::Commit(_)
+                | Verb::Reset { .. }
+                | Verb::Prepare(_)
+                | Verb::Decide { .. }
+                | Verb::Tune(_)
+                | Verb::PutValue { .. }
+        )
+    }
+
+    /// The input of a [`Command::Coordinator`].
+    pub fn encode(&self, attachment: &[u8]) -> Bytes {
+        seal_after(vec![u8::from(!self.stores())], self, attachment)
+    }
+}
+
+impl Broker {
+    /// Submits the verb at once. `A` must be the verb's answer.
+    pub fn coordinate<A: DeserializeOwned>(&self, verb: Verb) -> impl Future<Output = Result<A, Error>> + use<A> {
+        let asked = self.coordinate_with(verb, &[]);
+        async { Ok(asked.await?.0) }
+    }
+
+    /// Like [`Broker::coordinate`], with an attachment in both directions.
+    pub fn coordinate_with<A: DeserializeOwned>(
+        &self,
+        verb: Verb,
+        attachment: &[u8],
+    ) -> impl Future<Output = Result<(A, Bytes), Error>> + use<A> {
+        let (which, input) = (NUMBER, verb.encode(attachment));
+        let command = match verb {
+            Verb::Prepare(_) | Verb::Decide { .. } => Command::PublishVia { which, input },
+            _ => Command::Coordinator { which, input },
+        };
+        let asked = self.ask(self.cell(), command);
+        async {
+            let Reply::Coordinated(reply) = asked.await else { return Err(Error::unexpected()) };
+            read_answer(&reply?)
+        }
+    }
+}
+
+/// Decodes the coordinator's reply into the answer and its attachment.
+pub fn read_answer<A: DeserializeOwned>(reply: &Bytes) -> Result<(A, Bytes), Error> {
+    let (answer, attachment) = open::<Result<A, Error>>(reply).ok_or_else(Error::unexpected)?;
+    Ok((answer?, attachment))
+}
+
+pub(super) fn answer(answer: &impl Serialize, attachment: &[u8]) -> Bytes {
+    seal(&Ok::<_, Error>(answer), attachment)
+}
+
+pub(super) fn refusal(error: Error) -> Bytes {
+    seal(&Err::<(), _>(error), &[])
+}
+
+pub(super) fn seal(value: &impl Serialize, attachment: &[u8]) -> Bytes {
+    seal_after(Vec::new(), value, attachment)
+}
+
+pub(super) fn open<T: DeserializeOwned>(envelope: &Bytes) -> Option<(T, Bytes)> {
+    let end = envelope.iter().position(|byte| *byte == b'\n')?;
+    Some((serde_json::from_slice(&envelope[..end]).ok()?, envelope.slice(end + 1..)))
+}
+
+fn seal_after(mut out: Vec<u8>, value: &impl Serialize, attachment: &[u8]) -> Bytes {
+    serde_json::to_writer(&mut out, value).expect("the coordinator's maps have text keys");
+    out.push(b'\n');
+    out.extend_from_slice(attachment);
+    out.into()
+}

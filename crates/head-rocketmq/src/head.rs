@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Plugs RocketMQ into a node.
+
+use crate::coordinator::Registry;
+use crate::remoting::Session;
+use crate::settings::{Declared, Settings};
+use contract::settings::Values;
+use contract::{Head, NodeInfo, Peer, Protocol};
+use kernel::coordinator::Coordinator;
+use std::sync::Arc;
+
+/// The RocketMQ head, configured for one listener.
+#[derive(Clone, Debug, Default)]
+pub struct RocketMq(pub Arc<Settings>);
+
+impl Head for RocketMq {
+    const PROTOCOL: &'static Protocol = &Protocol {
+        name: "rocketmq",
+        title: "RocketMQ",
+        origin: crate::ORIGIN,
+        settings: Declared::LIST,
+        is_example: false,
+        start_note: "name server and broker",
+        try_it: &[],
+    };
+    type Stream = Session;
+
+    fn new(values: &Values, node: &NodeInfo) -> RocketMq {
+        RocketMq(Arc::new(Settings::new(Declared::from_values(values), node.clone())))
+    }
+
+    fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
+        vec![Box::new(Registry::new(Declared::from_values(values)))]
+    }
+
+    fn advertise(&mut self, host: &str, port: u16) {
+        Arc::make_mut(&mut self.0).advertise(host, port);
+    }
+
+    fn open(&self, peer: &Peer) -> Session {
+        Session::new(self.0.clone(), peer)
+    }
+}

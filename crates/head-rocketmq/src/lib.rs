@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The RocketMQ head. A node is name server, broker and proxy at once. See `docs/internals/rocketmq-head.md`.
+//!
+//! Each protocol has a folder. The other modules form the shared core, and add their operations to [`Broker`].
+//!
+//! Must not know: sockets, clocks, threads, or any other head.
+
+pub mod clients;
+pub mod coordinator;
+mod error;
+pub mod filter;
+pub mod groups;
+mod head;
+pub mod ids;
+pub mod message;
+pub mod progress;
+pub mod properties;
+pub mod read;
+pub mod remoting;
+pub mod send;
+mod settings;
+pub mod tasks;
+pub mod topics;
+pub mod traffic;
+
+pub use error::Error;
+pub use head::RocketMq;
+pub use settings::{Declared, Settings};
+pub use tasks::Broker;
+
+/// Marks the batches that this head writes.
+pub const ORIGIN: kernel::origin::Origin = kernel::origin::Origin::of_head(3);

@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A group's position in its topics, whether the group commits offsets or takes leases.
+//!
+//! A group that changes its kind of consumer has both an offset and a ledger. The further position counts.
+
+use crate::coordinator::Verb;
+use crate::error::Error;
+use crate::tasks::Broker;
+use crate::topics::Topic;
+use kernel::auth::Action;
+use kernel::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start};
+use kernel::{Command, Reply};
+use model::{Offset, PartitionId, ShardId, TopicId};
+use std::collections::BTreeMap;
+
+const DESCRIBE: LedgerAction = LedgerAction::Describe { leases_max: 0 };
+
+/// A group's position in one queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    /// The group has finished every message before this offset.
+    pub consumed: u64,
+    /// The end of the leased messages, or else `consumed`.
+    pub delivered: u64,
+}
+
+/// Positions by group and topic, and then by queue.
+pub type Positions = BTreeMap<(String, String), BTreeMap<u32, Position>>;
+
+impl Broker {
+    /// `None` selects every group or topic that the caller may describe.
+    pub async fn positions(&self, group: Option<&str>, topic: Option<&Topic>) -> Result<Positions, Error> {
+        let (offsets, mut positions) = (self.offsets(group, topic).await?, Positions::new());
+        let mut note = |group: &str, name: &str, queue, consumed: u64, delivered: u64| {
+            if topic.is_none_or(|topic| topic.name() == name) && self.topic(name, Action::Describe).is_ok() {
+                let old = positions.entry((group.to_owned(), name.to_owned())).or_default().entry(queue).or_default();
+                *old = Position { consumed: consumed.max(old.consumed), delivered: delivered.max(old.delivered) };
+            }
+        };
+        let (catalog, system) = (self.catalog(), self.ctx.as_system());
+        for one in offsets {
+            if let Some(stored) = catalog.by_id(&system, TopicId(one.topic_id)) {
+                note(&one.group, &stored.name, one.queue, one.offset, one.offset);
+            }
+        }
+        for shard in (0..catalog.shard_count()).map(ShardId) {
+            for one in self.manage_on(shard, group, None, DESCRIBE).await? {
+                note(&one.group, &one.source, one.index, one.floor.0, one.frontier.0);
+            }
+        }
+        Ok(positions)
+    }
+
+    /// The offset at which a pulling consumer of the group continues.
+    pub async fn resume_offset(&self, group: &str, topic: &Topic, queue: u32) -> Result<Option<u64>, Error> {
+        let (at, committed) = (topic.queue(queue)?, self.committed(group, topic, queue).await?);
+        let ledgers = self.as_system().manage_on(at.shard, Some(group), Some(at.partition), DESCRIBE).await?;
+        Ok(committed.max(ledgers.first().map(|ledger| ledger.floor.0)))
+    }
+
+    /// Moves the group to these (queue, offset) pairs. Leases end, and connected consumers follow.
+    pub async fn reset(&self, group: &str, topic: &Topic, offsets: &[(u32, u64)]) -> Result<(), Error> {
+        let places = offsets.iter().map(|(queue, _)| topic.queue(*queue)).collect::<Result<Vec<_>, _>>()?;
+        let (name, topic_id) = (topic.name().to_owned(), topic.stored.id.0);
+        let reset = Verb::Reset { group: group.to_owned(), topic: name, topic_id, offsets: offsets.to_vec() };
+        self.coordinate::<()>(reset).await?;
+        let reader = self.acting_as(topic.ctx.clone());
+        for (at, (_, offset)) in places.into_iter().zip(offsets) {
+            if !reader.manage_on(at.shard, Some(group), Some(at.partition), DESCRIBE).await?.is_empty() {
+                let reset = LedgerAction::Reset(Start::At(Offset(*offset)));
+                reader.manage_on(at.shard, Some(group), Some(at.partition), reset).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a group's settings, and with `with_offsets` also the group's offsets and ledgers.
+    pub async fn delete_group(&self, group: &str, with_offsets: bool) -> Result<(), Error> {
+        self.coordinate::<()>(Verb::DeleteGroup { group: group.to_owned(), with_offsets }).await?;
+        if with_offsets {
+            for shard in 0..self.catalog().shard_count() {
+                self.manage_on(ShardId(shard), Some(group), None, LedgerAction::Delete).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn manage_on(
+        &self,
+        shard: ShardId,
+        group: Option<&str>,
+        partition: Option<PartitionId>,
+        action: LedgerAction,
+    ) -> Result<Vec<LedgerFigures>, Error> {
+        let manage = Manage { group: group.map(Into::into), partitions: Vec::from_iter(partition), action };
+        match self.ask(shard, Command::Ledgers(Box::new(manage))).await {
+            Reply::Ledgers(Err(LeaseError::NotFound)) => Ok(Vec::new()),
+            Reply::Ledgers(figures) => Ok(figures?),
+            _ => Err(Error::unexpected()),
+        }
+    }
+}

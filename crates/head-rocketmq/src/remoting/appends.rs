@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The hot path of sends: plain messages for existing topics, without a task.
+//!
+//! The sends that arrive in one read become one batch for each queue. Each send still gets its own response.
+//! Invariant: a send joins a batch only if that send cannot make the kernel refuse the batch.
+
+use super::output::Output;
+use super::refusal::Refusal;
+use super::verbs::send::{API, SendRequest, write_result};
+use super::wire::{Frame, ReturnAddress, code};
+use crate::ids;
+use crate::message::Writer;
+use crate::send;
+use crate::settings::Settings;
+use crate::topics::Topic;
+use contract::{Served, Submission, Tickets};
+use kernel::auth::Action;
+use kernel::{Catalog, Ctx, Reply};
+use model::batch::Builder;
+use model::{Now, PartitionId, ShardId, Ticket};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// A batch takes no further send beyond this size. A pull reads whole batches, and usually wants 32 messages.
+const BATCH_BYTES_TARGET: usize = 64 * 1024;
+
+#[derive(Default)]
+pub(super) struct Appends {
+    /// The last lookup with its caller. The lookup is valid until the batches are submitted.
+    topic: Option<(Arc<Ctx>, Topic)>,
+    writer: Writer,
+    open: BTreeMap<PartitionId, Open>,
+    closed: VecDeque<Open>,
+    in_flight: Tickets<Senders>,
+    /// The size of all sends without a response.
+    pub unanswered_bytes: usize,
+}
+
+struct Open {
+    ctx: Arc<Ctx>,
+    shard: ShardId,
+    builder: Builder,
+    has_keys: bool,
+    senders: Senders,
+}
+
+/// The sends of one batch.
+struct Senders {
+    partition: PartitionId,
+    queue: u32,
+    began_us: u64,
+    bytes: usize,
+    /// Each send with its number of messages.
+    each: Vec<(ReturnAddress, u64)>,
+}
+
+impl Appends {
+    /// `None` leaves the send to a task, which also reports any error.
+    pub fn offer(&mut self, now: Now, catalog: &Catalog, ctx: &Arc<Ctx>, send: &SendRequest) -> Option<()> {
+        if !self.topic.as_ref().is_some_and(|(by, topic)| topic.name() == send.topic && by == ctx) {
+            self.topic = Some((ctx.clone(), Topic::find(catalog, ctx, &send.topic, Action::Write).ok()?));
+        }
+        let (_, topic) = self.topic.as_ref()?;
+        let (queue, settings) = (send.queue.filter(|queue| *queue < topic.shape.write_queues)?, &topic.stored.settings);
+        if settings.compaction.is_some() && send.messages.iter().any(|message| message.key().is_none()) {
+            return None;
+        }
+        let (at, bytes) = (topic.queue(queue).ok()?, send.held_bytes());
+        let bytes_max = BATCH_BYTES_TARGET.min(settings.batch_bytes_max as usize);
+        if self.open.get(&at.partition).is_some_and(|open| open.builder.bytes() + bytes > bytes_max || open.ctx != *ctx)
+        {
+            self.closed.extend(self.open.remove(&at.partition));
+        }
+        let open = self.open.entry(at.partition).or_insert_with(|| {
+            let senders = Senders { partition: at.partition, queue, began_us: now.mono_us, bytes: 0, each: Vec::new() };
+            Open { ctx: ctx.clone(), shard: at.shard, builder: Builder::default(), has_keys: true, senders }
+        });
+        for message in &send.messages {
+            open.has_keys &= self.writer.push(&mut open.builder, message, now.wall_ms);
+        }
+        open.senders.each.push((send.from, send.messages.len() as u64));
+        open.senders.bytes += bytes;
+        self.unanswered_bytes += bytes;
+        Some(())
+    }
+
+    pub fn poll_command(&mut self) -> Option<Submission> {
+        (self.topic, self.writer) = (None, Writer::default());
+        let next = self.closed.pop_front().or_else(|| self.open.pop_first().map(|(_, open)| open));
+        let Open { ctx, shard, builder, has_keys, senders } = next?;
+        let command = send::publish(senders.partition, builder, has_keys);
+        Some(Submission { shard, ctx, ticket: self.in_flight.put(senders), command })
+    }
+
+    pub fn handle_reply(
+        &mut self,
+        now: Now,
+        settings: &Settings,
+        (ticket, reply): (Ticket, Reply),
+        output: &mut Output,
+    ) -> Option<Served> {
+        let senders = self.in_flight.take(ticket)?;
+        self.unanswered_bytes -= senders.bytes;
+        let error_code = match send::first_offset(reply) {
+            Ok(first) => {
+                let count = senders.acknowledge(settings, first, output);
+                settings.traffic.lock().sent.add(now.wall_ms, count);
+                code::SUCCESS
+            }
+            Err(error) => {
+                let mut frame = Refusal::from(error).into_frame();
+                senders.each.iter().for_each(|(to, _)| output.respond(*to, &mut frame));
+                frame.code
+            }
+        };
+        let took_us = now.mono_us.saturating_sub(senders.began_us);
+        Some(Served { api: API, error_code, count: senders.each.len() as u32, took_us })
+    }
+}
+
+impl Senders {
+    /// Returns the number of messages.
+    fn acknowledge(&self, settings: &Settings, first: u64, output: &mut Output) -> u64 {
+        let (mut frame, mut offset) = (Frame::success(), first);
+        for (to, count) in &self.each {
+            let physical_offsets = (offset..offset + count).map(|offset| ids::physical_offset(self.partition, offset));
+            frame.fields.clear();
+            write_result(&mut frame.fields, settings, (self.queue, offset), physical_offsets);
+            output.respond(*to, &mut frame);
+            offset += count;
+        }
+        offset - first
+    }
+}

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Finds the user of each request. The driver checks the proofs.
+//!
+//! Remoting has no login: every request carries its own signature, or none. The first accepted request also logs the
+//! connection in, which subjects the connection to that user's limits and quotas.
+//!
+//! Invariant: an unsigned request never inherits the rights of a signed request.
+
+use super::refusal::Refusal;
+use super::wire::{Frame, ReturnAddress, code};
+use crate::tasks::TaskId;
+use contract::login::{self, Proof, Question, Secret, Verdict};
+use kernel::Ctx;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Reading pauses while this many requests wait for a verdict.
+const WAITING_MAX: usize = 256;
+/// Clients up to 4.9.3 leave `_UNIQUE_KEY_QUERY` out of the signature.
+const VERSION_4_9_3: i32 = 399;
+
+pub(super) struct Login {
+    /// The connection's identity.
+    pub ctx: Arc<Ctx>,
+    state: State,
+    questions: VecDeque<Question>,
+    /// One entry for each question, in order.
+    waiting: VecDeque<Asker>,
+    pub waiting_bytes: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Unknown,
+    Unsigned,
+    Signed,
+}
+
+enum Asker {
+    Request(Frame),
+    Task(TaskId),
+}
+
+pub(super) enum Outcome {
+    Granted(Arc<Ctx>, Frame),
+    Refused(ReturnAddress, Refusal),
+    OfTask(TaskId, Verdict),
+}
+
+impl Login {
+    pub fn new(ctx: Ctx) -> Login {
+        let (questions, waiting) = Default::default();
+        Login { ctx: Arc::new(ctx), state: State::Unknown, questions, waiting, waiting_bytes: 0 }
+    }
+
+    pub fn has_entered(&self) -> bool {
+        self.state != State::Unknown
+    }
+
+    pub fn mechanism(&self) -> &'static str {
+        if self.state == State::Signed { "HMAC-SHA1" } else { "" }
+    }
+
+    pub fn wants_input(&self) -> bool {
+        self.waiting.len() < if self.has_entered() { WAITING_MAX } else { 1 }
+    }
+
+    /// Returns the request if the connection's identity covers the request. Otherwise a verdict must come first.
+    pub fn admit(&mut self, request: Frame) -> Option<Frame> {
+        let question = match (self.state, proof(&request)) {
+            (State::Unsigned, Proof::Absent) => return Some(request),
+            (State::Unknown, proof) => Question::Login(proof),
+            (_, proof) => Question::Request { proof, namespace: None },
+        };
+        self.hold(request, question);
+        None
+    }
+
+    pub fn ask_for(&mut self, task: TaskId, question: Question) {
+        self.questions.push_back(question);
+        self.waiting.push_back(Asker::Task(task));
+    }
+
+    pub fn poll_question(&mut self) -> Option<Question> {
+        self.questions.pop_front()
+    }
+
+    pub fn handle_verdict(&mut self, verdict: Verdict) -> Option<Outcome> {
+        let request = match self.waiting.pop_front()? {
+            Asker::Task(task) => return Some(Outcome::OfTask(task, verdict)),
+            Asker::Request(request) => request,
+        };
+        self.waiting_bytes -= request.held_bytes();
+        let why = match verdict {
+            Verdict::LoggedIn { .. } => {
+                self.hold(request, Question::Enter { namespace: None });
+                return None;
+            }
+            Verdict::Granted(ctx) => {
+                if self.state == State::Unknown {
+                    self.state =
+                        if request.fields.get("AccessKey").is_some() { State::Signed } else { State::Unsigned };
+                    self.ctx = ctx.clone();
+                }
+                return Some(Outcome::Granted(ctx, request));
+            }
+            Verdict::Refused(why) => why,
+            Verdict::Challenge(_) | Verdict::Edited(_) => login::Refusal::Credentials,
+        };
+        Some(Outcome::Refused(request.return_address(), refusal(why)))
+    }
+
+    fn hold(&mut self, request: Frame, question: Question) {
+        self.waiting_bytes += request.held_bytes();
+        self.questions.push_back(question);
+        self.waiting.push_back(Asker::Request(request));
+    }
+}
+
+/// A signature covers the values of the fields in the order of their names, and then the body.
+fn proof(request: &Frame) -> Proof {
+    let Some(user) = request.fields.get("AccessKey") else { return Proof::Absent };
+    let is_unsigned = |name| name == "Signature" || (name == "_UNIQUE_KEY_QUERY" && request.version <= VERSION_4_9_3);
+    let mut fields: Vec<(&str, &str)> = request.fields.iter().filter(|(name, _)| !is_unsigned(*name)).collect();
+    fields.sort_by_key(|(name, _)| *name);
+    let values: String = fields.into_iter().map(|(_, value)| value).collect();
+    let signature = request.fields.get("Signature").and_then(model::base64::read).unwrap_or_default();
+    let signed = vec![Secret(values.into()), Secret(request.body.clone())];
+    Proof::Signature { user: user.into(), signed, signature: Secret(signature.into()) }
+}
+
+fn refusal(why: login::Refusal) -> Refusal {
+    match why {
+        login::Refusal::Credentials => {
+            Refusal::new(code::NO_PERMISSION, "the access key or signature is wrong or missing")
+        }
+        login::Refusal::NoSuchNamespace | login::Refusal::NoAccess => {
+            Refusal::new(code::NO_PERMISSION, "the user has no permission in this namespace")
+        }
+        login::Refusal::NamespaceFull { limit } | login::Refusal::UserFull { limit } => {
+            Refusal::new(code::SYSTEM_BUSY, format!("the limit of {limit} connections is reached"))
+        }
+    }
+}

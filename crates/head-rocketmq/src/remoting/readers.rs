@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A connection's memory of the groups and topics that the connection pulls. The memory keeps the coordinator, and
+//! with the coordinator every disk sync, off the path of a pull.
+//!
+//! After a reset, the queue's next pull answers "offset moved". Until then the client's commits are stale and ignored.
+
+use crate::error::Error;
+use crate::filter::Filter;
+use contract::memory::{Budget, Charge};
+use model::{NamespaceId, Now};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The watch that interrupts the connection's pulls after a reset. No partition has this id.
+pub(super) const RESET_WATCH: u64 = u64::MAX;
+/// The time until a pull reads the group's settings and subscription again.
+const FRESH_MS: u64 = 1_000;
+/// A queue's pulls commit at most this often. Clients also commit by themselves, every five seconds and at the end.
+const COMMIT_MS: u64 = 100;
+/// A queue without a pull for this long has gone to another consumer.
+const UNUSED_MS: u64 = 60_000;
+const READER_BYTES: usize = 2048;
+const QUEUE_BYTES: usize = 96;
+/// The memory of a parsed filter for each byte of its expression.
+pub(super) const FILTER_BYTES_PER_BYTE: usize = 32;
+
+/// Namespace, group and topic.
+pub(super) type ReaderKey = (NamespaceId, String, String);
+
+#[derive(Default)]
+pub(super) struct Readers {
+    by_key: BTreeMap<ReaderKey, Reader>,
+    sweep_us: u64,
+}
+
+/// A subscription from a heartbeat.
+#[derive(Clone)]
+pub(super) struct Subscribed {
+    pub filter: Arc<Filter>,
+    pub version: i64,
+    pub expression_bytes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Reader {
+    pub subscribed: Option<Subscribed>,
+    /// The mean stored size of the last pull's messages.
+    pub message_bytes: Option<usize>,
+    fresh_until_us: u64,
+    queues: BTreeMap<u32, Queue>,
+    charge: Charge,
+}
+
+#[derive(Default)]
+struct Queue {
+    used_until_us: u64,
+    commit_from_us: u64,
+    reset: Option<u64>,
+}
+
+impl Readers {
+    pub fn get(&mut self, key: &ReaderKey) -> Option<&mut Reader> {
+        self.by_key.get_mut(key)
+    }
+
+    /// True if the reader is recent and knows the subscription of this version.
+    pub fn is_fresh(&self, now: Now, key: &ReaderKey, version: Option<i64>) -> bool {
+        let reader = self.by_key.get(key).filter(|reader| now.mono_us < reader.fresh_until_us);
+        reader.is_some_and(|reader| reader.subscribed.as_ref().map(|known| known.version) >= version)
+    }
+
+    pub fn refresh(
+        &mut self,
+        now: Now,
+        memory: &Budget,
+        key: ReaderKey,
+        subscribed: Option<Subscribed>,
+    ) -> Result<(), Error> {
+        self.sweep(now);
+        let filter_bytes = subscribed.as_ref().map_or(0, |one| one.expression_bytes * FILTER_BYTES_PER_BYTE);
+        let queue_bytes = self.by_key.get(&key).map_or(0, |reader| reader.queues.len() * QUEUE_BYTES);
+        let charge = memory.try_charge(READER_BYTES + filter_bytes + queue_bytes).map_err(|_| Error::Busy)?;
+        let reader = self.by_key.entry(key).or_default();
+        (reader.subscribed, reader.charge, reader.fresh_until_us) =
+            (subscribed, charge, now.mono_us_after_ms(FRESH_MS));
+        Ok(())
+    }
+
+    /// A heartbeat may change subscriptions.
+    pub fn expire(&mut self) {
+        self.by_key.values_mut().for_each(|reader| reader.fresh_until_us = 0);
+    }
+
+    pub fn reset(&mut self, key: &ReaderKey, offsets: &[(u32, u64)]) {
+        let Some(reader) = self.by_key.get_mut(key) else { return };
+        for (id, offset) in offsets {
+            reader.queues.entry(*id).and_modify(|queue| queue.reset = Some(*offset));
+        }
+    }
+
+    pub fn is_resetting(&self, now: Now, key: &ReaderKey, queue: u32) -> bool {
+        let queue = self.by_key.get(key).and_then(|reader| reader.queues.get(&queue));
+        queue.is_some_and(|queue| queue.reset.is_some() && now.mono_us < queue.used_until_us)
+    }
+
+    fn sweep(&mut self, now: Now) {
+        if now.mono_us >= self.sweep_us {
+            self.sweep_us = now.mono_us_after_ms(UNUSED_MS);
+            self.by_key.retain(|_, reader| {
+                reader.queues.retain(|_, queue| now.mono_us < queue.used_until_us);
+                !reader.queues.is_empty()
+            });
+        }
+    }
+}
+
+impl Reader {
+    /// Notes that the client reads the queue. Returns the offset of a reset that the client has not heard of.
+    pub fn visit(&mut self, now: Now, queue: u32) -> Option<u64> {
+        let queue = self.queues.entry(queue).or_default();
+        let was_used = now.mono_us < std::mem::replace(&mut queue.used_until_us, now.mono_us_after_ms(UNUSED_MS));
+        queue.reset.take().filter(|_| was_used)
+    }
+
+    /// True if this pull's commit is due.
+    pub fn commits(&mut self, now: Now, queue: u32) -> bool {
+        let queue = self.queues.entry(queue).or_default();
+        let is_due = queue.reset.is_none() && now.mono_us >= queue.commit_from_us;
+        if is_due {
+            queue.commit_from_us = now.mono_us_after_ms(COMMIT_MS);
+        }
+        is_due
+    }
+}

@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The broker as operators see it: the cluster, settings, running figures, and the name server's key-value store.
+
+use super::Call;
+use super::json::{self, respond};
+use crate::coordinator::{Tunable, Verb};
+use crate::error::Error;
+use crate::remoting::refusal::{Refusal, Response};
+use crate::remoting::wire::{Frame, VERSION, code};
+use crate::send::DELAY_LEVELS_S;
+use crate::settings::Settings;
+use kernel::auth::{Action, Resource};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+/// mqadmin prints these figures of Apache's thread pools and locks. Nothing here queues in such a place.
+const ABSENT_QUEUES: [&str; 5] = [
+    "sendThreadPoolQueueSize",
+    "sendThreadPoolQueueHeadWaitTimeMills",
+    "pullThreadPoolQueueSize",
+    "pullThreadPoolQueueHeadWaitTimeMills",
+    "pageCacheLockTimeMills",
+];
+
+pub(super) async fn cluster(call: Call) -> Response {
+    let Settings { cluster_name, broker_name, .. } = *call.broker.settings;
+    respond(json!({
+        "brokerAddrTable": {broker_name: json::broker_data(&call)},
+        "clusterAddrTable": {cluster_name: [broker_name]},
+    }))
+}
+
+pub(super) async fn config(call: Call) -> Response {
+    call.needs(Resource::Namespace, Action::DescribeSettings)?;
+    let mut config = fixed_config(&call.broker.settings);
+    for tunable in Tunable::ALL {
+        config.insert(tunable.name(), tunable.show(call.broker.tuned(tunable).await?));
+    }
+    let lines: Vec<String> = config.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
+    Ok(respond(lines.concat())?.with("version", "{}"))
+}
+
+/// Applies all changes or none. Setting a fixed value to itself succeeds, so setup scripts keep working.
+pub(super) async fn update_config(call: Call) -> Response {
+    call.needs(Resource::Namespace, Action::AlterSettings)?;
+    let (fixed, mut changes) = (fixed_config(&call.broker.settings), Vec::new());
+    for (name, value) in String::from_utf8_lossy(&call.request.body).lines().filter_map(|line| line.split_once('=')) {
+        if let Some(tunable) = Tunable::ALL.into_iter().find(|tunable| tunable.name() == name) {
+            let value = tunable.parse(value).ok_or_else(|| Error::Invalid(format!("{name} cannot be {value}")))?;
+            changes.retain(|(earlier, _)| *earlier != tunable);
+            changes.push((tunable, value));
+        } else if fixed.get(name).is_none_or(|present| present != value) {
+            return Err(Refusal::unsupported(format_args!("changing {name} is")));
+        }
+    }
+    call.broker.coordinate::<()>(Verb::Tune(changes)).await?;
+    Ok(Frame::success())
+}
+
+pub(super) async fn runtime_info(call: Call) -> Response {
+    call.needs(Resource::Namespace, Action::Describe)?;
+    let (settings, now_ms) = (&call.broker.settings, call.broker.now().wall_ms);
+    let mut table = BTreeMap::from(ABSENT_QUEUES.map(|name| (name.to_owned(), "0".to_owned())));
+    let mut put = |name: &str, value: String| table.insert(name.to_owned(), value);
+    put("brokerActive", true.to_string());
+    put("brokerVersion", VERSION.to_string());
+    put("brokerVersionDesc", "V5_5_0".to_owned());
+    put("polylogVersion", env!("CARGO_PKG_VERSION").to_owned());
+    let volume = &settings.node.volume;
+    let [total, usable] = [&volume.total_bytes, &volume.usable_bytes].map(|bytes| bytes.load(Ordering::Relaxed));
+    if total > 0 && usable >= 0 {
+        put("commitLogDiskRatio", format!("{:.4}", 1.0 - usable as f64 / total as f64));
+    }
+    let traffic = settings.traffic.lock();
+    // 4.x spells the second name with one r.
+    let delivery_rates = ["getTransferredTps", "getTransferedTps", "getFoundTps", "getTotalTps"];
+    for (meter, verb, rates) in [(&traffic.sent, "Put", &["putTps"][..]), (&traffic.delivered, "Get", &delivery_rates)]
+    {
+        for (moment, total) in ["YesterdayMorning", "TodayMorning", "TodayNow"].into_iter().zip(meter.totals(now_ms)) {
+            put(&format!("msg{verb}Total{moment}"), total.to_string());
+        }
+        for name in rates {
+            put(name, [10, 60, 600].map(|period_s| format!("{:.2}", meter.per_second(now_ms, period_s))).join(" "));
+        }
+    }
+    respond(json!({"table": table}))
+}
+
+pub(super) async fn value(call: Call) -> Response {
+    let value = table(&call).await?.remove(call.text("key")?).ok_or_else(no_item)?;
+    Ok(Frame::success().with("value", value))
+}
+
+pub(super) async fn values(call: Call) -> Response {
+    let table = Some(table(&call).await?).filter(|table| !table.is_empty()).ok_or_else(no_item)?;
+    respond(json!({"table": table}))
+}
+
+pub(super) async fn put_value(call: Call) -> Response {
+    change_value(&call, Some(call.text("value")?.to_owned())).await
+}
+
+pub(super) async fn delete_value(call: Call) -> Response {
+    change_value(&call, None).await
+}
+
+async fn table(call: &Call) -> Result<BTreeMap<String, String>, Error> {
+    call.broker.coordinate(Verb::Values { table: call.text("namespace")?.to_owned() }).await
+}
+
+async fn change_value(call: &Call, value: Option<String>) -> Response {
+    let (table, key) = (call.text("namespace")?.to_owned(), call.text("key")?.to_owned());
+    call.broker.coordinate::<()>(Verb::PutValue { table, key, value }).await?;
+    Ok(Frame::success())
+}
+
+fn no_item() -> Refusal {
+    Refusal::new(code::QUERY_NOT_FOUND, "No config item")
+}
+
+/// The broker's behaviour under the names of Apache's settings.
+fn fixed_config(settings: &Settings) -> BTreeMap<&'static str, String> {
+    let always_on = [
+        "enablePropertyFilter",
+        "longPollingEnable",
+        "messageIndexEnable",
+        "recallMessageEnable",
+        "timerWheelEnable",
+        "traceTopicEnable",
+        "useServerSideResetOffset",
+    ];
+    let values = [
+        ("brokerClusterName", settings.cluster_name.to_owned()),
+        ("brokerName", settings.broker_name.to_owned()),
+        ("brokerId", "0".to_owned()),
+        ("brokerIP1", settings.store_host.ip().to_string()),
+        ("listenPort", settings.store_host.port().to_string()),
+        ("namesrvAddr", settings.address.clone()),
+        ("brokerPermission", "6".to_owned()),
+        ("brokerRole", "ASYNC_MASTER".to_owned()),
+        ("flushDiskType", "SYNC_FLUSH".to_owned()),
+        ("defaultTopicQueueNums", settings.declared.default_queues.to_string()),
+        ("maxMessageSize", settings.declared.body_bytes_max.to_string()),
+        ("messageDelayLevel", DELAY_LEVELS_S.map(|seconds| format!("{seconds}s")).join(" ")),
+        ("msgTraceTopicName", crate::topics::TRACE.to_owned()),
+        ("timerMaxDelaySec", (settings.declared.delay_ms_max / 1000).to_string()),
+    ];
+    values.into_iter().chain(always_on.map(|name| (name, true.to_string()))).collect()
+}

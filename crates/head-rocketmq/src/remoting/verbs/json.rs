@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The JSON shapes that several responses share.
+
+use super::Call;
+use crate::remoting::refusal::Response;
+use crate::remoting::wire::Frame;
+use serde_json::{Value, json};
+use std::fmt::Display;
+
+/// A success with this body.
+pub(super) fn respond(body: impl Display) -> Response {
+    Ok(Frame::success().with_body(body.to_string()))
+}
+
+pub(super) fn message_queue(call: &Call, topic: &str, queue: impl Into<i64>) -> Value {
+    json!({"topic": topic, "brokerName": call.broker.settings.broker_name, "queueId": queue.into()})
+}
+
+/// Writes a map as Java's fastjson does. The keys may be objects, so the result is not standard JSON.
+pub(super) fn map(entries: impl IntoIterator<Item = (Value, impl Display)>) -> String {
+    let entries: Vec<String> = entries.into_iter().map(|(key, value)| format!("{key}:{value}")).collect();
+    format!("{{{}}}", entries.join(","))
+}
+
+pub(super) fn broker_data(call: &Call) -> Value {
+    let settings = &call.broker.settings;
+    let addresses = json!({"0": settings.address});
+    json!({"cluster": settings.cluster_name, "brokerName": settings.broker_name, "brokerAddrs": addresses})
+}
+
+/// Answers with a table by name, or with the page that the fields `from` and `count_max` select.
+pub(super) fn page<T>(
+    call: &Call,
+    [table, from, count_max, total]: [&str; 4],
+    rows: Vec<T>,
+    show: impl Fn(&T) -> (String, Value),
+) -> Response {
+    let rest = rows.get(call.natural(from)?.unwrap_or(0) as usize..).unwrap_or_default();
+    let count_max = call.natural(count_max)?.map_or(rest.len(), |count| count as usize);
+    // The Java client never asks for a page that would hold only the last row.
+    let count = if rest.len() > count_max + 1 { count_max } else { rest.len() };
+    let shown = map(rest[..count].iter().map(show).map(|(name, row)| (Value::from(name), row)));
+    // A client starts over when the version changes between its pages.
+    let version = json!({"counter": rows.len(), "timestamp": 0, "stateVersion": 0});
+    Ok(respond(format_args!(r#"{{"{table}":{shown},"dataVersion":{version}}}"#))?.with(total, rows.len()))
+}

@@ -1,0 +1,208 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The table of request codes, under the names of Apache's `RequestCode`. Any other code is "not supported".
+
+mod acl;
+mod broker;
+mod consumers;
+mod groups;
+mod heartbeat;
+mod json;
+mod offsets;
+mod pull;
+mod query;
+pub(super) mod send;
+mod statistics;
+mod topics;
+
+use super::readers::{FILTER_BYTES_PER_BYTE, Readers};
+use super::refusal::Response;
+use super::wire::{Frame, code};
+use crate::error::Error;
+use crate::tasks::{Broker, Shared};
+use crate::topics::Topic;
+use core::net::SocketAddr;
+use kernel::auth::{Action, Resource};
+use serde::de::DeserializeOwned;
+use std::pin::Pin;
+use std::str::FromStr;
+
+pub(super) const HEART_BEAT: i32 = 34;
+/// A larger JSON body is rejected. A heartbeat of this size has about 5,000 subscriptions.
+const JSON_BYTES_MAX: usize = 1024 * 1024;
+/// The memory of a parsed body for each byte of JSON.
+const PARSED_BYTES_PER_BYTE: usize = 8;
+/// The longest wait of a poll, whatever the client asks for.
+const POLL_MS_MAX: u64 = 30_000;
+
+pub(super) type Running = Pin<Box<dyn Future<Output = Response> + Send>>;
+
+pub(super) struct Verb {
+    pub name: &'static str,
+    pub pace: Pace,
+    pub start: fn(Call) -> Running,
+}
+
+/// The bound that limits a connection's open requests of one verb.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// The request takes memory in proportion to its own size.
+    Light,
+    /// The request reads messages or lists, so only a few such requests run at a time.
+    Heavy,
+    /// The request waits for other clients. Beyond the bound, the response has this code.
+    Poll(i32),
+}
+
+/// One request with its surroundings.
+pub(super) struct Call {
+    pub broker: Broker,
+    pub request: Frame,
+    pub connection: Shared<Connection>,
+    pub host: SocketAddr,
+}
+
+/// The state that the verbs of one connection share.
+#[derive(Default)]
+pub(super) struct Connection {
+    pub readers: Readers,
+    /// A heartbeat leaves the client's id here for the session.
+    pub new_client_id: Option<String>,
+}
+
+macro_rules! verbs {
+    ($($code:literal $name:ident: $pace:expr, $handler:path;)+) => {
+        pub(super) fn find(code: i32) -> Option<Verb> {
+            use Pace::{Heavy, Light, Poll};
+            Some(match code {
+                $($code => Verb { name: stringify!($name), pace: $pace, start: |call| Box::pin($handler(call)) },)+
+                _ => return None,
+            })
+        }
+    };
+}
+
+verbs! {
+    11 PULL_MESSAGE: Poll(code::FLOW_CONTROL), pull::pull;
+    12 QUERY_MESSAGE: Heavy, query::by_key;
+    14 QUERY_CONSUMER_OFFSET: Light, offsets::committed;
+    15 UPDATE_CONSUMER_OFFSET: Light, offsets::commit;
+    17 UPDATE_AND_CREATE_TOPIC: Light, topics::put;
+    18 UPDATE_AND_CREATE_TOPIC_LIST: Light, topics::put_list;
+    21 GET_ALL_TOPIC_CONFIG: Heavy, topics::all_configs;
+    25 UPDATE_BROKER_CONFIG: Light, broker::update_config;
+    26 GET_BROKER_CONFIG: Light, broker::config;
+    28 GET_BROKER_RUNTIME_INFO: Light, broker::runtime_info;
+    29 SEARCH_OFFSET_BY_TIMESTAMP: Heavy, offsets::by_time;
+    30 GET_MAX_OFFSET: Light, offsets::max;
+    31 GET_MIN_OFFSET: Light, offsets::min;
+    32 GET_EARLIEST_MSG_STORETIME: Light, offsets::earliest_store_time;
+    33 VIEW_MESSAGE_BY_ID: Heavy, query::by_offset;
+    34 HEART_BEAT: Light, heartbeat::heartbeat;
+    35 UNREGISTER_CLIENT: Light, heartbeat::unregister;
+    36 CONSUMER_SEND_MSG_BACK: Heavy, send::send_back;
+    37 END_TRANSACTION: Light, send::end_transaction;
+    38 GET_CONSUMER_LIST_BY_GROUP: Heavy, consumers::members;
+    41 LOCK_BATCH_MQ: Light, consumers::lock;
+    42 UNLOCK_BATCH_MQ: Light, consumers::unlock;
+    43 GET_ALL_CONSUMER_OFFSET: Heavy, offsets::all;
+    46 CHECK_CLIENT_CONFIG: Light, heartbeat::check_subscription;
+    100 PUT_KV_CONFIG: Light, broker::put_value;
+    101 GET_KV_CONFIG: Heavy, broker::value;
+    102 DELETE_KV_CONFIG: Light, broker::delete_value;
+    105 GET_ROUTEINFO_BY_TOPIC: Light, topics::route;
+    106 GET_BROKER_CLUSTER_INFO: Light, broker::cluster;
+    200 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP: Light, groups::put;
+    201 GET_ALL_SUBSCRIPTIONGROUP_CONFIG: Heavy, groups::all_configs;
+    202 GET_TOPIC_STATS_INFO: Heavy, statistics::topic;
+    203 GET_CONSUMER_CONNECTION_LIST: Heavy, heartbeat::consumer_connections;
+    204 GET_PRODUCER_CONNECTION_LIST: Heavy, heartbeat::producer_connections;
+    206 GET_ALL_TOPIC_LIST_FROM_NAMESERVER: Heavy, topics::names;
+    207 DELETE_SUBSCRIPTIONGROUP: Light, groups::delete;
+    208 GET_CONSUME_STATS: Heavy, statistics::group;
+    215 DELETE_TOPIC_IN_BROKER: Light, topics::delete;
+    216 DELETE_TOPIC_IN_NAMESRV: Light, topics::delete_route;
+    219 GET_KVLIST_BY_NAMESPACE: Heavy, broker::values;
+    222 INVOKE_BROKER_TO_RESET_OFFSET: Heavy, offsets::reset;
+    223 INVOKE_BROKER_TO_GET_CONSUMER_STATUS: Heavy, consumers::status;
+    224 GET_TOPICS_BY_CLUSTER: Heavy, topics::names;
+    225 UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST: Light, groups::put_list;
+    300 QUERY_TOPIC_CONSUME_BY_WHO: Heavy, statistics::groups_of_topic;
+    303 QUERY_CONSUME_TIME_SPAN: Heavy, statistics::time_spans;
+    304 GET_SYSTEM_TOPIC_LIST_FROM_NS: Light, topics::system_names;
+    305 GET_SYSTEM_TOPIC_LIST_FROM_BROKER: Light, topics::system_names;
+    307 GET_CONSUMER_RUNNING_INFO: Heavy, consumers::running_info;
+    309 CONSUME_MESSAGE_DIRECTLY: Heavy, consumers::consume_directly;
+    314 CLONE_GROUP_OFFSET: Heavy, offsets::clone_group;
+    315 VIEW_BROKER_STATS_DATA: Heavy, statistics::rates;
+    317 GET_BROKER_CONSUME_STATS: Heavy, statistics::all_groups;
+    319 GET_NAMESRV_CONFIG: Light, broker::config;
+    321 QUERY_CONSUME_QUEUE: Heavy, query::queue_entries;
+    323 RESUME_CHECK_HALF_MESSAGE: Heavy, send::resume_check;
+    328 GET_ALL_PRODUCER_INFO: Heavy, heartbeat::all_producers;
+    343 QUERY_TOPICS_BY_CONSUMER: Heavy, statistics::topics_of_group;
+    345 QUERY_SUBSCRIPTION_BY_CONSUMER: Heavy, heartbeat::subscription;
+    351 GET_TOPIC_CONFIG: Light, topics::config;
+    352 GET_SUBSCRIPTIONGROUP_CONFIG: Light, groups::config;
+    353 UPDATE_AND_GET_GROUP_FORBIDDEN: Light, groups::forbid;
+    361 LITE_PULL_MESSAGE: Poll(code::FLOW_CONTROL), pull::pull;
+    370 RECALL_MESSAGE: Light, send::recall;
+    400 QUERY_ASSIGNMENT: Heavy, consumers::assignment;
+    401 SET_MESSAGE_REQUEST_MODE: Light, groups::set_request_mode;
+    3001 AUTH_CREATE_USER: Heavy, acl::create_user;
+    3002 AUTH_UPDATE_USER: Heavy, acl::update_user;
+    3003 AUTH_DELETE_USER: Heavy, acl::delete_user;
+    3004 AUTH_GET_USER: Light, acl::user;
+    3005 AUTH_LIST_USER: Heavy, acl::users;
+    3006 AUTH_CREATE_ACL: Heavy, acl::put_acl;
+    3007 AUTH_UPDATE_ACL: Heavy, acl::put_acl;
+    3008 AUTH_DELETE_ACL: Heavy, acl::delete_acl;
+    3009 AUTH_GET_ACL: Heavy, acl::acl;
+    3010 AUTH_LIST_ACL: Heavy, acl::acls;
+}
+
+/// The memory of a request together with its parsed body and filter.
+pub(super) fn held_bytes(request: &Frame) -> usize {
+    let filters = ["subscription", "exp"].map(|name| request.fields.get(name).map_or(0, str::len));
+    let parsed_bytes = request.body.len().min(JSON_BYTES_MAX) * PARSED_BYTES_PER_BYTE;
+    request.held_bytes() + parsed_bytes + filters.iter().sum::<usize>() * FILTER_BYTES_PER_BYTE
+}
+
+impl Call {
+    fn get(&self, name: &str) -> Option<&str> {
+        self.request.fields.get(name)
+    }
+
+    fn text(&self, name: &str) -> Result<&str, Error> {
+        self.request.fields.text(name)
+    }
+
+    fn number<T: FromStr>(&self, name: &str) -> Result<T, Error> {
+        self.request.fields.number(name)
+    }
+
+    /// A missing or negative number yields `None`.
+    fn natural(&self, name: &str) -> Result<Option<u64>, Error> {
+        Ok(self.request.fields.optional::<i64>(name)?.and_then(|number| u64::try_from(number).ok()))
+    }
+
+    fn is_true(&self, name: &str) -> bool {
+        self.request.fields.is_true(name)
+    }
+
+    /// The topic in the field `topic`.
+    fn topic(&self, action: Action) -> Result<Topic, Error> {
+        self.broker.topic(self.text("topic")?, action)
+    }
+
+    fn body<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        if self.request.body.len() > JSON_BYTES_MAX {
+            return Err(Error::Invalid(format!("the JSON body exceeds {JSON_BYTES_MAX} bytes")));
+        }
+        let invalid = |error| Error::Invalid(format!("the JSON body is invalid: {error}"));
+        serde_json::from_slice(&self.request.body).map_err(invalid)
+    }
+
+    fn needs(&self, resource: Resource<'_>, action: Action) -> Result<(), Error> {
+        if self.broker.ctx.may(resource, action) { Ok(()) } else { Err(Error::denied()) }
+    }
+}

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Offsets: the ends of a queue, and a group's position with its commit and reset.
+
+use super::Call;
+use super::json::{self, message_queue, respond};
+use crate::error::Error;
+use crate::remoting::refusal::{Refusal, Response};
+use crate::remoting::wire::{Frame, code};
+use crate::topics::Topic;
+use kernel::auth::Action;
+use kernel::command::{Describe, LocateBy};
+use kernel::{Command, Reply};
+use serde_json::{Map, Value, json};
+
+/// A new group starts at offset 0 of a queue up to this size, as Apache does while the queue fits in memory.
+/// Applications rely on receiving the messages that were sent just before their first start.
+const YOUNG_QUEUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+pub(super) async fn min(call: Call) -> Response {
+    Ok(Frame::success().with("offset", locate(&call, LocateBy::Start).await?))
+}
+
+pub(super) async fn max(call: Call) -> Response {
+    Ok(Frame::success().with("offset", locate(&call, LocateBy::End).await?))
+}
+
+pub(super) async fn by_time(call: Call) -> Response {
+    let time_ms = call.number::<i64>("timestamp")?.max(0);
+    let offset = match call.get("boundaryType").is_some_and(|kind| kind.eq_ignore_ascii_case("upper")) {
+        true => locate(&call, LocateBy::Timestamp(time_ms.saturating_add(1))).await?.saturating_sub(1),
+        false => locate(&call, LocateBy::Timestamp(time_ms)).await?,
+    };
+    Ok(Frame::success().with("offset", offset))
+}
+
+pub(super) async fn earliest_store_time(call: Call) -> Response {
+    let (topic, start) = (call.topic(Action::Describe)?, locate(&call, LocateBy::Start).await?);
+    let store_ms = call.broker.store_ms(&topic, call.number("queueId")?, start).await?;
+    Ok(Frame::success().with("timestamp", store_ms.unwrap_or(-1)))
+}
+
+pub(super) async fn committed(call: Call) -> Response {
+    let (group, topic, queue) = (call.text("consumerGroup")?, call.topic(Action::Describe)?, call.number("queueId")?);
+    let key = (call.broker.ctx.namespace, group.to_owned(), topic.name().to_owned());
+    // This answer already reflects any reset.
+    if let Some(reader) = call.connection.lock().readers.get(&key).filter(|_| topic.queue(queue).is_ok()) {
+        reader.visit(call.broker.now(), queue);
+    }
+    let offset = match call.broker.resume_offset(group, &topic, queue).await? {
+        Some(offset) => offset,
+        None if call.get("setZeroIfNotFound") != Some("false") && is_young(&call, &topic, queue).await? => 0,
+        // Tools compare this text.
+        None => {
+            return Err(Refusal::new(
+                code::QUERY_NOT_FOUND,
+                "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first",
+            ));
+        }
+    };
+    Ok(Frame::success().with("offset", offset))
+}
+
+pub(super) async fn commit(call: Call) -> Response {
+    let (group, topic, queue) = (call.text("consumerGroup")?, call.topic(Action::Read)?, call.number("queueId")?);
+    let key = (call.broker.ctx.namespace, group.to_owned(), topic.name().to_owned());
+    let is_stale = call.connection.lock().readers.is_resetting(call.broker.now(), &key, queue);
+    // Clients commit -1 for a queue from which they have consumed nothing.
+    if let Some(offset) = u64::try_from(call.number::<i64>("commitOffset")?).ok().filter(|_| !is_stale) {
+        call.broker.commit(group, &topic, queue, offset).await?;
+    }
+    Ok(Frame::success())
+}
+
+pub(super) async fn all(call: Call) -> Response {
+    let table = call.broker.positions(None, None).await?.into_iter().map(|((group, topic), queues)| {
+        (format!("{topic}@{group}"), Value::from_iter(queues.iter().map(|(id, at)| (id.to_string(), at.consumed))))
+    });
+    respond(json!({"offsetTable": Map::from_iter(table)}))
+}
+
+/// Resets one queue or all queues, to an offset or to a time. A negative time means the end.
+pub(super) async fn reset(call: Call) -> Response {
+    let (broker, group, topic) = (&call.broker, call.text("group")?, call.topic(Action::Read)?);
+    let by = call.natural("timestamp")?.map_or(LocateBy::End, |time_ms| LocateBy::Timestamp(time_ms as i64));
+    let only = call.natural("queueId")?.map(|queue| u32::try_from(queue).unwrap_or(u32::MAX));
+    let mut offsets = Vec::new();
+    for queue in only.map_or(0..=topic.shape.read_queues - 1, |queue| queue..=queue) {
+        let offset = match call.natural("offset")?.filter(|_| only.is_some()) {
+            Some(offset) => within_queue(&call, &topic, queue, offset).await?,
+            None => broker.locate(&topic, queue, by).await?,
+        };
+        offsets.push((queue, offset));
+    }
+    broker.reset(group, &topic, &offsets).await?;
+    let table = json::map(offsets.iter().map(|(queue, offset)| (message_queue(&call, topic.name(), *queue), offset)));
+    respond(format_args!(r#"{{"offsetTable":{table}}}"#))
+}
+
+pub(super) async fn clone_group(call: Call) -> Response {
+    let (broker, source, target) = (&call.broker, call.text("srcGroup")?, call.text("destGroup")?);
+    let only = call.get("topic").map(|name| broker.topic(name, Action::Read)).transpose()?;
+    broker.group(target).await?;
+    for ((_, topic), queues) in broker.positions(Some(source), only.as_ref()).await? {
+        let offsets: Vec<(u32, u64)> = queues.into_iter().map(|(queue, at)| (queue, at.consumed)).collect();
+        broker.reset(target, &broker.topic(&topic, Action::Read)?, &offsets).await?;
+    }
+    Ok(Frame::success())
+}
+
+async fn locate(call: &Call, by: LocateBy) -> Result<u64, Error> {
+    call.broker.locate(&call.topic(Action::Describe)?, call.number("queueId")?, by).await
+}
+
+async fn within_queue(call: &Call, topic: &Topic, queue: u32, offset: u64) -> Result<u64, Error> {
+    let min = call.broker.locate(topic, queue, LocateBy::Start).await?;
+    let max = call.broker.locate(topic, queue, LocateBy::End).await?;
+    if (min..=max).contains(&offset) {
+        return Ok(offset);
+    }
+    Err(Error::Invalid(format!("Target offset {offset} not in consume queue range [{min}-{max}]")))
+}
+
+async fn is_young(call: &Call, topic: &Topic, queue: u32) -> Result<bool, Error> {
+    let at = topic.queue(queue)?;
+    let describe = Command::Describe(Describe { partition: at.partition, producers_max: 0 });
+    match call.broker.acting_as(topic.ctx.clone()).ask(at.shard, describe).await {
+        Reply::Described(queue) => {
+            Ok(queue.map(|queue| queue.start.0 == 0 && queue.stored_bytes <= YOUNG_QUEUE_BYTES_MAX)?)
+        }
+        _ => Err(Error::unexpected()),
+    }
+}

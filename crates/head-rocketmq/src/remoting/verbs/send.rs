@@ -1,0 +1,244 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The requests that store a message: sends, replies, retries, recalls and the ends of transactions.
+
+use super::Call;
+use crate::coordinator::Verb;
+use crate::error::Error;
+use crate::ids;
+use crate::message::{self, Codec, Message};
+use crate::properties::{self, Properties};
+use crate::read::Stored;
+use crate::remoting::refusal::Response;
+use crate::remoting::wire::{Fields, Frame, ReturnAddress, stored};
+use crate::send::{Sent, Timing, level_delay_ms};
+use crate::settings::Settings;
+use crate::tasks::Broker;
+use crate::topics::{self, Topic};
+use bytes::Bytes;
+use core::net::SocketAddr;
+use kernel::auth::Action;
+use model::Now;
+
+pub const API: &str = "SEND_MESSAGE";
+
+const SEND_MESSAGE: i32 = 10;
+const SEND_MESSAGE_V2: i32 = 310;
+const SEND_BATCH_MESSAGE: i32 = 320;
+const SEND_REPLY_MESSAGE: i32 = 324;
+const SEND_REPLY_MESSAGE_V2: i32 = 325;
+
+/// Values of `sysFlag`.
+const COMPRESSED: i32 = 0x1;
+const TRANSACTION_COMMIT: i32 = 0x8;
+const TRANSACTION_ROLLBACK: i32 = 0xC;
+
+/// Covers a `Message`, and the fixed parts of a record and its batch.
+const MESSAGE_BYTES: usize = 256;
+/// The delay level of a first retry: ten seconds.
+const FIRST_RETRY_LEVEL: u64 = 3;
+
+/// A parsed and checked send.
+pub struct SendRequest {
+    pub from: ReturnAddress,
+    pub topic: String,
+    /// `None` lets the broker choose.
+    pub queue: Option<u32>,
+    /// At least one message.
+    pub messages: Vec<Message>,
+    /// The messages need nothing but an append.
+    pub is_plain: bool,
+    new_topic_queues: u32,
+    reconsume_times_max: Option<i64>,
+    /// The producer group, if the message is a reply.
+    replier: Option<String>,
+}
+
+pub fn is_send(code: i32) -> bool {
+    matches!(code, SEND_MESSAGE | SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE | SEND_REPLY_MESSAGE | SEND_REPLY_MESSAGE_V2)
+}
+
+impl SendRequest {
+    pub fn read(now: Now, settings: &Settings, born_host: SocketAddr, request: &Frame) -> Result<SendRequest, Error> {
+        let fields = &request.fields;
+        // Clients disagree about which codes use the short names.
+        let is_short = fields.get("b").is_some();
+        let name = |short, long| if is_short { short } else { long };
+        let message = Message {
+            flag: fields.number(name("h", "flag"))?,
+            born_ms: fields.number(name("g", "bornTimestamp"))?,
+            born_host,
+            reconsume_times: fields.optional::<i32>(name("j", "reconsumeTimes"))?.unwrap_or(0).max(0) as u32,
+            properties: Properties::from_text(fields.get(name("i", "properties")).unwrap_or_default().to_owned()),
+            body: inflated(&request.body, fields.number(name("f", "sysFlag"))?, settings.body_bytes_max())?,
+        };
+        let malformed = |malformed| Error::IllegalMessage(format!("the batch is malformed: {malformed}"));
+        let messages = match request.code == SEND_BATCH_MESSAGE || fields.is_true(name("m", "batch")) {
+            true => stored::read_batch(&message).map_err(malformed)?,
+            false => vec![message],
+        };
+        let topic = fields.text(name("b", "topic"))?;
+        let is_reply = matches!(request.code, SEND_REPLY_MESSAGE | SEND_REPLY_MESSAGE_V2);
+        let is_plain = are_plain(now, settings, &messages)? && !is_reply && !topic.starts_with(topics::RETRY_PREFIX);
+        if !is_plain && messages.len() > 1 {
+            return Err(Error::IllegalMessage("a batch takes only plain messages for a plain topic".to_owned()));
+        }
+        Ok(SendRequest {
+            from: request.return_address(),
+            topic: topic.to_owned(),
+            queue: u32::try_from(fields.number::<i32>(name("e", "queueId"))?).ok(),
+            messages,
+            is_plain,
+            new_topic_queues: fields.optional(name("d", "defaultTopicQueueNums"))?.unwrap_or(u32::MAX),
+            reconsume_times_max: fields.optional(name("l", "maxReconsumeTimes"))?,
+            replier: is_reply.then(|| fields.get(name("a", "producerGroup")).unwrap_or_default().to_owned()),
+        })
+    }
+
+    /// An upper bound on the messages' size in memory and in a batch, where a property may also be the key.
+    pub fn held_bytes(&self) -> usize {
+        self.messages.iter().map(|one| MESSAGE_BYTES + one.body.len() + 2 * one.properties.text().len()).sum()
+    }
+}
+
+/// Writes the fields of a successful send.
+pub fn write_result(
+    fields: &mut Fields,
+    settings: &Settings,
+    (queue, offset): (u32, u64),
+    physical_offsets: impl Iterator<Item = u64>,
+) {
+    let ids = physical_offsets.map(|offset| ids::offset_message_id(settings.store_host, offset));
+    fields.push("msgId", ids.reduce(|all, id| all + "," + &id).unwrap_or_default());
+    fields.push("queueId", queue);
+    fields.push("queueOffset", offset);
+    fields.push("MSG_REGION", stored::REGION);
+    fields.push("TRACE_ON", true);
+}
+
+/// Serves the sends that `appends.rs` declined.
+pub async fn send(broker: Broker, mut send: SendRequest) -> Response {
+    let mut frame = Frame::success();
+    if let Some(producer_group) = send.replier {
+        reply(&broker, send.topic, producer_group, &send.messages[0]).await?;
+        write_result(&mut frame.fields, &broker.settings, (0, 0), [0].into_iter());
+        return Ok(frame);
+    }
+    let topic = broker.topic_or_create(&send.topic, Action::Write, send.new_topic_queues).await?;
+    // A producer with the template's route, or with an old route, may name a queue that the topic lacks.
+    let [low, high, ..] = broker.random();
+    let queue = send.queue.unwrap_or(u16::from_le_bytes([low, high]).into()) % topic.shape.write_queues;
+    if send.is_plain {
+        let (partition, first) = (topic.queue(queue)?.partition, broker.append(&topic, queue, &send.messages).await?);
+        let physical_offsets = (first..).take(send.messages.len()).map(|at| ids::physical_offset(partition, at));
+        write_result(&mut frame.fields, &broker.settings, (queue, first), physical_offsets);
+        return Ok(frame);
+    }
+    let message = send.messages.swap_remove(0);
+    if let Some(id) = message.properties.get(properties::UNIQUE_KEY) {
+        frame.fields.push("transactionId", id);
+    }
+    let sent = send_one(&broker, &topic, queue, message, send.reconsume_times_max).await?;
+    write_result(&mut frame.fields, &broker.settings, (queue, sent.offset), [sent.physical_offset].into_iter());
+    if let Some(handle) = sent.recall_handle {
+        frame.fields.push("recallHandle", handle);
+    }
+    Ok(frame)
+}
+
+/// A consumer returns a message that the consumer failed to process.
+pub(super) async fn send_back(call: Call) -> Response {
+    let (broker, group) = (&call.broker, call.text("group")?);
+    let settings = broker.group(group).await?;
+    if settings.retry_queue_nums == 0 {
+        return Ok(Frame::success());
+    }
+    let (physical_offset, retry_topic) = (call.number("offset")?, format!("{}{group}", topics::RETRY_PREFIX));
+    let likely = [call.get("originTopic").unwrap_or_default(), &retry_topic];
+    let Stored { topic, mut message, .. } = broker.message_at(physical_offset, &likely).await?;
+    let id = ids::offset_message_id(broker.settings.store_host, physical_offset);
+    let origin =
+        [(properties::RETRY_TOPIC, topic.name()), (properties::ORIGIN_MESSAGE_ID, &id), (properties::UNIQUE_KEY, &id)];
+    for (name, value) in origin {
+        if message.properties.get(name).is_none() {
+            message.properties.push(name, value);
+        }
+    }
+    let times = u64::from(message.reconsume_times);
+    message.reconsume_times = message.reconsume_times.saturating_add(1);
+    let times_max = call.natural("maxReconsumeTimes")?.unwrap_or(settings.retry_max_times.into());
+    match u64::try_from(call.number::<i64>("delayLevel")?).ok().filter(|_| times < times_max) {
+        None => broker.dead_letter(group, message).await?,
+        Some(0) => broker.retry(group, message, level_delay_ms(FIRST_RETRY_LEVEL + times)).await?,
+        Some(level) => broker.retry(group, message, level_delay_ms(level)).await?,
+    };
+    Ok(Frame::success())
+}
+
+pub(super) async fn end_transaction(call: Call) -> Response {
+    let decision = call.number("commitOrRollback")?;
+    if matches!(decision, TRANSACTION_COMMIT | TRANSACTION_ROLLBACK) {
+        let id = call.text("transactionId").or_else(|_| call.text("msgId"))?;
+        call.broker.end_transaction(id, Some(call.number("commitLogOffset")?), decision == TRANSACTION_COMMIT).await?;
+    }
+    Ok(Frame::success())
+}
+
+/// An operator turns a message that no producer decided into a half message again.
+pub(super) async fn resume_check(call: Call) -> Response {
+    let physical_offset = ids::physical_offset_in(call.text("msgId")?).ok_or(Error::NoMessage)?;
+    let Stored { topic, message, .. } = call.broker.message_at(physical_offset, &[topics::UNDECIDED]).await?;
+    let real_topic = message.properties.get(properties::REAL_TOPIC).filter(|_| topic.name() == topics::UNDECIDED);
+    let topic = call.broker.topic(real_topic.ok_or(Error::NoMessage)?, Action::Write)?;
+    let queue = message.properties.get(properties::REAL_QUEUE_ID).and_then(|id| id.parse().ok());
+    call.broker.send(&topic, queue.ok_or(Error::NoMessage)?, message).await?;
+    Ok(Frame::success())
+}
+
+pub(super) async fn recall(call: Call) -> Response {
+    let id = call.broker.recall(call.text("topic")?, call.text("recallHandle")?).await?;
+    Ok(Frame::success().with("msgId", id))
+}
+
+/// A consumer that sends to its retry topic leaves the count of retries to the broker.
+async fn send_one(
+    broker: &Broker,
+    topic: &Topic,
+    queue: u32,
+    message: Message,
+    times_max: Option<i64>,
+) -> Result<Sent, Error> {
+    if let Some(group) = topic.name().strip_prefix(topics::RETRY_PREFIX) {
+        let usual_max = broker.group(group).await?.retry_max_times;
+        if i64::from(message.reconsume_times) > times_max.unwrap_or(usual_max.into()) {
+            return broker.dead_letter(group, message).await;
+        }
+    }
+    broker.send(topic, queue, message).await
+}
+
+/// A reply goes straight to the requester's connection and is not stored.
+async fn reply(broker: &Broker, topic: String, producer_group: String, message: &Message) -> Result<(), Error> {
+    let unaddressed = || Error::Invalid(format!("the reply lacks the property {}", properties::REPLY_TO_CLIENT));
+    let client_id = message.properties.get(properties::REPLY_TO_CLIENT).ok_or_else(unaddressed)?.to_owned();
+    let verb = Verb::Reply { client_id, topic, producer_group };
+    broker.coordinate_with::<()>(verb, message.to_batch(0).bytes()).await.map(drop)
+}
+
+fn are_plain(now: Now, settings: &Settings, messages: &[Message]) -> Result<bool, Error> {
+    messages.iter().try_fold(true, |all, message| {
+        let is_lite = message.properties.text().contains(properties::LITE_TOPIC)
+            && message.properties.get(properties::LITE_TOPIC).is_some();
+        Ok(Timing::of(message, settings, now.wall_ms)? == Timing::Now && !is_lite && all)
+    })
+}
+
+fn inflated(body: &Bytes, sys_flag: i32, bytes_max: usize) -> Result<Bytes, Error> {
+    match (sys_flag & COMPRESSED, sys_flag >> 8 & 7) {
+        _ if body.len() > bytes_max => Err(Error::TooLarge { bytes_max }),
+        (0, _) => Ok(body.clone()),
+        (_, 0 | 3) => message::inflate(Codec::Zlib, body, bytes_max),
+        (_, 1) => message::inflate(Codec::Lz4, body, bytes_max),
+        (_, 2) => message::inflate(Codec::Zstd, body, bytes_max),
+        (_, other) => Err(Error::IllegalMessage(format!("the compression type {other} is unknown"))),
+    }
+}

@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Routes, which a name server serves, and the administration of topics.
+
+use super::Call;
+use super::json::{self, respond};
+use crate::error::Error;
+use crate::remoting::refusal::Response;
+use crate::remoting::wire::Frame;
+use crate::topics::{RETRY_PREFIX, Shape, TEMPLATE, TRACE, Topic, UNDECIDED};
+use kernel::auth::Action;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ListBody {
+    topic_config_list: Vec<TopicConfig>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct TopicConfig {
+    topic_name: String,
+    read_queue_nums: u32,
+    write_queue_nums: u32,
+    perm: u32,
+    #[serde(default)]
+    order: bool,
+    /// The names begin with `+` or `-`.
+    #[serde(default)]
+    attributes: BTreeMap<String, String>,
+}
+
+pub(super) async fn route(call: Call) -> Response {
+    let shape = routed_shape(&call, call.text("topic")?).await?;
+    let queues = json!({
+        "brokerName": call.broker.settings.broker_name,
+        "readQueueNums": shape.read_queues,
+        "writeQueueNums": shape.write_queues,
+        "perm": shape.perm,
+        "topicSysFlag": 0,
+    });
+    respond(json!({"brokerDatas": [json::broker_data(&call)], "queueDatas": [queues], "filterServerTable": {}}))
+}
+
+pub(super) async fn names(call: Call) -> Response {
+    let is_here = call.get("cluster").is_none_or(|cluster| cluster == call.broker.settings.cluster_name);
+    let topics = if is_here { call.broker.topics() } else { Vec::new() };
+    respond(json!({"topicList": Value::from_iter(topics.iter().map(Topic::name))}))
+}
+
+pub(super) async fn system_names(call: Call) -> Response {
+    respond(json!({"topicList": [TEMPLATE, TRACE, UNDECIDED], "brokerAddr": call.broker.settings.address}))
+}
+
+pub(super) async fn config(call: Call) -> Response {
+    respond(show(&call.topic(Action::Describe)?))
+}
+
+pub(super) async fn all_configs(call: Call) -> Response {
+    let names = ["topicConfigTable", "topicSeq", "maxTopicNum", "totalTopicNum"];
+    json::page(&call, names, call.broker.topics(), |topic| (topic.name().to_owned(), show(topic)))
+}
+
+pub(super) async fn put(call: Call) -> Response {
+    let shape = Shape {
+        read_queues: call.number("readQueueNums")?,
+        write_queues: call.number("writeQueueNums")?,
+        perm: call.number("perm")?,
+        is_ordered: call.is_true("order"),
+    };
+    call.broker.put_topic(call.text("topic")?, shape, call.get("attributes").unwrap_or_default()).await?;
+    Ok(Frame::success())
+}
+
+pub(super) async fn put_list(call: Call) -> Response {
+    for config in call.body::<ListBody>()?.topic_config_list {
+        let TopicConfig { read_queue_nums: read_queues, write_queue_nums: write_queues, perm, order, .. } = config;
+        let attributes: Vec<String> = config.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let shape = Shape { read_queues, write_queues, perm, is_ordered: order };
+        call.broker.put_topic(&config.topic_name, shape, &attributes.join(",")).await?;
+    }
+    Ok(Frame::success())
+}
+
+pub(super) async fn delete(call: Call) -> Response {
+    call.broker.delete_topic(call.text("topic")?).await?;
+    Ok(Frame::success())
+}
+
+/// A route follows its topic, so the name server has nothing to delete.
+pub(super) async fn delete_route(_call: Call) -> Response {
+    Ok(Frame::success())
+}
+
+/// Some names have a route without a stored topic.
+async fn routed_shape(call: &Call, name: &str) -> Result<Shape, Error> {
+    let (broker, settings) = (&call.broker, &call.broker.settings);
+    if name == TEMPLATE {
+        let shape = Shape::of_queues(settings.declared.default_queues as u32);
+        return broker.creates_topics().await?.then_some(shape).ok_or_else(|| Error::NoTopic(name.to_owned()));
+    }
+    let names_broker =
+        name == settings.broker_name || matches!(name.strip_prefix(settings.cluster_name), Some("" | "_REPLY_TOPIC"));
+    match broker.topic(name, Action::Describe) {
+        Err(Error::NoTopic(_)) if name == TRACE => Ok(broker.own_topic(name).await?.shape),
+        // A consumer asks for its retry topic before the heartbeat that creates the topic, and not again for 30 s.
+        Err(Error::NoTopic(_)) if names_broker || name.starts_with(RETRY_PREFIX) => Ok(Shape::of_queues(1)),
+        found => Ok(found?.shape),
+    }
+}
+
+fn show(topic: &Topic) -> Value {
+    json!({
+        "topicName": topic.name(),
+        "readQueueNums": topic.shape.read_queues,
+        "writeQueueNums": topic.shape.write_queues,
+        "perm": topic.shape.perm,
+        "order": topic.shape.is_ordered,
+        "topicFilterType": "SINGLE_TAG",
+        "topicSysFlag": 0,
+        "attributes": Value::from_iter(topic.attributes()),
+    })
+}

@@ -1,0 +1,249 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Stores messages: at once, after a delay, or as half messages that wait for their transaction.
+//!
+//! A message's properties choose the way, so both protocols express delays and transactions as properties.
+
+use crate::ORIGIN;
+use crate::coordinator::{Half, Verb};
+use crate::error::Error;
+use crate::ids::{self, RecallHandle};
+use crate::message::{Message, Writer};
+use crate::properties::{self, Properties};
+use crate::settings::Settings;
+use crate::tasks::Broker;
+use crate::topics::{self, Topic};
+use bytes::Bytes;
+use kernel::auth::Action;
+use kernel::command::Publish;
+use kernel::error::PublishError;
+use kernel::queue::{Recall, Route};
+use kernel::{Command, Reply};
+use model::PartitionId;
+use model::batch::Builder;
+
+/// The delays of the levels 1 to 18.
+pub const DELAY_LEVELS_S: [u64; 18] =
+    [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200];
+/// The kernel's limit on the id of a delayed record.
+const ID_BYTES_MAX: usize = 255;
+const TIMERS: [&str; 4] =
+    [properties::TIMER_DELAY_S, properties::TIMER_DELAY_MS, properties::TIMER_DELIVER_MS, properties::START_DELIVER_MS];
+
+/// A durable message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sent {
+    /// 0 for a delayed or half message, which gets its offset later.
+    pub offset: u64,
+    pub physical_offset: u64,
+    /// Set for a delayed message that has an id.
+    pub recall_handle: Option<String>,
+}
+
+/// The moment at which consumers may see a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timing {
+    Now,
+    After { delay_ms: u64 },
+    AtCommit,
+}
+
+impl Timing {
+    /// Checks a message's sizes, and reads the timing from the message's properties.
+    pub fn of(message: &Message, settings: &Settings, now_ms: u64) -> Result<Timing, Error> {
+        if message.body.len() > settings.body_bytes_max() {
+            return Err(Error::TooLarge { bytes_max: settings.body_bytes_max() });
+        }
+        if message.properties.text().len() > properties::BYTES_MAX {
+            return Err(Error::IllegalMessage(format!("the properties exceed {} bytes", properties::BYTES_MAX)));
+        }
+        let (mut level, mut timer_ms, mut is_half) = (0, 0, false);
+        for (name, value) in message.properties.iter() {
+            let number = || match value.parse::<i64>() {
+                Ok(number) => Ok(number.max(0) as u64),
+                Err(_) => Err(Error::IllegalDelay(format!("{name} is not a number"))),
+            };
+            match name {
+                properties::TRANSACTION_PREPARED => is_half = value == "true",
+                properties::DELAY_LEVEL => level = number()?,
+                properties::TIMER_DELAY_S => timer_ms = number()?.saturating_mul(1000),
+                properties::TIMER_DELAY_MS => timer_ms = number()?,
+                properties::TIMER_DELIVER_MS | properties::START_DELIVER_MS => {
+                    timer_ms = number()?.saturating_sub(now_ms);
+                }
+                _ => {}
+            }
+        }
+        let delay_ms_max = settings.declared.delay_ms_max;
+        Ok(match (level, timer_ms) {
+            // Older consumers leave the transaction mark on a message that they send to their retry topic.
+            _ if is_half && message.reconsume_times == 0 => Timing::AtCommit,
+            (0, 0) => Timing::Now,
+            (0, delay_ms) if delay_ms <= delay_ms_max => Timing::After { delay_ms },
+            (0, _) => return Err(Error::IllegalDelay(format!("the delay exceeds {delay_ms_max} ms"))),
+            (level, _) => Timing::After { delay_ms: level_delay_ms(level) },
+        })
+    }
+}
+
+pub fn level_delay_ms(level: u64) -> u64 {
+    DELAY_LEVELS_S[level.clamp(1, DELAY_LEVELS_S.len() as u64) as usize - 1] * 1000
+}
+
+/// The command that appends the builder's records.
+pub fn publish(partition: PartitionId, builder: Builder, has_keys: bool) -> Command {
+    let batch = builder.finish(ORIGIN.numbering());
+    Command::Publish(Publish { partition, leader_epoch: None, batch, has_keys, origin: ORIGIN, feeds_queues: true })
+}
+
+/// Reads the reply to a [`publish`].
+pub fn first_offset(reply: Reply) -> Result<u64, Error> {
+    match reply {
+        Reply::Published(published) => Ok(published?.base_offset.0),
+        _ => Err(Error::unexpected()),
+    }
+}
+
+/// Routes one message to a queue of a topic, on any shard.
+pub(crate) fn route(topic: &str, queue: u32, message: &Message, store_ms: u64) -> Route {
+    let plain = Route::plain(topic.into(), vec![message.routing_key()], message.to_batch(store_ms), ORIGIN);
+    Route { partition: Some(queue), ..plain }
+}
+
+impl Broker {
+    /// Stores one message. A half message needs the properties `UNIQ_KEY` and `PGROUP`.
+    pub async fn send(&self, topic: &Topic, queue: u32, message: Message) -> Result<Sent, Error> {
+        let partition = topic.queue(queue)?.partition;
+        match Timing::of(&message, &self.settings, self.now().wall_ms)? {
+            Timing::Now => {
+                let offset = self.append(topic, queue, &[message]).await?;
+                Ok(Sent { offset, physical_offset: ids::physical_offset(partition, offset), recall_handle: None })
+            }
+            Timing::After { delay_ms } => self.delay(topic, queue, message, delay_ms).await,
+            Timing::AtCommit => self.prepare(topic, queue, message).await,
+        }
+    }
+
+    /// Appends checked messages as one batch, whatever their timing. Returns the first offset.
+    pub async fn append(&self, topic: &Topic, queue: u32, messages: &[Message]) -> Result<u64, Error> {
+        if messages.is_empty() {
+            return Err(Error::IllegalMessage("the batch is empty".to_owned()));
+        }
+        let (at, store_ms) = (topic.queue(queue)?, self.now().wall_ms);
+        let (mut writer, mut builder, mut has_keys) = (Writer::default(), Builder::default(), true);
+        for message in messages {
+            has_keys &= writer.push(&mut builder, message, store_ms);
+        }
+        let reply = self.acting_as(topic.ctx.clone()).ask(at.shard, publish(at.partition, builder, has_keys)).await;
+        first_offset(reply).inspect(|_| self.count_sent(messages.len()))
+    }
+
+    /// Cancels a delayed message. Returns the message's id.
+    pub async fn recall(&self, topic: &str, handle: &str) -> Result<String, Error> {
+        let topic = self.topic(topic, Action::Write)?;
+        let invalid = |why: &str| Error::Invalid(format!("recall failed, {why}"));
+        let handle = RecallHandle::read(handle).filter(|handle| handle.message_id.len() <= ID_BYTES_MAX);
+        let RecallHandle { topic: named, due_ms, message_id } = handle.ok_or_else(|| invalid("handle invalid"))?;
+        if named != topic.name() {
+            return Err(invalid("topic not match"));
+        }
+        if !(1..=self.settings.declared.delay_ms_max).contains(&due_ms.saturating_sub(self.now().wall_ms)) {
+            return Err(invalid("timestamp invalid"));
+        }
+        let recall = Recall { topic: topic.stored.name.clone(), id: message_id.clone().into(), due_ms };
+        match self.acting_as(topic.ctx).ask(self.cell(), Command::Recall(recall)).await {
+            Reply::Done(done) => Ok(done.map(|_| message_id)?),
+            _ => Err(Error::unexpected()),
+        }
+    }
+
+    /// Commits or rolls back a half message. A decided message yields [`Error::NoMessage`].
+    ///
+    /// `number` is the half message's physical offset. Without a number, `id` selects the message.
+    pub async fn end_transaction(&self, id: &str, number: Option<u64>, commits: bool) -> Result<(), Error> {
+        self.coordinate(Verb::Decide { id: id.to_owned(), number, commits }).await
+    }
+
+    /// Stores a copy in the group's retry topic after a delay. The caller has checked the rights on the group.
+    pub async fn retry(&self, group: &str, message: Message, delay_ms: u64) -> Result<Sent, Error> {
+        let topic = self.own_topic(&format!("{}{group}", topics::RETRY_PREFIX)).await?;
+        self.delay(&topic, 0, message, delay_ms).await
+    }
+
+    /// The group's dead-letter topic. The caller has checked the rights on the group.
+    pub async fn dead_letter_topic(&self, group: &str) -> Result<Topic, Error> {
+        self.own_topic(&format!("{}{group}", topics::DEAD_LETTER_PREFIX)).await
+    }
+
+    /// Stores a copy in the group's dead-letter topic. The caller has checked the rights on the group.
+    pub async fn dead_letter(&self, group: &str, mut message: Message) -> Result<Sent, Error> {
+        clear_timing(&mut message.properties);
+        let topic = self.dead_letter_topic(group).await?;
+        let offset = self.append(&topic, 0, &[message]).await?;
+        let physical_offset = ids::physical_offset(topic.queue(0)?.partition, offset);
+        Ok(Sent { offset, physical_offset, recall_handle: None })
+    }
+
+    async fn delay(&self, topic: &Topic, queue: u32, message: Message, delay_ms: u64) -> Result<Sent, Error> {
+        let due_ms = self.now().wall_ms + delay_ms;
+        let id = message.properties.get(properties::UNIQUE_KEY).filter(|id| id.len() <= ID_BYTES_MAX);
+        let handle = id.map(|id| RecallHandle { topic: topic.name().to_owned(), due_ms, message_id: id.to_owned() });
+        let id = id.map(|id| Bytes::copy_from_slice(id.as_bytes()));
+        // The due time is the store time, so that searches by time find the message at its offset.
+        let route = route(topic.name(), queue, &message, due_ms);
+        check_storable(topic, &message, route.batch.bytes().len())?;
+        let route = Route { delay_ms: Some(delay_ms), insists_on_delay: true, id, ..route };
+        match self.acting_as(topic.ctx.clone()).ask(self.cell(), Command::Route(Box::new(route))).await {
+            Reply::Routed(Ok(routed)) if routed.refused > 0 => Err(Error::Busy),
+            Reply::Routed(Ok(_)) => {
+                self.count_sent(1);
+                Ok(Sent { recall_handle: handle.map(|one| one.write(self.settings.broker_name)), ..Sent::default() })
+            }
+            Reply::Routed(Err(error)) => Err(error.into()),
+            _ => Err(Error::unexpected()),
+        }
+    }
+
+    async fn prepare(&self, topic: &Topic, queue: u32, mut message: Message) -> Result<Sent, Error> {
+        let required = |name| {
+            let value = message.properties.get(name).filter(|value| value.len() <= ID_BYTES_MAX).map(str::to_owned);
+            value.ok_or_else(|| Error::IllegalMessage(format!("a half message needs the property {name}")))
+        };
+        let immunity_s = message.properties.get(properties::CHECK_IMMUNITY_S).and_then(|s| s.parse::<u32>().ok());
+        let half = Half {
+            topic: topic.name().to_owned(),
+            topic_id: topic.stored.id.0,
+            queue,
+            id: required(properties::UNIQUE_KEY)?,
+            producer_group: required(properties::PRODUCER_GROUP)?,
+            stored_ms: self.now().wall_ms,
+            immunity_ms: immunity_s.map(|seconds| u64::from(seconds) * 1000),
+        };
+        message.properties.set(properties::TRANSACTION_ID, &half.id);
+        let batch = message.to_batch(half.stored_ms);
+        check_storable(topic, &message, batch.bytes().len())?;
+        self.own_topic(topics::UNDECIDED).await?;
+        let (physical_offset, _) = self.coordinate_with(Verb::Prepare(half), batch.bytes()).await?;
+        self.count_sent(1);
+        Ok(Sent { physical_offset, ..Sent::default() })
+    }
+
+    fn count_sent(&self, count: usize) {
+        self.settings.traffic.lock().sent.add(self.now().wall_ms, count as u64);
+    }
+}
+
+/// A tool that resends a dead letter must not start the message's delay or transaction again.
+fn clear_timing(properties: &mut Properties) {
+    for name in TIMERS.into_iter().chain([properties::DELAY_LEVEL, properties::TRANSACTION_PREPARED]) {
+        properties.remove(name);
+    }
+}
+
+/// Refuses a message now if the topic would refuse the message later, when no producer listens.
+fn check_storable(topic: &Topic, message: &Message, batch_bytes: usize) -> Result<(), PublishError> {
+    let settings = &topic.stored.settings;
+    if batch_bytes > settings.batch_bytes_max as usize {
+        return Err(PublishError::TooLarge { bytes_max: settings.batch_bytes_max });
+    }
+    if settings.compaction.is_some() && message.key().is_none() { Err(PublishError::KeysUnknown) } else { Ok(()) }
+}

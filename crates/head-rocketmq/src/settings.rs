@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The `rocketmq.*` settings, and the identity that a listener shows to its clients.
+
+use crate::tasks::Shared;
+use crate::traffic::Traffic;
+use contract::NodeInfo;
+use contract::settings::{DAY, GIB, KIB, Kind, MIB, Values};
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+contract::declare_settings! {
+    pub struct Declared;
+
+    bind: Option<SocketAddr> = "rocketmq.bind", Kind::AddressOrOff, "127.0.0.1:9876", Some(("rocketmq", "ADDR")),
+        "Address of the first RocketMQ listener, which is name server and broker at once.";
+    advertise: String = "rocketmq.advertise", Kind::Host, "", None,
+        "Host or host:port in the first listener's routes. Empty = the bound address or, for a wildcard, the address \
+         that the client connected to.";
+    auto_create_topics: bool = "rocketmq.auto_create_topics", Kind::Switch, "true", None,
+        "Create a topic when a producer first sends to that topic (autoCreateTopicEnable).";
+    auto_create_groups: bool = "rocketmq.auto_create_groups", Kind::Switch, "true", None,
+        "Create a consumer group when a consumer first names that group (autoCreateSubscriptionGroup).";
+    default_queues: u64 = "rocketmq.default_queues", Kind::Count { min: 1, max: 1_024 }, "8", None,
+        "Queue count of an automatically created topic. A producer may ask for fewer (defaultTopicQueueNums).";
+    body_bytes_max: u64 = "rocketmq.body_bytes_max", Kind::Size { min: KIB, max: 12 * MIB }, "4MiB", None,
+        "Maximum size of a message body after decompression (maxMessageSize).";
+    delay_ms_max: u64 = "rocketmq.delay_ms_max", Kind::Time { min_ms: 1_000, max_ms: 3650 * DAY }, "30d", None,
+        "Maximum delay of a timer message (timerMaxDelaySec).";
+    transaction_timeout_ms: u64 = "rocketmq.transaction_timeout_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "6s", None,
+        "Age of a half message at the first check (transactionTimeOut).";
+    transaction_check_ms: u64 = "rocketmq.transaction_check_ms", Kind::Time { min_ms: 10, max_ms: DAY }, "30s", None,
+        "Interval between the checks of a half message (transactionCheckInterval).";
+    transaction_checks_max: u64 = "rocketmq.transaction_checks_max", Kind::Count { min: 1, max: 100_000 }, "15", None,
+        "Checks before a half message moves to TRANS_CHECK_MAX_TIME_TOPIC (transactionCheckMax).";
+    half_bytes_max: u64 = "rocketmq.half_bytes_max", Kind::Size { min: 16 * KIB, max: 16 * GIB }, "256MiB", None,
+        "Maximum size of all undecided half messages. At the limit, new transactions are rejected.";
+    polls_max: u64 = "rocketmq.polls_max", Kind::Count { min: 1, max: 1_000_000 }, "8192", None,
+        "Maximum open long polls per connection. Further polls are rejected.";
+    idle_ms_max: u64 = "rocketmq.idle_ms_max", Kind::Time { min_ms: 10, max_ms: DAY }, "2m", None,
+        "A client without a heartbeat for this long leaves its groups, and a silent connection is closed.";
+}
+
+/// The configuration of the sessions of one listener.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub declared: Declared,
+    pub node: NodeInfo,
+    pub cluster_name: &'static str,
+    /// Clients key their offsets by this name, so the name never changes.
+    pub broker_name: &'static str,
+    /// The `host:port` in routes.
+    pub address: String,
+    /// The address in stored messages and in their ids, where the format has no room for a host name.
+    pub store_host: SocketAddr,
+    /// All listeners share these counts.
+    pub traffic: Shared<Traffic>,
+}
+
+impl Default for Declared {
+    fn default() -> Declared {
+        let read = Declared::LIST.iter().filter_map(|one| Some((one.name, one.kind.read(one.default).ok()?)));
+        Declared::from_values(&Values(read.collect()))
+    }
+}
+
+impl Settings {
+    pub fn new(declared: Declared, node: NodeInfo) -> Settings {
+        let bound = declared.bind.filter(|bind| !bind.ip().is_unspecified());
+        let store_host = bound.unwrap_or((Ipv4Addr::LOCALHOST, 9876).into());
+        let (cluster_name, broker_name) = ("DefaultCluster", "broker-a");
+        Settings {
+            declared,
+            node,
+            cluster_name,
+            broker_name,
+            address: store_host.to_string(),
+            store_host,
+            traffic: Shared::default(),
+        }
+    }
+
+    pub fn advertise(&mut self, host: &str, port: u16) {
+        let literal = host.parse::<IpAddr>().ok();
+        self.store_host = SocketAddr::new(literal.unwrap_or(self.store_host.ip()), port);
+        self.address = if literal.is_some() { self.store_host.to_string() } else { format!("{host}:{port}") };
+    }
+
+    pub fn body_bytes_max(&self) -> usize {
+        self.declared.body_bytes_max as usize
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings::new(Declared::default(), NodeInfo::default())
+    }
+}

@@ -1,0 +1,296 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Topics as RocketMQ sees them: names, queue counts, permissions, attributes, and creation on first use.
+//!
+//! A message queue is a partition. RocketMQ's own settings stand in `TopicSettings::stored` under `rocketmq.`.
+//! The kernel never removes a partition, so a lower queue count only hides the last partitions.
+
+use crate::coordinator::Tunable;
+use crate::error::Error;
+use crate::settings::Settings;
+use crate::tasks::Broker;
+use kernel::auth::Action;
+use kernel::catalog::{self, Placement};
+use kernel::command::{AlterTopic, Compaction, DeclareTopic, TopicSettings};
+use kernel::error::DeclareError;
+use kernel::{Catalog, Command, Ctx, Reply};
+use model::TopicId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub const RETRY_PREFIX: &str = "%RETRY%";
+pub const DEAD_LETTER_PREFIX: &str = "%DLQ%";
+/// Producers use this topic's route for a topic that does not exist yet.
+pub const TEMPLATE: &str = "TBW102";
+pub const TRACE: &str = "RMQ_SYS_TRACE_TOPIC";
+/// Keeps the half messages that no producer decided.
+pub const UNDECIDED: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
+
+pub const PERM_WRITE: u32 = 2;
+pub const PERM_READ: u32 = 4;
+
+const NAME_BYTES_MAX: usize = 127;
+const ATTRIBUTE_PREFIX: &str = "rocketmq.attribute.";
+const PERM: &str = "rocketmq.perm";
+const READ_QUEUES: &str = "rocketmq.read.queues";
+const WRITE_QUEUES: &str = "rocketmq.write.queues";
+const ORDER: &str = "rocketmq.order";
+/// Room in a batch for the properties and the record overhead of one send.
+const OVERHEAD_BYTES: usize = 1024 * 1024;
+
+/// A topic that the caller may use for one action.
+#[derive(Clone, Debug)]
+pub struct Topic {
+    pub stored: Arc<catalog::Topic>,
+    /// The identity for commands on this topic. The rights on a group cover the group's retry topic.
+    pub ctx: Arc<Ctx>,
+    pub shape: Shape,
+}
+
+/// The settings that every create or update states in full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shape {
+    pub read_queues: u32,
+    pub write_queues: u32,
+    pub perm: u32,
+    pub is_ordered: bool,
+}
+
+impl Shape {
+    pub fn of_queues(count: u32) -> Shape {
+        Shape { read_queues: count, write_queues: count, perm: PERM_READ | PERM_WRITE, is_ordered: false }
+    }
+}
+
+impl Topic {
+    /// Looks a topic up, and checks the user's rights and the topic's own permission.
+    pub fn find(catalog: &Catalog, ctx: &Arc<Ctx>, name: &str, action: Action) -> Result<Topic, Error> {
+        let ctx = authorize(ctx, name, action)?;
+        let stored = catalog.by_name(&ctx.as_system(), name).ok_or_else(|| Error::NoTopic(name.to_owned()))?;
+        let topic = Topic::of(stored.clone(), ctx);
+        let forbidden = |verb| Err(Error::Denied(format!("the topic[{name}] {verb} message is forbidden")));
+        match action {
+            Action::Read if topic.shape.perm & PERM_READ == 0 => forbidden("pulling"),
+            Action::Write if topic.shape.perm & PERM_WRITE == 0 => forbidden("sending"),
+            _ => Ok(topic),
+        }
+    }
+
+    fn of(stored: Arc<catalog::Topic>, ctx: Arc<Ctx>) -> Topic {
+        let count = stored.partitions.len() as u32;
+        let mut shape = Shape::of_queues(count);
+        for (name, value) in stored.settings.stored.iter() {
+            match (&**name, value.parse::<u32>()) {
+                (PERM, Ok(perm)) => shape.perm = perm,
+                (READ_QUEUES, Ok(queues)) => shape.read_queues = queues.clamp(1, count),
+                (WRITE_QUEUES, Ok(queues)) => shape.write_queues = queues.clamp(1, count),
+                (ORDER, _) => shape.is_ordered = true,
+                _ => {}
+            }
+        }
+        Topic { stored, ctx, shape }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.stored.name
+    }
+
+    pub fn queue(&self, id: u32) -> Result<Placement, Error> {
+        let illegal = || Error::Invalid(format!("queueId[{id}] is illegal for the topic[{}]", self.name()));
+        self.stored.partitions.get(id as usize).copied().ok_or_else(illegal)
+    }
+
+    pub fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
+        let stored = self.stored.settings.stored.iter();
+        stored.filter_map(|(name, value)| Some((name.strip_prefix(ATTRIBUTE_PREFIX)?, &**value)))
+    }
+
+    pub fn attribute(&self, name: &str) -> Option<&str> {
+        self.attributes().find(|pair| pair.0 == name).map(|pair| pair.1)
+    }
+
+    /// A topic that states no type takes every type.
+    pub fn message_type(&self) -> &str {
+        self.attribute("message.type").unwrap_or("MIXED")
+    }
+}
+
+/// RocketMQ's alphabet, and the dot for the sake of Kafka's topics.
+pub fn is_spelled_right(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"%|_-.".contains(&byte))
+}
+
+pub fn check_name(name: &str) -> Result<(), Error> {
+    let is_of_group = name.starts_with(RETRY_PREFIX) || name.starts_with(DEAD_LETTER_PREFIX);
+    let bytes_max = if is_of_group { model::limits::TOPIC_NAME_BYTES_MAX } else { NAME_BYTES_MAX };
+    if is_spelled_right(name) && name.len() <= bytes_max {
+        return Ok(());
+    }
+    Err(Error::IllegalTopic(format!("a topic name has 1 to {bytes_max} characters of ^[%|a-zA-Z0-9_-]+$")))
+}
+
+/// Parses `+name=value,-name`. `None` removes an attribute.
+pub fn attribute_changes(text: &str) -> impl Iterator<Item = Result<(&str, Option<&str>), Error>> {
+    text.split(',').filter(|change| !change.is_empty()).map(|change| {
+        let set = change.strip_prefix('+').and_then(|pair| pair.split_once('=')).map(|pair| (pair.0, Some(pair.1)));
+        let removed = || change.strip_prefix('-').map(|name| (name.trim_end_matches('='), None));
+        set.or_else(removed).ok_or_else(|| Error::Invalid(format!("wrong format key: {change}")))
+    })
+}
+
+impl Broker {
+    pub fn topic(&self, name: &str, action: Action) -> Result<Topic, Error> {
+        Topic::find(&self.catalog(), &self.ctx, name, action)
+    }
+
+    /// The topics that the caller may describe and that RocketMQ can spell.
+    pub fn topics(&self) -> Vec<Topic> {
+        let (catalog, system) = (self.catalog(), self.ctx.as_system());
+        let spelled = catalog.topics(&system).filter(|topic| is_spelled_right(&topic.name));
+        let visible = |topic: &Arc<catalog::Topic>| {
+            authorize(&self.ctx, &topic.name, Action::Describe).ok().map(|ctx| Topic::of(topic.clone(), ctx))
+        };
+        spelled.filter_map(visible).collect()
+    }
+
+    /// Creates a missing topic with at most `queues_max` queues, if the settings and the user's rights allow that.
+    pub async fn topic_or_create(&self, name: &str, action: Action, queues_max: u32) -> Result<Topic, Error> {
+        let found = self.topic(name, action);
+        let Err(Error::NoTopic(_)) = found else { return found };
+        check_name(name)?;
+        if let Some(group) = name.strip_prefix(RETRY_PREFIX) {
+            self.group(group).await?;
+            self.own_topic(name).await?;
+        } else if name == TRACE {
+            self.own_topic(name).await?;
+        } else if name != TEMPLATE && self.ctx.may_topic(name, Action::Create) && self.creates_topics().await? {
+            let queues = queues_max.clamp(1, self.settings.declared.default_queues as u32);
+            self.declare(name, queues, initial_settings(&self.settings)).await?;
+        }
+        self.topic(name, action)
+    }
+
+    pub async fn creates_topics(&self) -> Result<bool, Error> {
+        Ok(self.tuned(Tunable::AutoCreateTopics).await? != 0)
+    }
+
+    /// Finds or creates a topic of one queue that the broker fills itself. Checks no rights.
+    pub async fn own_topic(&self, name: &str) -> Result<Topic, Error> {
+        let system = self.as_system();
+        if system.topic(name, Action::Describe).is_err() {
+            system.declare(name, 1, initial_settings(&self.settings)).await?;
+        }
+        system.topic(name, Action::Describe)
+    }
+
+    /// Creates or updates a topic. `attributes` has the form of [`attribute_changes`].
+    pub async fn put_topic(&self, name: &str, shape: Shape, attributes: &str) -> Result<(), Error> {
+        check_name(name)?;
+        if name == TEMPLATE {
+            return Err(Error::IllegalTopic(format!("The topic[{name}] is conflict with system topic.")));
+        }
+        if shape.read_queues == 0 || shape.write_queues == 0 || shape.perm > 15 {
+            return Err(Error::Invalid("a topic needs at least one queue, and a perm from 0 to 15".to_owned()));
+        }
+        let count = shape.read_queues.max(shape.write_queues);
+        let Some(old) = self.catalog().by_name(&self.ctx.as_system(), name).cloned() else {
+            let settings = changed(initial_settings(&self.settings), shape, count, attributes)?;
+            return self.declare(name, count, settings).await;
+        };
+        let seen_partition_count = old.partitions.len() as u32;
+        let partition_count = count.max(seen_partition_count);
+        let settings = changed(old.settings.clone(), shape, partition_count, attributes)?;
+        let (topic, seen) = (old.id, old.settings.clone());
+        let alter = AlterTopic { topic, seen, seen_partition_count, settings, partition_count, validate_only: false };
+        match self.ask(self.cell(), Command::AlterTopic(alter)).await {
+            Reply::Altered(altered) => Ok(altered.map(drop)?),
+            _ => Err(Error::unexpected()),
+        }
+    }
+
+    /// Deleting a topic that does not exist succeeds.
+    pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
+        let topic = match self.topic(name, Action::Delete) {
+            Err(Error::NoTopic(_)) => return Ok(()),
+            found => found?,
+        };
+        match self.acting_as(topic.ctx).ask(self.cell(), Command::DeleteTopic { topic: topic.stored.id }).await {
+            Reply::Deleted(deleted) => Ok(deleted?),
+            _ => Err(Error::unexpected()),
+        }
+    }
+
+    async fn declare(&self, name: &str, partition_count: u32, settings: TopicSettings) -> Result<(), Error> {
+        let topic = TopicId::from_random(self.random());
+        let declare = DeclareTopic { topic, name: name.into(), partition_count, settings, validate_only: false };
+        match self.ask(self.cell(), Command::DeclareTopic(declare)).await {
+            Reply::Declared(Ok(_) | Err(DeclareError::Exists)) => Ok(()),
+            Reply::Declared(Err(error)) => Err(error.into()),
+            _ => Err(Error::unexpected()),
+        }
+    }
+}
+
+fn authorize(ctx: &Arc<Ctx>, name: &str, action: Action) -> Result<Arc<Ctx>, Error> {
+    // A consumer writes to its retry topic when sending a message back fails.
+    let on_group = if action == Action::Write { Action::Read } else { action };
+    match name.strip_prefix(RETRY_PREFIX) {
+        Some(group) if ctx.may_group(group, on_group) => Ok(Arc::new(ctx.as_system())),
+        None if ctx.may_topic(name, action) => Ok(ctx.clone()),
+        _ => Err(Error::denied()),
+    }
+}
+
+/// Kafka's head derives a topic's limits from the stored names, so each limit also stands there under Kafka's name.
+fn initial_settings(settings: &Settings) -> TopicSettings {
+    let batch_bytes_max = (settings.body_bytes_max() + OVERHEAD_BYTES) as u32;
+    let stored = Arc::from([("max.message.bytes".into(), batch_bytes_max.to_string().into())]);
+    TopicSettings { batch_bytes_max, stored, is_indexed: true, ..TopicSettings::default() }
+}
+
+fn changed(mut settings: TopicSettings, shape: Shape, count: u32, attributes: &str) -> Result<TopicSettings, Error> {
+    let mut stored: BTreeMap<Arc<str>, Arc<str>> = settings.stored.iter().cloned().collect();
+    let mut set = |name: &str, value: Option<String>| match value {
+        Some(value) => stored.insert(name.into(), value.into()),
+        None => stored.remove(name),
+    };
+    let unless = |value: u32, usual: u32| (value != usual).then(|| value.to_string());
+    set(PERM, unless(shape.perm, PERM_READ | PERM_WRITE));
+    set(READ_QUEUES, unless(shape.read_queues, count));
+    set(WRITE_QUEUES, unless(shape.write_queues, count));
+    set(ORDER, unless(shape.is_ordered.into(), 0));
+    let usual_ms = TopicSettings::default().retention_ms;
+    for change in attribute_changes(attributes) {
+        let (name, value) = change?;
+        value.map_or(Ok(()), |value| check_attribute(name, value))?;
+        set(&format!("{ATTRIBUTE_PREFIX}{name}"), value.map(str::to_owned));
+        if name == "cleanup.policy" {
+            settings.compaction = (value == Some("COMPACTION")).then(Compaction::default);
+            set("cleanup.policy", settings.compaction.map(|_| "compact".to_owned()));
+        } else if name == "reserve.time" {
+            let hours = value.and_then(|hours| hours.parse::<u64>().ok()).filter(|hours| *hours > 0);
+            set("retention.ms", hours.map(|hours| (hours * 3_600_000).to_string()));
+        }
+    }
+    if attributes.contains("cleanup.policy") || attributes.contains("reserve.time") {
+        let stated_ms = stored.get("retention.ms").map_or(usual_ms, |ms| ms.parse().ok());
+        settings.retention_ms = stated_ms.filter(|_| settings.compaction.is_none());
+    }
+    Ok(TopicSettings { stored: stored.into_iter().collect(), ..settings })
+}
+
+fn check_attribute(name: &str, value: &str) -> Result<(), Error> {
+    let choices: &[&str] = match name {
+        "message.type" => &["UNSPECIFIED", "NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "LITE", "MIXED"],
+        "cleanup.policy" => &["DELETE", "COMPACTION"],
+        "queue.type" => &["SimpleCQ", "BatchCQ"],
+        "reserve.time" | "lite.topic.expiration" => {
+            let number = value.parse::<i32>().ok().filter(|number| *number >= -1);
+            return number.map(drop).ok_or_else(|| Error::Invalid(format!("value is not in range(-1, {})", i32::MAX)));
+        }
+        _ => return Err(Error::Invalid(format!("unsupported key: {name}"))),
+    };
+    if choices.contains(&value) {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!("value is not in set: [{}]", choices.join(", "))))
+}
