@@ -21,5 +21,5 @@ pub mod users;
 pub mod view;
 
 pub use head::{Head, MachineHead, NodeInfo, Peer, Protocol, Volume};
-pub use session::{Activity, CallId, Close, Event, Machine, Part, Served, Session, Stream, Submission};
+pub use session::{Activity, CallId, Close, Event, Limits, Machine, Part, Served, Session, Stream, Submission};
 pub use tickets::Tickets;

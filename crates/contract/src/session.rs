@@ -36,6 +36,13 @@ pub trait Session: Send + 'static {
         false
     }
 
+    /// The driver holds back the client's input or records until this monotonic time, which replaces any earlier one.
+    /// The session must not blame the client for that silence, and may tell the client to back off.
+    fn handle_throttle(&mut self, _until_us: u64) {}
+
+    /// Arrives before input while the client has quotas, and once after the last quota is removed.
+    fn handle_limits(&mut self, _limits: Limits) {}
+
     /// The next login question. The driver answers questions in order, each with one [`Event::Verdict`].
     fn poll_question(&mut self) -> Option<Question> {
         None
@@ -128,6 +135,15 @@ pub struct Part<A> {
     pub call: CallId,
     pub answer: A,
     pub is_last: bool,
+}
+
+/// The quotas that a driver can enforce only with the session's help. `None` means no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Limits {
+    /// The records of one second. The delay after a much larger answer would outlast the client's timeout.
+    pub answer_bytes_max: Option<u32>,
+    /// The part of a channel quota that the other connections leave to this session.
+    pub channels_max: Option<u32>,
 }
 
 /// A command on its way to a shard.

@@ -358,6 +358,18 @@ pub enum Refusal {
         channel: u16,
         ms: u64,
     },
+    /// From source.
+    QueueLimit {
+        queue: ShortString,
+        vhost: ShortString,
+        limit: u64,
+    },
+    /// Our text, with RabbitMQ's code: the quota can also belong to a vhost or a client id.
+    ChannelLimit {
+        user: ShortString,
+    },
+    Full(kernel::error::Full),
+    NoSessionMemory,
     Busy,
     StorageFull,
     Internal {
@@ -492,6 +504,7 @@ impl Refusal {
             | Refusal::StreamName { .. }
             | Refusal::TooMany { .. }
             | Refusal::TooCostly
+            | Refusal::QueueLimit { .. }
             | Refusal::ConsumerTimeout { .. }
             | Refusal::Inequivalent { .. }
             | Refusal::Argument { .. }
@@ -533,6 +546,8 @@ impl Refusal {
             | Refusal::TooManyConsumers { .. }
             | Refusal::TooManyUnacked { .. }
             | Refusal::Busy
+            | Refusal::Full(_)
+            | Refusal::NoSessionMemory
             | Refusal::StorageFull => ReplyCode::ResourceError,
             Refusal::Internal { .. } => ReplyCode::InternalError,
             Refusal::NoVhost { .. }
@@ -541,6 +556,7 @@ impl Refusal {
             | Refusal::UserConnectionLimit { .. }
             | Refusal::Negotiation { .. }
             | Refusal::TooManyChannels { .. }
+            | Refusal::ChannelLimit { .. }
             | Refusal::ConsumerTagInUse { .. } => ReplyCode::NotAllowed,
             Refusal::UnknownMethod(_)
             | Refusal::FlowOff
@@ -652,6 +668,14 @@ impl fmt::Display for Refusal {
                 "delivery acknowledgement on channel {channel} timed out. Timeout value used: {ms} ms. This timeout \
                  value can be configured, see consumers doc guide to learn more"
             ),
+            Refusal::QueueLimit { queue, vhost, limit } => {
+                write!(f, "cannot declare queue '{queue}': queue limit in vhost '{vhost}' ({limit}) is reached")
+            }
+            Refusal::ChannelLimit { user } => {
+                write!(f, "number of channels opened for user '{user}' has reached the maximum allowed limit")
+            }
+            Refusal::Full(full) => write!(f, "{full}"),
+            Refusal::NoSessionMemory => f.write_str("the memory for sessions is full (memory.session_bytes_max)"),
             Refusal::Busy => f.write_str("the broker is overloaded, try again later"),
             Refusal::StorageFull => f.write_str("the broker's storage is full"),
             Refusal::Internal { what } => f.write_str(what),

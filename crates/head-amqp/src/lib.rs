@@ -24,6 +24,7 @@ mod tests;
 pub use head::Amqp;
 pub use map::policy::{Applied, Policies, Policy, WrittenPolicy};
 
+use contract::memory::Budget;
 use std::sync::Arc;
 use wire::{Table, TableWriter, Value};
 
@@ -72,6 +73,8 @@ pub struct Settings {
     pub unacked_max: usize,
     /// Consumers per channel. Exceeding the limit closes the connection (506).
     pub consumers_max: usize,
+    /// Pays for channels and consumers. A refusal closes the connection (506).
+    pub memory: Budget,
     /// The parsed policies of each vhost, shared by all connections.
     pub policy_cache: Arc<stored_policies::PolicyCache>,
 }
@@ -108,6 +111,7 @@ impl Default for Settings {
             transaction_bytes_max: 64 * 1024 * 1024,
             confirm_window_max: 1_000_000,
             unacked_max: 1_000_000,
+            memory: Budget::default(),
             consumers_max: 10_000,
             policy_cache: Arc::default(),
         }

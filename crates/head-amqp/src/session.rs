@@ -42,6 +42,7 @@ use bytes::{Bytes, BytesMut};
 use channel::{Channel, Cx, Failure, Work};
 use confirms::Outcome;
 use content::Assembled;
+use contract::memory::Charge;
 use contract::view::ClientView;
 use heartbeat::Heartbeat;
 use kernel::queue::Lease;
@@ -63,6 +64,11 @@ const EARLY_FRAME_BYTES_MAX: u32 = 8192;
 const SILENT_MS: u64 = 3000;
 /// Time to wait for close-ok or for the socket to close. Capped at the heartbeat interval, as in RabbitMQ.
 const CLOSING_S: u16 = 30;
+
+/// A channel in a half-empty map node, with its first small allocations.
+const CHANNEL_BYTES: usize = 2 * size_of::<Channel>() + 256;
+/// A consumer's tag, and its table entries in the session and in the kernel.
+const CONSUMER_BYTES: usize = 1024;
 
 /// A channel number and its generation, so a late reply cannot reach a reopened channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -271,6 +277,14 @@ pub struct Session {
     heartbeat: Option<Heartbeat>,
     channels: BTreeMap<u16, Channel>,
     channel_lives: u64,
+    /// The limit that a quota puts on this connection's channels.
+    pub(crate) channel_quota: Option<u32>,
+    /// The driver reads nothing from the client until this time.
+    pub(crate) throttled_until_us: u64,
+    /// Pays for the channels and their consumers.
+    charge: Charge,
+    /// The client's `connection_name`.
+    pub(crate) name: String,
     /// Channels with confirms to send.
     confirms_due: BTreeSet<u16>,
     /// Channels whose confirm window is full.
@@ -314,6 +328,10 @@ impl Session {
             heartbeat: None,
             channels: BTreeMap::new(),
             channel_lives: 0,
+            channel_quota: None,
+            throttled_until_us: 0,
+            charge: settings.memory.charge(),
+            name: String::new(),
             confirms_due: BTreeSet::new(),
             full_windows: BTreeSet::new(),
             inflight_bytes: 0,
@@ -360,7 +378,7 @@ impl Session {
     pub fn view(&self) -> ClientView {
         let properties = crate::json::fields(&self.client_properties);
         ClientView {
-            name: properties.get("connection_name").and_then(|name| name.as_str()).unwrap_or_default().to_owned(),
+            name: self.name.clone(),
             mechanism: self.mechanism.to_string(),
             is_blocked: self.is_blocked,
             properties,
@@ -435,7 +453,7 @@ impl Session {
             }
             _ => {}
         }
-        let wants_input = self.wants_input();
+        let wants_input = self.wants_input() && now.mono_us >= self.throttled_until_us;
         if let Some(heartbeat) = &mut self.heartbeat {
             if !wants_input {
                 // Reading is paused, so missing heartbeats are not the client's fault.
@@ -624,7 +642,7 @@ impl Session {
     /// Completes `ChannelGone`.
     pub fn handle_channel_released(&mut self, channel: ChannelKey) {
         if self.with_key(channel, |channel, cx| channel.released(cx)) == Some(true) {
-            self.channels.remove(&channel.number);
+            self.remove_channel(channel.number);
         }
     }
 
@@ -633,6 +651,7 @@ impl Session {
         let State::Releasing(close) = &mut self.state else { return };
         let close = close.take();
         self.channels.clear();
+        self.charge.resize(0);
         (self.held_bytes, self.gathered_bytes, self.transaction_bytes) = (0, 0, 0);
         match close {
             None => self.say(ConnectionCloseOk {}),
@@ -792,6 +811,8 @@ impl Session {
             };
         }
         self.client_properties = start_ok.client_properties.detached();
+        let properties = crate::json::fields(&self.client_properties);
+        self.name = properties.get("connection_name").and_then(|name| name.as_str()).unwrap_or_default().to_owned();
         let credentials = login::credentials(&start_ok.mechanism, &start_ok.response, self.vouched.as_ref())?;
         self.mechanism = start_ok.mechanism.detached();
         self.user = credentials.user.detached();
@@ -836,7 +857,7 @@ impl Session {
                     self.with_channel(number, |channel, cx| channel.crossing_close(cx));
                 }
                 Method::ChannelCloseOk(_) if channel.is_closing() => {
-                    self.channels.remove(&number);
+                    self.remove_channel(number);
                 }
                 _ => {}
             }
@@ -857,10 +878,23 @@ impl Session {
         if channel_max != 0 && count >= u32::from(channel_max) {
             return self.fail(now, MethodId::NONE, Refusal::TooManyChannels { count, channel_max });
         }
+        let method = crate::wire::methods::ChannelOpen::ID;
+        if self.channel_quota.is_some_and(|quota| count >= quota) {
+            return self.fail(now, method, Refusal::ChannelLimit { user: self.user.clone() });
+        }
+        if self.charge.try_grow(CHANNEL_BYTES).is_err() {
+            return self.fail(now, method, Refusal::NoSessionMemory);
+        }
         self.channel_lives += 1;
         let key = ChannelKey { number, life: self.channel_lives };
         self.channels.insert(number, Channel::new(key));
         self.output.method(number, &ChannelOpenOk {}.into());
+    }
+
+    fn remove_channel(&mut self, number: u16) {
+        if let Some(channel) = self.channels.remove(&number) {
+            self.charge.shrink(CHANNEL_BYTES + channel.paid_consumer_count * CONSUMER_BYTES);
+        }
     }
 
     fn content_frame(&mut self, now: Now, number: u16, incoming: Frame) {
@@ -933,6 +967,7 @@ impl Session {
             output: &mut self.output,
             requests: &mut self.requests,
             random: &mut self.random,
+            charge: &mut self.charge,
             inflight_bytes: &mut self.inflight_bytes,
             transaction_bytes: &mut self.transaction_bytes,
         };

@@ -87,6 +87,7 @@ pub fn declare(error: &DeclareError) -> ErrorCode {
         DeclareError::PartitionCount { .. } => ErrorCode::InvalidPartitions,
         DeclareError::Setting(_) => ErrorCode::InvalidConfig,
         DeclareError::Overloaded { .. } => ErrorCode::ThrottlingQuotaExceeded,
+        DeclareError::Full(_) => ErrorCode::PolicyViolation,
         DeclareError::StorageFull => ErrorCode::KafkaStorageError,
         DeclareError::LogFailed => ErrorCode::RequestTimedOut,
         DeclareError::NotOwner => ErrorCode::NotController,
@@ -101,6 +102,7 @@ pub fn auto_create(error: &DeclareError) -> ErrorCode {
         }
         DeclareError::Denied
         | DeclareError::Name(_)
+        | DeclareError::Full(_)
         | DeclareError::PartitionCount { .. }
         | DeclareError::Setting(_)
         | DeclareError::StorageFull => declare(error),
@@ -117,6 +119,7 @@ pub fn alter(error: &AlterError) -> ErrorCode {
         AlterError::Fewer { .. } | AlterError::PartitionCount { .. } => ErrorCode::InvalidPartitions,
         AlterError::Setting(_) => ErrorCode::InvalidConfig,
         AlterError::Overloaded { .. } => ErrorCode::ThrottlingQuotaExceeded,
+        AlterError::Full(_) => ErrorCode::PolicyViolation,
         AlterError::StorageFull => ErrorCode::KafkaStorageError,
         AlterError::LogFailed => ErrorCode::RequestTimedOut,
         AlterError::NotOwner => ErrorCode::NotController,

@@ -10,10 +10,17 @@
 //!
 //! Bounds: `Settings::fetch_session_partitions_max` limits both. A larger fetch gets no session, and further caught-up
 //! partitions are read on every fetch.
+//! The node's session memory pays for both, and a fetch that finds no memory is refused.
 
 use crate::map::{IsolationLevel, TopicKey, Watermarks};
+use contract::memory::{Budget, Charge, Exhausted};
 use model::PartitionId;
 use std::collections::{BTreeMap, VecDeque};
+
+/// A partition's entries in a session's maps and in the results of a running fetch.
+const PARTITION_BYTES: usize = 384;
+/// A caught-up partition, with its watch in the kernel.
+const WATCH_BYTES: usize = 192;
 
 /// A partition's number within its session, in order of first mention.
 pub type Slot = u64;
@@ -55,6 +62,7 @@ pub struct FetchSession {
     /// Partitions that may have new data, in reading order.
     ask: VecDeque<Slot>,
     next_slot: Slot,
+    bytes: usize,
 }
 
 impl FetchSession {
@@ -78,6 +86,7 @@ impl FetchSession {
             None => {
                 let slot = self.next_slot;
                 self.next_slot += 1;
+                self.bytes += partition_bytes(topic);
                 self.by_key.insert(key, slot);
                 slot
             }
@@ -96,8 +105,9 @@ impl FetchSession {
 
     /// Removes a partition, if present.
     pub fn forget(&mut self, topic: &TopicKey, index: i32) {
-        if let Some(slot) = self.by_key.remove(&(topic.clone(), index))
-            && let Some(wanted) = self.slots.remove(&slot)
+        let Some(slot) = self.by_key.remove(&(topic.clone(), index)) else { return };
+        self.bytes -= partition_bytes(topic);
+        if let Some(wanted) = self.slots.remove(&slot)
             && let Some(partition) = wanted.partition
         {
             self.by_partition.remove(&partition);
@@ -171,6 +181,14 @@ impl FetchSession {
     }
 }
 
+/// Partitions that arrive in different requests each hold a copy of their topic's name.
+fn partition_bytes(topic: &TopicKey) -> usize {
+    match topic {
+        TopicKey::Name(name) => PARTITION_BYTES + name.len(),
+        TopicKey::Id(_) => PARTITION_BYTES,
+    }
+}
+
 /// The next session epoch. Wraps to 1, because 0 and -1 are reserved.
 pub fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
@@ -192,9 +210,37 @@ pub struct FetchState {
     caught_up: BTreeMap<PartitionId, CaughtUp>,
     /// Partitions that did not fit into the last sessionless fetch. The next fetch reads them first, so none starves.
     pub unserved: Vec<PartitionId>,
+    /// The limit that a quota puts on one response.
+    pub answer_bytes_max: Option<u32>,
+    charge: Charge,
 }
 
 impl FetchState {
+    pub fn new(memory: &Budget) -> FetchState {
+        FetchState { charge: memory.charge(), ..FetchState::default() }
+    }
+
+    /// Pays for the stored state, and for the partitions of a fetch that starts.
+    ///
+    /// # Errors
+    /// The node has no memory for the fetch. The caller drops `running`.
+    pub fn reserve(&mut self, running: &FetchSession) -> Result<(), Exhausted> {
+        let bytes = self.bytes(Some(running));
+        self.charge.try_resize(bytes).inspect_err(|_| self.release())
+    }
+
+    /// Pays for the stored state alone, after a fetch has ended.
+    pub fn release(&mut self) {
+        self.charge.resize(self.bytes(None));
+    }
+
+    fn bytes(&self, running: Option<&FetchSession>) -> usize {
+        let sessions = || self.session.iter().chain(running);
+        // Every followed partition may catch up before the next fetch.
+        let watch_count = self.caught_up.len().max(sessions().map(FetchSession::len).sum());
+        sessions().map(|session| session.bytes).sum::<usize>() + watch_count * WATCH_BYTES
+    }
+
     pub fn caught_up(&self, partition: PartitionId) -> Option<&CaughtUp> {
         self.caught_up.get(&partition)
     }

@@ -129,6 +129,7 @@ fn session_settings(declared: &Declared, values: &Values, node: &NodeInfo) -> Se
         login_lifetime_ms_max: Some(declared.login_lifetime_ms_max).filter(|ms| *ms > 0),
         log_dir: node.location.clone(),
         volume: node.volume.clone(),
+        memory: node.memory.clone(),
         broker_config: broker_config(declared, values),
         ..Settings::default()
     }

@@ -31,6 +31,7 @@ pub mod wire;
 mod tests;
 
 use contract::Volume;
+use contract::memory::Budget;
 pub use head::Kafka;
 pub use metadata_cache::MetadataCache;
 use std::sync::Arc;
@@ -70,6 +71,8 @@ pub struct Settings {
     pub idle_ms_max: u64,
     /// A SASL client must log in again within this time.
     pub login_lifetime_ms_max: Option<u64>,
+    /// Pays for fetch sessions and for parsed requests.
+    pub memory: Budget,
     /// Cached Metadata responses for all topics.
     pub metadata_cache: MetadataCache,
     /// The log directory reported to clients, and its volume.
@@ -100,6 +103,7 @@ impl Default for Settings {
             request_grace_ms: 30_000,
             idle_ms_max: 600_000,
             login_lifetime_ms_max: None,
+            memory: Budget::default(),
             metadata_cache: MetadataCache::default(),
             log_dir: Arc::from("/polylog-data"),
             volume: Arc::default(),

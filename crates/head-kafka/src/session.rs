@@ -21,8 +21,9 @@ use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, Question, Verdict};
+use contract::memory::Charge;
 use contract::view::ClientView;
-use contract::{Close, Event, Served, Session as _, Stream, Submission};
+use contract::{Close, Event, Limits, Served, Session as _, Stream, Submission};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::random::Random;
 use model::{Now, PartitionId, ShardId, Ticket};
@@ -33,6 +34,10 @@ use std::sync::Arc;
 const CLIENT_ID_CHARS_MAX: usize = 255;
 /// A client that still owes credentials may have this much in flight. More closes the connection.
 const STRANGER_BYTES_MAX: usize = 64 * 1024;
+/// The state and the part of the response that one item of a request causes.
+const ITEM_BYTES: usize = 128;
+/// A request below this size is free, so heartbeats and small commits pass even when the memory is full.
+const FREE_BYTES_MAX: usize = 2048;
 
 /// The Kafka protocol state of one connection.
 pub struct Session {
@@ -52,6 +57,9 @@ pub struct Session {
     /// Length of the started prefix of `queue`.
     started: usize,
     queue_bytes: usize,
+    /// Pays for the requests in `queue`.
+    charge: Charge,
+    throttled_until_us: u64,
     commands: VecDeque<(ShardId, Ticket, Command, verbs::Sender)>,
     output: VecDeque<Bytes>,
     output_bytes: usize,
@@ -68,6 +76,8 @@ struct Queued {
     correlation_id: i32,
     /// Size of the frame plus its decoded arrays.
     bytes: usize,
+    /// The request's part of the session's charge.
+    charged_bytes: usize,
     arrived_us: u64,
     state: State,
 }
@@ -169,6 +179,22 @@ impl contract::Session for Session {
         self.login.question.take()
     }
 
+    fn handle_throttle(&mut self, until_us: u64) {
+        self.throttled_until_us = until_us;
+        if let Some(arriving) = &mut self.arriving {
+            let grace_us = u64::from(self.settings.request_grace_ms) * 1000;
+            arriving.arrival_deadline_us = arriving.arrival_deadline_us.max(until_us + grace_us);
+        }
+    }
+
+    fn handle_limits(&mut self, limits: Limits) {
+        self.fetches.answer_bytes_max = limits.answer_bytes_max;
+    }
+
+    fn client_id(&self) -> &str {
+        &self.client_id
+    }
+
     fn poll_command(&mut self) -> Option<Submission> {
         let (shard, ticket, command, sender) = self.commands.pop_front()?;
         let ctx = match sender {
@@ -232,6 +258,9 @@ impl Session {
     /// [`login::nobody`].
     pub fn new(settings: Arc<Settings>, ctx: Ctx, client_host: Arc<str>, seed: u64, now: Now) -> Session {
         Session {
+            fetches: FetchState::new(&settings.memory),
+            charge: settings.memory.charge(),
+            throttled_until_us: 0,
             settings,
             login: Login::new(!login::is_nobody(&ctx)),
             ctx: Arc::new(ctx),
@@ -239,7 +268,6 @@ impl Session {
             has_served: false,
             client_host,
             random: Random::new(seed),
-            fetches: FetchState::default(),
             queue: VecDeque::new(),
             front: 0,
             started: 0,
@@ -346,15 +374,35 @@ impl Session {
         if !self.has_served {
             self.client_id = client_id.as_str().chars().take(CLIENT_ID_CHARS_MAX).collect();
         }
+        let charged_bytes = self.price(&request, bytes);
+        if self.charge.try_grow(charged_bytes).is_err() {
+            // The protocol has no error code that fits every request. Clients reconnect and retry.
+            return self.close(format!("{key:?}: the memory for sessions is full (memory.session_bytes_max)"));
+        }
         self.queue_bytes += bytes;
         self.queue.push_back(Queued {
             key,
             format,
             correlation_id,
             bytes,
+            charged_bytes,
             arrived_us: now.mono_us,
             state: State::Waiting(request, client_id),
         });
+    }
+
+    /// The session memory that a request holds until its response is ready.
+    fn price(&self, request: &Request, bytes: usize) -> usize {
+        let may_wait_long = || {
+            self.queue.iter().any(|queued| matches!(queued.key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup))
+        };
+        let bytes = match request {
+            Request::Produce(_) | Request::Fetch(_) if bytes <= FREE_BYTES_MAX || may_wait_long() => bytes,
+            // The shard's admission bounds running publishes, and a running fetch pays through `fetch_session.rs`.
+            Request::Produce(_) | Request::Fetch(_) => 0,
+            _ => bytes + request.named() * ITEM_BYTES,
+        };
+        if bytes <= FREE_BYTES_MAX { 0 } else { bytes }
     }
 
     /// The queue index of the running fetch, which is always the last started request.
@@ -367,8 +415,11 @@ impl Session {
     fn advance(&mut self, now: Now, catalog: &Catalog) {
         loop {
             while let Some(State::Answered(_)) = self.queue.front().map(|queued| &queued.state) {
-                if let Some(Queued { state: State::Answered(pieces), bytes, .. }) = self.queue.pop_front() {
+                if let Some(Queued { state: State::Answered(pieces), bytes, charged_bytes, .. }) =
+                    self.queue.pop_front()
+                {
                     self.queue_bytes -= bytes;
+                    self.charge.shrink(charged_bytes);
                     self.output_bytes += pieces.iter().map(Bytes::len).sum::<usize>();
                     self.output.extend(pieces);
                 }
@@ -470,6 +521,7 @@ impl Session {
             commands: &mut self.commands,
             sequence: self.front.wrapping_add(at as u32),
             correlation_id: queued.correlation_id,
+            throttle_ms: i32::try_from(self.throttled_until_us.saturating_sub(now.mono_us) / 1000).unwrap_or(i32::MAX),
             key: queued.key,
             format: queued.format,
         }

@@ -3,6 +3,8 @@
 
 use model::ShardId;
 use model::limits::BLOCK_BYTES;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The default of [`ShardConfig::shared_bytes_min`]. A shared run costs each queue about 100 bytes of memory until
 /// consumed.
@@ -21,6 +23,7 @@ pub struct ShardConfig {
     /// A segment stores consecutive shared records once if they reach this size. Shorter sequences are copied per
     /// queue.
     pub shared_bytes_min: u64,
+    pub declared: DeclaredBudget,
     /// Memory budget for read-ahead.
     pub read_ahead_bytes_max: u64,
     /// Interval between retention passes.
@@ -43,6 +46,7 @@ impl Default for ShardConfig {
             tail_bytes_max: 256 * 1024 * 1024,
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
+            declared: DeclaredBudget::new(u64::MAX, 1),
             read_ahead_bytes_max: 32 * 1024 * 1024,
             retention_check_ms: 5_000,
             volatile_bytes_max: 256 * 1024 * 1024,
@@ -50,5 +54,36 @@ impl Default for ShardConfig {
             producer_expiry_ms: 24 * 60 * 60 * 1000,
             producers_max: 1_000_000,
         }
+    }
+}
+
+/// The node's memory for declared objects and for the coordinators' state. Each shard gets a clone of one budget.
+///
+/// One cell can hold nearly all objects, so the shards share the budget instead of splitting it. Each shard reports its
+/// usage at the end of a drain. Concurrent drains can therefore overshoot by their own declarations.
+#[derive(Clone, Debug)]
+pub struct DeclaredBudget {
+    pub bytes_max: u64,
+    used_bytes_by_shard: Arc<[AtomicU64]>,
+}
+
+impl DeclaredBudget {
+    pub fn new(bytes_max: u64, shard_count: u32) -> DeclaredBudget {
+        DeclaredBudget { bytes_max, used_bytes_by_shard: (0..shard_count).map(|_| AtomicU64::new(0)).collect() }
+    }
+
+    pub(crate) fn report(&self, shard: ShardId, bytes: u64) {
+        // Skipping an equal value keeps the cache line shared between the shards' threads.
+        if let Some(used) = self.used_bytes_by_shard.get(shard.0 as usize)
+            && used.load(Ordering::Relaxed) != bytes
+        {
+            used.store(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// The usage of all other shards.
+    pub(crate) fn bytes_beside(&self, shard: ShardId) -> u64 {
+        let others = (0..).zip(self.used_bytes_by_shard.iter()).filter(|(number, _)| ShardId(*number) != shard);
+        others.map(|(_, used)| used.load(Ordering::Relaxed)).sum()
     }
 }

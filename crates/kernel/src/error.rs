@@ -3,6 +3,28 @@
 
 use model::media::MediaError;
 use model::{Corrupt, ErrorKind, LeaderEpoch, Offset};
+use std::fmt;
+
+/// The bound that refuses a new or larger object. Only a deletion or a higher bound helps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Full {
+    /// The node's memory for declared objects.
+    Memory,
+    /// The namespace's quota of queues.
+    Queues { max: u64 },
+    /// The namespace's quota of declared memory.
+    Bytes { max: u64 },
+}
+
+impl fmt::Display for Full {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Full::Memory => f.write_str("the memory for declared objects is full (memory.declared_bytes_max)"),
+            Full::Queues { max } => write!(f, "the namespace has reached its quota of {max} queues"),
+            Full::Bytes { max } => write!(f, "the namespace has reached its quota of {max} bytes of declared objects"),
+        }
+    }
+}
 
 /// The client's leader epoch differs from the partition's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +123,7 @@ pub enum TrimError {
 pub enum DeclareError {
     Denied,
     Exists,
+    Full(Full),
     /// Empty, too long, `.`, `..`, or a character outside `[A-Za-z0-9._-]`.
     Name(&'static str),
     /// The count is zero or exceeds `max`.
@@ -124,6 +147,7 @@ pub enum AlterError {
     Denied,
     /// The topic has changed since the caller read it. Read the topic again and retry.
     Changed,
+    Full(Full),
     /// The count is below the current count; partitions cannot be removed.
     Fewer {
         current: u32,

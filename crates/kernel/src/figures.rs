@@ -10,6 +10,8 @@ pub struct ShardFigures {
     pub partitions: u64,
     pub topics: u64,
     pub producers: u64,
+    /// Memory of declared objects and of the coordinators' state.
+    pub declared_bytes: u64,
     pub tail_bytes: u64,
     pub tail_batches: u64,
     /// Memory of the parcels that other shards have not confirmed yet.

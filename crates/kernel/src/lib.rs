@@ -13,6 +13,7 @@ pub mod effect;
 pub mod error;
 mod figures;
 pub mod find;
+pub mod footprint;
 pub mod format;
 pub mod group_ledger;
 pub mod invariants;

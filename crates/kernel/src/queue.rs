@@ -11,6 +11,7 @@
 //! topic has the empty name and always exists. It routes to the queue that the key names, and cannot be bound, changed
 //! or deleted.
 
+use crate::error::Full;
 use crate::origin::Origin;
 use crate::routing::{self, BindError, Kind};
 use crate::subscription::{self, ConsumerId, Handle, SettleReason};
@@ -432,6 +433,7 @@ pub enum QueueError {
     /// `if_empty` was set, but the queue has records.
     NotEmpty,
     Bind(BindError),
+    Full(Full),
     /// The consumer id is already in use.
     ConsumerExists,
     /// The queue has an exclusive consumer, or an exclusive consumer was requested while others exist.

@@ -23,12 +23,13 @@ mod peers;
 mod producers;
 mod queues;
 
-pub use crate::config::{SHARED_BYTES_MIN, ShardConfig};
+pub use crate::config::{DeclaredBudget, SHARED_BYTES_MIN, ShardConfig};
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
 pub use crate::figures::{Churn, ShardFigures};
 pub use crate::journal::Loaded;
 
+use crate::auth::Access;
 use crate::catalog::Catalog;
 use crate::command::{Command, Condition, Ctx};
 use crate::coordinator::Coordinator;
@@ -91,6 +92,11 @@ impl Shard {
     pub fn hello(&mut self, _now: Now, shard_epochs: Arc<[ShardEpoch]>) {
         self.peers().greet(shard_epochs);
         self.journal.maintain_reserve();
+    }
+
+    /// Takes the quotas on declared objects from the newest access tables that the meta shard has published.
+    pub fn set_quotas(&mut self, access: Arc<Access>) {
+        self.journal.set_quotas(access);
     }
 
     /// The shard's epoch, which grows with every start.
@@ -263,6 +269,7 @@ impl Shard {
             self.queues().dispatch(now);
         }
         self.peers().publish_catalog();
+        self.journal.report_declared_bytes();
         self.journal.finish(now, self.gate.wants_room(&self.journal));
         self.producers.forget_partitions(&self.journal.take_dropped());
     }

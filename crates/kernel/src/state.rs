@@ -16,9 +16,11 @@ pub mod ledgers;
 pub mod queues;
 pub mod routes;
 
+use crate::auth::Access;
 use crate::catalog::Catalog;
 use crate::catalog::cell::Topics;
 use crate::coordinator::{Coordinator, Note};
+use crate::footprint::Tally;
 use crate::format::FormatError;
 use crate::format::v1::checkpoint::ObjectKey;
 use crate::format::v1::entry::{Append, Record};
@@ -132,6 +134,10 @@ pub struct State {
     pub spread_bytes: u64,
     pub ledgers: LedgerIndex,
     pub queue_settings: SettingsInterner,
+    /// The memory of all queues, including the volatile queues.
+    pub queue_tally: Tally,
+    /// The published access tables, whose quotas limit new objects.
+    pub quota_source: Arc<Access>,
     /// Maps a queue to the first partition of the topic with the same name, which also receives the queue's records.
     queue_logs: BTreeMap<PartitionId, PartitionId>,
     /// The placeholder topic of all queue partitions.
@@ -169,6 +175,8 @@ impl State {
             spread_bytes: 0,
             ledgers: LedgerIndex::default(),
             queue_settings: SettingsInterner::default(),
+            queue_tally: Tally::default(),
+            quota_source: Arc::default(),
             queue_logs: BTreeMap::new(),
             no_topic: queues::no_topic(),
             placement_lsn: Lsn(0),

@@ -17,6 +17,7 @@ mod net;
 mod node;
 mod offline;
 mod process;
+mod quotas;
 mod serve;
 mod settings;
 mod shards;

@@ -9,6 +9,7 @@ use crate::net::holders::Holders;
 use crate::net::loops::Loops;
 use crate::process::clock::Clock;
 use crate::process::failure::Failure;
+use crate::quotas::Usage;
 use crate::shards::jobs::Jobs;
 use crate::shards::shard_cell::ShardCell;
 use crate::shards::wal_thread::WalQueue;
@@ -37,6 +38,7 @@ pub struct Node {
     pub looks: Jobs,
     /// Runs all tasks except connections.
     pub runtime: tokio::runtime::Handle,
+    pub usage: Usage,
     pub loops: Loops,
     pub logins: Logins,
     pub connection_limits: Arc<ConnectionLimits>,
@@ -68,6 +70,7 @@ impl Node {
             cold_reads: Jobs::default(),
             looks: Jobs::default(),
             runtime: parts.runtime,
+            usage: Usage::default(),
             loops: parts.loops,
             logins,
             connection_limits: Arc::default(),

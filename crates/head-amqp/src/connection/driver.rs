@@ -13,7 +13,7 @@ use crate::wire::{MethodId, ShortString};
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, Question, Revocation, Verdict};
 use contract::view::{ClientView, ConsumerView};
-use contract::{Activity, Close, Event, Served, Stream, Submission};
+use contract::{Activity, Close, Event, Limits, Served, Stream, Submission};
 use kernel::auth::{Action, Principal, Resource};
 use kernel::queue::{Denied, Notice, QueueError, SettleAction};
 use kernel::{Catalog, Command, Ctx, Reply};
@@ -89,6 +89,18 @@ impl contract::Session for Connection {
         self.session.handle_forced_close(now, STOPPING);
         self.serve(now, None);
         true
+    }
+
+    fn handle_throttle(&mut self, until_us: u64) {
+        self.session.throttled_until_us = until_us;
+    }
+
+    fn handle_limits(&mut self, limits: Limits) {
+        self.session.channel_quota = limits.channels_max;
+    }
+
+    fn client_id(&self) -> &str {
+        &self.session.name
     }
 
     fn poll_question(&mut self) -> Option<Question> {

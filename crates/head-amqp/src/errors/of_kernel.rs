@@ -4,7 +4,7 @@
 use super::{Kind, Object, Refusal};
 use crate::wire::ShortString;
 use kernel::auth::Action;
-use kernel::error::{DeclareError, DeleteError, PublishError};
+use kernel::error::{DeclareError, DeleteError, Full, PublishError};
 use kernel::queue::{Denied, QueueError};
 use kernel::routing::BindError;
 use std::sync::Arc;
@@ -56,6 +56,10 @@ pub fn of_kernel(error: QueueError, about: &ErrorContext) -> Refusal {
         QueueError::ConsumerExists => Refusal::Internal { what: "duplicate consumer id" },
         QueueError::ConsumerExclusive => Refusal::ExclusiveUse { queue: about.queue() },
         QueueError::Overloaded { .. } => Refusal::Busy,
+        QueueError::Full(Full::Queues { max }) => {
+            Refusal::QueueLimit { queue: about.queue.clone(), vhost: about.vhost.clone(), limit: max }
+        }
+        QueueError::Full(full) => Refusal::Full(full),
         QueueError::TooCostly => Refusal::TooCostly,
         QueueError::TooLarge { bytes_max } => Refusal::TooMany { what: "octets per message", max: bytes_max as usize },
         QueueError::StorageFull => Refusal::StorageFull,
@@ -99,6 +103,7 @@ pub fn of_declare(error: DeclareError, about: &ErrorContext) -> Refusal {
             DeclareError::Overloaded { retry_after_ms } => {
                 QueueError::Overloaded { retry_after_ms: Some(retry_after_ms) }
             }
+            DeclareError::Full(full) => QueueError::Full(full),
             DeclareError::StorageFull => QueueError::StorageFull,
             DeclareError::LogFailed => QueueError::LogFailed,
             // The caller handles `Exists` by comparing settings, and one partition is always a valid count.

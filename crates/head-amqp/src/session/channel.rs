@@ -30,6 +30,7 @@ use crate::wire::methods::{
     BasicQosOk, BasicReturn, ChannelClose, ChannelCloseOk, ChannelFlowOk, ConfirmSelectOk, TxRollbackOk, TxSelectOk,
 };
 use crate::wire::{Method, MethodId, ShortString};
+use contract::memory::Charge;
 use contract::view::ChannelView;
 use kernel::queue::Lease;
 use model::random::Random;
@@ -50,6 +51,7 @@ pub struct Cx<'a> {
     pub output: &'a mut Output,
     pub requests: &'a mut VecDeque<Request>,
     pub random: &'a mut Random,
+    pub charge: &'a mut Charge,
     /// Bytes of publishes awaiting the kernel's reply.
     pub inflight_bytes: &'a mut usize,
     /// Bytes of uncommitted transactions.
@@ -145,6 +147,8 @@ pub struct Channel {
     consumers: BTreeMap<u64, Consumer>,
     consumer_tags: BTreeMap<ShortString, u64>,
     consumer_count: u64,
+    /// The most consumers that the channel has had at once. The session pays for this many until the channel closes.
+    pub paid_consumer_count: usize,
     pending: Option<Pending>,
     /// Cancel notifications deferred until after the pending answer, as in RabbitMQ. A client that deletes the queue it
     /// consumes from sees delete-ok first.
@@ -169,6 +173,7 @@ impl Channel {
             consumers: BTreeMap::new(),
             consumer_tags: BTreeMap::new(),
             consumer_count: 0,
+            paid_consumer_count: 0,
             pending: None,
             cancelled_meanwhile: Vec::new(),
             nowait_count: 0,
@@ -387,6 +392,10 @@ impl Channel {
         }
         if self.consumers.len() >= cx.settings.consumers_max {
             return Err(Refusal::TooManyConsumers { consumers_max: cx.settings.consumers_max });
+        }
+        if self.consumers.len() >= self.paid_consumer_count {
+            cx.charge.try_grow(super::CONSUMER_BYTES).map_err(|_| Refusal::NoSessionMemory)?;
+            self.paid_consumer_count += 1;
         }
         self.consumer_count += 1;
         let consumer = self.consumer_count;

@@ -34,6 +34,8 @@ const RESOURCES_MAX: usize = 100_000;
 const RESOURCE_BYTES_MAX: usize = 64 * 1024;
 /// Limit on all resources, including their names. Also bounds an answer that covers every resource.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Short names and values take about this many times their length in maps and checkpoints.
+const SPREAD: u64 = 4;
 
 /// The resource type of a broker, named by id. The empty name is the cluster default.
 pub const BROKER: i8 = 4;
@@ -122,6 +124,8 @@ pub struct Configs {
     given: BTreeMap<Key, Overrides>,
     /// Counted against `BYTES_MAX`.
     bytes: usize,
+    /// The growth that the node's budget allows. `None` until the shard has set a limit.
+    room_bytes: Option<u64>,
 }
 
 impl Configs {
@@ -162,7 +166,8 @@ impl Configs {
         let (before, bytes) = (known.map_or(0, |known| bytes_of(&key, known)), bytes_of(&key, &after));
         // A change that shrinks a resource always succeeds.
         let is_too_much = bytes > RESOURCE_BYTES_MAX || self.bytes - before + bytes > BYTES_MAX;
-        if is_surplus || (is_too_much && bytes > before) {
+        let lacks_memory = self.room_bytes.is_some_and(|room| bytes.saturating_sub(before) as u64 * SPREAD > room);
+        if is_surplus || lacks_memory || (is_too_much && bytes > before) {
             return Err((ErrorCode::PolicyViolation, "There are too many settings.".to_owned()));
         }
         if alter.validate_only || after == *known.unwrap_or(&none) {
@@ -212,6 +217,14 @@ fn read_key(key: &[u8]) -> Option<Key> {
 impl Coordinator for Configs {
     fn which(&self) -> u8 {
         CONFIGS
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.bytes as u64 * SPREAD
+    }
+
+    fn set_room(&mut self, bytes: u64) {
+        self.room_bytes = Some(bytes);
     }
 
     fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {

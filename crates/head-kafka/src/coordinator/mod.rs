@@ -59,6 +59,9 @@ use timers::{Alarm, Timer, Timers};
 /// The group coordinator's number within a shard. Part of the on-disk format.
 pub const GROUPS: u8 = CoordinatorNumber::KafkaGroups as u8;
 
+/// A checkpoint or a start holds a second copy of every note.
+const COPIES: u64 = 2;
+
 /// Work limits of one timer call: deadlines handled, and groups scanned for expired offsets. The next call follows
 /// immediately.
 const DEADLINES_PER_SLICE: usize = 1_000;
@@ -81,6 +84,8 @@ pub struct Groups {
     /// Restored groups whose session timers start at the next call that supplies the time.
     asleep: BTreeSet<u64>,
     is_awake: bool,
+    /// The size that the node's budget allows for `stored`.
+    bytes_max: usize,
 }
 
 impl Groups {
@@ -93,6 +98,7 @@ impl Groups {
             check_from: 0,
             asleep: BTreeSet::new(),
             is_awake: false,
+            bytes_max: usize::MAX,
         }
     }
 
@@ -127,7 +133,7 @@ impl Groups {
 
     /// Runs `act` on an active group.
     fn turn(&mut self, now: Now, number: u64, out: &mut Decision, act: impl FnOnce(&mut GroupContext<'_>)) {
-        let room_bytes = self.settings.memory_bytes_max.saturating_sub(self.stored.bytes);
+        let room_bytes = self.settings.memory_bytes_max.min(self.bytes_max).saturating_sub(self.stored.bytes);
         if let Some((group, topic_names)) = self.stored.get_with_names(number)
             && let Some(live) = &mut group.live
         {
@@ -403,6 +409,14 @@ impl Coordinator for Groups {
     /// Does nothing: a disconnected member reconnects or its session expires. Its pending answers are dropped.
     fn handle_gone(&mut self, _now: Now, _holder: HolderId) -> Decision {
         Decision::default()
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.stored.bytes as u64 * COPIES
+    }
+
+    fn set_room(&mut self, bytes: u64) {
+        self.bytes_max = self.stored.bytes.saturating_add((bytes / COPIES) as usize);
     }
 
     fn apply(&mut self, note: &Note) {

@@ -87,6 +87,15 @@ where
     agrees_in::<M, O>(key, O::VERSIONS.max, &M::sample(&mut Sampler::new(true)));
 }
 
+#[test]
+fn client_quotas() {
+    use messages::client_quotas::*;
+    agrees_in_all::<DescribeClientQuotasRequest, oracle::DescribeClientQuotasRequest>(ApiKey::DescribeClientQuotas);
+    agrees_in_all::<DescribeClientQuotasResponse, oracle::DescribeClientQuotasResponse>(ApiKey::DescribeClientQuotas);
+    agrees_in_all::<AlterClientQuotasRequest, oracle::AlterClientQuotasRequest>(ApiKey::AlterClientQuotas);
+    agrees_in_all::<AlterClientQuotasResponse, oracle::AlterClientQuotasResponse>(ApiKey::AlterClientQuotas);
+}
+
 macro_rules! all_agree {
     ($($module:ident: $key:ident, $request:ident, $response:ident;)*) => { $(
         #[test]
@@ -288,6 +297,8 @@ fn header_versions_agree() {
     check::<oracle::AlterPartitionReassignmentsRequest>(ApiKey::AlterPartitionReassignments);
     check::<oracle::ListPartitionReassignmentsRequest>(ApiKey::ListPartitionReassignments);
     check::<oracle::OffsetDeleteRequest>(ApiKey::OffsetDelete);
+    check::<oracle::DescribeClientQuotasRequest>(ApiKey::DescribeClientQuotas);
+    check::<oracle::AlterClientQuotasRequest>(ApiKey::AlterClientQuotas);
     check::<oracle::DescribeQuorumRequest>(ApiKey::DescribeQuorum);
     check::<oracle::DescribeClusterRequest>(ApiKey::DescribeCluster);
     check::<oracle::DescribeProducersRequest>(ApiKey::DescribeProducers);

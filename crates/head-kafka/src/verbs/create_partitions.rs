@@ -153,6 +153,7 @@ fn message(error: &AlterError) -> String {
         AlterError::Fewer { current } => format!("Topic already has {current} partition(s)."),
         AlterError::StorageFull => "The disk is full.".to_owned(),
         AlterError::Overloaded { .. } => "The broker is busy; nothing was created.".to_owned(),
+        AlterError::Full(full) => format!("Nothing was created: {full}."),
         AlterError::Setting(why) => (*why).to_owned(),
         AlterError::NotFound
         | AlterError::Denied

@@ -222,6 +222,7 @@ fn message(error: &DeclareError) -> Option<String> {
         DeclareError::PartitionCount { max } => Some(format!("A topic has 1 to {max} partitions.")),
         DeclareError::Exists => Some("The topic already exists.".to_owned()),
         DeclareError::StorageFull => Some("The disk is full.".to_owned()),
+        DeclareError::Full(full) => Some(format!("Nothing was created: {full}.")),
         DeclareError::Overloaded { .. } => Some("The broker is busy; nothing was created.".to_owned()),
         DeclareError::Denied | DeclareError::LogFailed | DeclareError::NotOwner => None,
     }

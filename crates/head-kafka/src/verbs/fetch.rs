@@ -77,10 +77,18 @@ const NO_SESSION: i32 = 0;
 const INITIAL_EPOCH: i32 = 0;
 /// The request epoch that closes or declines a session.
 const FINAL_EPOCH: i32 = -1;
+/// The throttle time of a fetch that found no memory.
+const NO_MEMORY_BACKOFF_MS: i32 = 500;
 
 pub fn start(cx: &mut Cx<'_>, request: FetchRequest) -> Result<Running, Outcome> {
     let (session, kind) = session_for(cx, &request).map_err(|code| refuse(cx, code))?;
-    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(cx.settings.fetch_bytes_max as usize);
+    if cx.fetches.reserve(&session).is_err() {
+        // Every client retries after this code. Versions without sessions see an empty response.
+        cx.throttle_ms = cx.throttle_ms.max(NO_MEMORY_BACKOFF_MS);
+        return Err(refuse(cx, ErrorCode::FetchSessionIdNotFound));
+    }
+    let allowed_bytes = cx.settings.fetch_bytes_max.min(cx.fetches.answer_bytes_max.unwrap_or(u32::MAX));
+    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(allowed_bytes as usize);
     let mut running = Running {
         session,
         kind,
@@ -411,6 +419,7 @@ impl Running {
             }
         }
         let session_id = self.keep(cx, session);
+        cx.fetches.release();
         let named = |(topic, partitions)| match topic {
             TopicKey::Name(name) => FetchableTopicResponse { topic: Text::from(&*name), topic_id: [0; 16], partitions },
             TopicKey::Id(topic_id) => FetchableTopicResponse { topic: Text::EMPTY, topic_id, partitions },

@@ -9,6 +9,7 @@ pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod api_versions;
 pub mod asks;
+mod client_quotas;
 mod config_changes;
 pub mod create_acls;
 pub mod create_partitions;
@@ -82,6 +83,8 @@ pub struct Cx<'a> {
     /// The request's sequence number on this connection.
     pub sequence: u32,
     pub correlation_id: i32,
+    /// The least throttle time of the response (KIP-219).
+    pub throttle_ms: i32,
     pub key: ApiKey,
     pub format: Format,
 }
@@ -137,6 +140,7 @@ impl Cx<'_> {
     /// Responds in a version other than the request's.
     pub fn answer_as(&self, format: Format, body: &impl Field, error_code: i16) -> Outcome {
         let mut writer = Writer::response(self.correlation_id, self.key.has_flexible_response_header(format.version));
+        writer.throttle_ms = self.throttle_ms;
         body.write(&mut writer, format);
         Outcome::Answer { pieces: writer.finish(), error_code }
     }
@@ -144,6 +148,7 @@ impl Cx<'_> {
 
 /// A decoded request.
 pub enum Request {
+    AlterClientQuotas(wire::client_quotas::AlterClientQuotasRequest),
     AlterConfigs(wire::alter_configs::AlterConfigsRequest),
     AlterPartitionReassignments(wire::alter_partition_reassignments::AlterPartitionReassignmentsRequest),
     AlterReplicaLogDirs(wire::alter_replica_log_dirs::AlterReplicaLogDirsRequest),
@@ -158,6 +163,7 @@ pub enum Request {
     DeleteTopics(wire::delete_topics::DeleteTopicsRequest),
     DescribeAcls(wire::acls::DescribeAclsRequest),
     DescribeCluster(wire::describe_cluster::DescribeClusterRequest),
+    DescribeClientQuotas(wire::client_quotas::DescribeClientQuotasRequest),
     DescribeConfigs(wire::describe_configs::DescribeConfigsRequest),
     DescribeGroups(wire::describe_groups::DescribeGroupsRequest),
     DescribeLogDirs(wire::describe_log_dirs::DescribeLogDirsRequest),
@@ -204,6 +210,7 @@ impl Request {
                 return Ok((Request::ApiVersions(None), 0));
             }
             ApiKey::ApiVersions => Request::ApiVersions(Some(Field::read(reader, format)?)),
+            ApiKey::AlterClientQuotas => Request::AlterClientQuotas(Field::read(reader, format)?),
             ApiKey::AlterConfigs => Request::AlterConfigs(Field::read(reader, format)?),
             ApiKey::AlterPartitionReassignments => Request::AlterPartitionReassignments(Field::read(reader, format)?),
             ApiKey::AlterReplicaLogDirs => Request::AlterReplicaLogDirs(Field::read(reader, format)?),
@@ -217,6 +224,7 @@ impl Request {
             ApiKey::DeleteTopics => Request::DeleteTopics(Field::read(reader, format)?),
             ApiKey::DescribeAcls => Request::DescribeAcls(Field::read(reader, format)?),
             ApiKey::DescribeCluster => Request::DescribeCluster(Field::read(reader, format)?),
+            ApiKey::DescribeClientQuotas => Request::DescribeClientQuotas(Field::read(reader, format)?),
             ApiKey::DescribeConfigs => Request::DescribeConfigs(Field::read(reader, format)?),
             ApiKey::DescribeGroups => Request::DescribeGroups(Field::read(reader, format)?),
             ApiKey::DescribeLogDirs => Request::DescribeLogDirs(Field::read(reader, format)?),
@@ -252,6 +260,7 @@ impl Request {
 
 /// A request that awaits replies.
 pub enum Running {
+    AlterClientQuotas(client_quotas::Running),
     ConfigChanges(config_changes::Running),
     CreateAcls(create_acls::Running),
     CreatePartitions(create_partitions::Running),
@@ -290,6 +299,7 @@ pub enum Running {
 pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Running, Outcome> {
     request.check_item_count()?;
     match request {
+        Request::AlterClientQuotas(request) => client_quotas::alter(cx, request).map(Running::AlterClientQuotas),
         Request::AlterConfigs(request) => alter_configs::start(cx, request).map(Running::ConfigChanges),
         Request::AlterPartitionReassignments(request) => Err(alter_partition_reassignments::answer(cx, request)),
         Request::AlterReplicaLogDirs(request) => Err(alter_replica_log_dirs::answer(cx, request)),
@@ -303,6 +313,7 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Runn
         Request::DeleteTopics(request) => delete_topics::start(cx, request).map(Running::DeleteTopics),
         Request::DescribeAcls(request) => Err(describe_acls::answer(cx, &request)),
         Request::DescribeCluster(request) => Err(describe_cluster::answer(cx, request)),
+        Request::DescribeClientQuotas(request) => Err(client_quotas::describe(cx, &request)),
         Request::DescribeConfigs(request) => describe_configs::start(cx, request).map(Running::DescribeConfigs),
         Request::DescribeGroups(request) => describe_groups::start(cx, request).map(Running::DescribeGroups),
         Request::DescribeLogDirs(request) => describe_log_dirs::start(cx, request).map(Running::DescribeLogDirs),
@@ -362,6 +373,7 @@ impl Running {
             (Running::Metadata(running), Reply::Coordinated(result)) => running.defaults(cx, result),
             (Running::ConfigChanges(running), reply) => running.reply(cx, part, reply),
             (Running::CreatePartitions(running), Reply::Altered(result)) => running.reply(cx, part, result),
+            (Running::AlterClientQuotas(running), Reply::Coordinated(result)) => Some(running.reply(cx, result)),
             (Running::DeleteRecords(running), Reply::Trimmed(result)) => running.reply(cx, part, result),
             (Running::DescribeConfigs(running), Reply::Coordinated(result)) => running.reply(cx, result),
             (Running::DescribeLogDirs(running), Reply::Described(result)) => running.reply(cx, part, result),

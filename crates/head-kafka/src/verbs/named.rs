@@ -26,7 +26,8 @@ impl Request {
         Ok(())
     }
 
-    fn named(&self) -> usize {
+    /// The number of items, including nested items.
+    pub fn named(&self) -> usize {
         match self {
             Request::ApiVersions(_)
             | Request::DescribeCluster(_)
@@ -41,6 +42,8 @@ impl Request {
             Request::AlterReplicaLogDirs(request) => {
                 with(&request.dirs, |dir| with(&dir.topics, |topic| topic.partitions.len()))
             }
+            Request::AlterClientQuotas(request) => with(&request.entries, |entry| entry.entity.len() + entry.ops.len()),
+            Request::DescribeClientQuotas(request) => request.components.len(),
             Request::CreatePartitions(request) => with(&request.topics, |topic| {
                 topic.assignments.as_ref().map_or(0, |all| with(all, |assignment| assignment.broker_ids.len()))
             }),

@@ -74,6 +74,8 @@ api_keys! {
     AlterPartitionReassignments = 45, 0..=1, 0;
     ListPartitionReassignments = 46, 0..=0, 0;
     OffsetDelete = 47, 0..=0, 32767;
+    DescribeClientQuotas = 48, 0..=1, 1;
+    AlterClientQuotas = 49, 0..=1, 1;
     DescribeUserScramCredentials = 50, 0..=0, 0;
     AlterUserScramCredentials = 51, 0..=0, 0;
     DescribeQuorum = 55, 0..=2, 0;
@@ -121,6 +123,8 @@ impl ApiKey {
         ApiKey::AlterPartitionReassignments,
         ApiKey::ListPartitionReassignments,
         ApiKey::OffsetDelete,
+        ApiKey::DescribeClientQuotas,
+        ApiKey::AlterClientQuotas,
         ApiKey::DescribeUserScramCredentials,
         ApiKey::AlterUserScramCredentials,
         ApiKey::DescribeQuorum,

@@ -214,12 +214,15 @@ macro_rules! messages {
             $otherwise
         }
     };
+    (@write $self:ident $writer:ident $format:ident throttle_time_ms) => {
+        $writer.i32($self.throttle_time_ms.max($writer.throttle_ms))
+    };
     (@write $self:ident $writer:ident $format:ident $field:ident) => {
         $crate::wire::Field::write(&$self.$field, $writer, $format)
     };
     (@write $self:ident $writer:ident $format:ident $field:ident [ $versions:expr ]) => {
         if ($versions).contains(&$format.version) {
-            $crate::wire::Field::write(&$self.$field, $writer, $format)
+            $crate::wire::field::messages!(@write $self $writer $format $field)
         }
     };
 }

@@ -15,6 +15,8 @@ pub struct Writer {
     /// The slices to splice in, by position in `written`.
     inserts: Vec<(usize, Vec<Bytes>)>,
     insert_bytes: usize,
+    /// The writer raises every `throttle_time_ms` field to this value, so no verb can forget the client's quota.
+    pub throttle_ms: i32,
 }
 
 impl Writer {
@@ -26,7 +28,7 @@ impl Writer {
         if tagged_header {
             written.put_u8(0);
         }
-        Writer { written, inserts: Vec::new(), insert_bytes: 0 }
+        Writer { written, inserts: Vec::new(), insert_bytes: 0, throttle_ms: 0 }
     }
 
     /// Starts a request, for Polylog's command-line client.
@@ -36,7 +38,7 @@ impl Writer {
         written.put_i16(key.number());
         written.put_i16(version);
         written.put_i32(correlation_id);
-        let mut writer = Writer { written, inserts: Vec::new(), insert_bytes: 0 };
+        let mut writer = Writer { written, inserts: Vec::new(), insert_bytes: 0, throttle_ms: 0 };
         // The client id is a non-compact string even in flexible versions.
         writer.string(Format { version, flexible: false }, Some(client_id));
         writer.no_tags(Format { version, flexible: key.is_flexible(version) });
@@ -45,7 +47,7 @@ impl Writer {
 
     /// Starts an unframed message.
     pub fn body() -> Writer {
-        Writer { written: BytesMut::with_capacity(128), inserts: Vec::new(), insert_bytes: 0 }
+        Writer { written: BytesMut::with_capacity(128), inserts: Vec::new(), insert_bytes: 0, throttle_ms: 0 }
     }
 
     /// Splices in an already encoded message.

@@ -9,6 +9,7 @@
 
 use super::cells::Cells;
 use super::facts::{Account, Fact, FactKey, Grant, Namespace};
+use super::quotas::Quotas;
 use super::rights::{Client, Expressions, User};
 use super::rule_set::RuleSet;
 use super::{EVERYONE, Principal, Rule};
@@ -25,6 +26,7 @@ pub const SUPERUSER: &str = "superuser";
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     namespaces: RedBlackTreeMapSync<Arc<str>, Arc<Namespace>>,
+    pub quotas: Quotas,
     cells: Cells,
     users: RedBlackTreeMapSync<Arc<str>, Arc<Account>>,
     /// Rules by namespace and user. No set is empty.
@@ -48,6 +50,11 @@ impl Access {
 
     pub fn namespace(&self, name: &str) -> Option<&Arc<Namespace>> {
         self.namespaces.get(name)
+    }
+
+    /// Finds a namespace's name by a scan of all namespaces.
+    pub fn namespace_name(&self, id: NamespaceId) -> Option<&Arc<str>> {
+        self.namespaces().find(|(_, namespace)| namespace.id == id).map(|(name, _)| name)
     }
 
     /// All namespaces, sorted by name.
@@ -166,6 +173,10 @@ impl Access {
             }
             (FactKey::Rule(namespace, rule), fact) => self.apply_rule(namespace, rule, fact.is_some()),
             (FactKey::NamespaceNext, Some(Fact::NamespaceNext(id))) => self.namespace_next = id,
+            (FactKey::Quota(subject, measure), Some(Fact::Quota(amount))) => {
+                self.quotas.set(subject, measure, Some(amount))
+            }
+            (FactKey::Quota(subject, measure), None) => self.quotas.set(subject, measure, None),
             (FactKey::Namespace(name), None) => {
                 if let Some(namespace) = self.namespaces.get(&name) {
                     self.cells.remove(namespace.id);
@@ -186,6 +197,7 @@ impl Access {
     pub fn fact(&self, key: &FactKey) -> Option<Fact> {
         match key {
             FactKey::NamespaceNext => (self.namespace_next > 0).then_some(Fact::NamespaceNext(self.namespace_next)),
+            FactKey::Quota(subject, measure) => self.quotas.get(subject, *measure).map(Fact::Quota),
             FactKey::Namespace(name) => self.namespaces.get(name).map(|found| Fact::Namespace((**found).clone())),
             FactKey::User(name) => self.users.get(name).map(|found| Fact::User((**found).clone())),
             FactKey::Rule(namespace, rule) => {

@@ -14,8 +14,10 @@
 //! 3 | namespace id u64 BE | user text          grant: 0, or 1 and 4 texts { change, write, read, default topic },
 //!                                              keys list { topic text, write text, read text }
 //! 8 | namespace id u64 BE | rule (`rule.rs`)   empty
+//! 12 | subject and measure                     one quota, as `quotas.rs` lays it out
 //! ```
 
+use super::quotas::{self, Amount, Measure, Subject};
 use super::rule::Rule;
 use crate::format::v1::fields::{Fields, put_text};
 use bytes::Bytes;
@@ -28,6 +30,7 @@ const NAMESPACE: u8 = 1;
 const USER: u8 = 2;
 const GRANT: u8 = 3;
 const RULE: u8 = 8;
+const QUOTA: u8 = 12;
 
 /// Opaque setting values by name.
 pub type Settings = BTreeMap<Arc<str>, Arc<str>>;
@@ -83,6 +86,7 @@ pub enum FactKey {
     /// The namespace id counter. Only the registry changes it.
     NamespaceNext,
     Namespace(Arc<str>),
+    Quota(Subject, Measure),
     User(Arc<str>),
     Grant(NamespaceId, Arc<str>),
     Rule(NamespaceId, Arc<Rule>),
@@ -92,6 +96,7 @@ pub enum FactKey {
 pub enum Fact {
     NamespaceNext(u64),
     Namespace(Namespace),
+    Quota(Amount),
     User(Account),
     Grant(Grant),
     /// The key holds the whole rule.
@@ -119,6 +124,10 @@ impl FactKey {
                 out.push(NAMESPACE);
                 put_text(&mut out, name);
             }
+            FactKey::Quota(subject, measure) => {
+                out.push(QUOTA);
+                quotas::put_key(&mut out, subject, *measure);
+            }
             FactKey::User(name) => {
                 out.push(USER);
                 put_text(&mut out, name);
@@ -143,6 +152,7 @@ impl FactKey {
         let key = match fields.u8() {
             NAMESPACE_NEXT => FactKey::NamespaceNext,
             NAMESPACE => FactKey::Namespace(fields.text()),
+            QUOTA => quotas::read_key(&mut fields).map(|(subject, measure)| FactKey::Quota(subject, measure))?,
             USER => FactKey::User(fields.text()),
             RULE => FactKey::Rule(NamespaceId(fields.u64().swap_bytes()), Arc::new(Rule::decode(&mut fields)?)),
             GRANT => FactKey::Grant(NamespaceId(fields.u64().swap_bytes()), fields.text()),
@@ -162,6 +172,7 @@ impl Fact {
                 out.extend_from_slice(&namespace.shard.0.to_le_bytes());
                 put_settings(&mut out, &namespace.settings);
             }
+            Fact::Quota(amount) => out.extend_from_slice(&amount.0.to_le_bytes()),
             Fact::User(account) => {
                 put_texts(&mut out, &account.credentials);
                 put_texts(&mut out, &account.tags);
@@ -194,6 +205,7 @@ impl Fact {
                 shard: ShardId(fields.u32()),
                 settings: read_settings(&mut fields),
             }),
+            FactKey::Quota(..) => Fact::Quota(Amount(fields.u64())),
             FactKey::User(_) => Fact::User(Account {
                 credentials: read_texts(&mut fields),
                 tags: read_texts(&mut fields),

@@ -13,6 +13,7 @@ pub mod facts;
 mod key_filter;
 mod network;
 mod pattern;
+pub mod quotas;
 pub mod registry;
 mod rights;
 mod rule;

@@ -193,6 +193,9 @@ impl Registry {
                     }
                 };
             }
+            (FactKey::Quota(subject, measure), Fact::Quota(amount)) => {
+                subject.check(*measure, *amount).map_err(|error| error.to_string())?;
+            }
             (FactKey::User(name), Fact::User(_)) => check_name(name)?,
             (FactKey::Grant(namespace, user), Fact::Grant(grant)) => {
                 if !self.access.namespaces().any(|(_, there)| there.id == *namespace) {
@@ -314,6 +317,10 @@ impl Coordinator for Registry {
         let access = &self.access;
         let keys = access.fact(&FactKey::NamespaceNext).map(|_| FactKey::NamespaceNext).into_iter();
         let keys = keys.chain(access.namespaces().map(|(name, _)| FactKey::Namespace(name.clone())));
+        let keys =
+            keys.chain(access.quotas.all().flat_map(|(subject, amounts)| {
+                amounts.keys().map(|measure| FactKey::Quota(subject.clone(), *measure))
+            }));
         let keys = keys.chain(access.users().map(|(name, _)| FactKey::User(name.clone())));
         let keys = keys.chain(access.all_rules().map(|(there, rule)| FactKey::Rule(there, rule.clone())));
         let keys = keys.chain(access.grants().map(|(there, user, _)| FactKey::Grant(there, user.clone())));

@@ -8,6 +8,7 @@ use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::catalog::{Catalog, Placement, Topic};
 use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
 use crate::error::{AlterError, DeclareError, DeleteError};
+use crate::footprint::{Footprint, Tally};
 use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use model::{Lsn, PartitionId, ShardId, TopicId};
 use std::collections::BTreeMap;
@@ -26,19 +27,21 @@ pub struct Topics {
     /// The topics by their first partition, which identifies a topic in routes.
     by_log: BTreeMap<PartitionId, Arc<Topic>>,
     partitions: u64,
+    pub tally: Tally,
     /// The last frame that changed a topic.
     pub last_lsn: Lsn,
 }
 
 impl Topics {
     pub(crate) fn new(catalog: Catalog) -> Topics {
-        Topics { catalog, by_log: BTreeMap::new(), partitions: 0, last_lsn: Lsn(0) }
+        Topics { catalog, by_log: BTreeMap::new(), partitions: 0, tally: Tally::default(), last_lsn: Lsn(0) }
     }
 
     pub(crate) fn put(&mut self, lsn: Lsn, topic: Arc<Topic>) {
         self.delete(lsn, topic.id);
         self.partitions += topic.partitions.len() as u64;
         self.by_log.extend(topic.partitions.first().map(|first| (first.partition, topic.clone())));
+        self.tally.add(topic.namespace, Footprint::of_topic(&topic));
         self.catalog.insert(topic);
     }
 
@@ -49,6 +52,7 @@ impl Topics {
             if let Some(first) = topic.partitions.first() {
                 self.by_log.remove(&first.partition);
             }
+            self.tally.remove(topic.namespace, Footprint::of_topic(&topic));
         }
     }
 

@@ -28,6 +28,7 @@ mod parcels;
 mod partitions;
 mod read_ahead;
 mod release;
+mod room;
 mod searches;
 pub(crate) mod spill;
 #[cfg(test)]
@@ -207,6 +208,7 @@ impl Journal {
             producers: self.state.producer_count,
             tail_bytes: self.tail_bytes(),
             outbox_bytes: self.outbox().backlogs.values().map(|backlog| backlog.bytes).sum(),
+            declared_bytes: self.declared_bytes(),
             tail_batches: self.tail.batches(),
             segment_count: self.segments.count(),
             segment_bytes: self.segments.bytes(),

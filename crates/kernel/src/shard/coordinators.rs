@@ -40,6 +40,7 @@ impl CoordinatorOps<'_> {
         let has_room = self.journal.has_room_for_notes();
         let has_failed = self.journal.has_failed();
         let is_full = self.journal.is_storage_full();
+        let room_bytes = self.journal.coordinator_room_bytes(which);
         let error = match self.journal.coordinator(which) {
             Some(machine) if !machine.permits(ctx, input) => CoordinatorError::Denied,
             _ if has_failed => CoordinatorError::LogFailed,
@@ -49,6 +50,7 @@ impl CoordinatorOps<'_> {
                 false => CoordinatorError::Overloaded { retry_after_ms: crate::quota::DELAY_MS_MAX as u32 },
             },
             Some(machine) => {
+                machine.set_room(room_bytes);
                 let decision = machine.handle(now, ctx, ticket, input);
                 return self.decided(now, which, decision);
             }

@@ -10,6 +10,7 @@
 //!
 //! Invariant: a queue's partition and its ledger end at the same offset.
 
+use crate::footprint::Footprint;
 use crate::format::FormatError;
 use crate::format::v1::object::QueueObject;
 use crate::live_queue::LiveQueue;
@@ -147,6 +148,8 @@ impl State {
 
     pub(super) fn put_queue(&mut self, lsn: Lsn, namespace: NamespaceId, queue: &Arc<Queue>) {
         self.queue_names.last_lsn = lsn;
+        self.untally_queue(queue.id);
+        self.queue_tally.add(namespace, Footprint::of_queue(&queue.name, &queue.settings));
         let settings = self.queue_settings.shared(queue.settings.clone());
         let queue = &match Arc::ptr_eq(&settings, &queue.settings) {
             true => queue.clone(),
@@ -173,11 +176,18 @@ impl State {
     pub(super) fn delete_queue(&mut self, lsn: Lsn, id: PartitionId) {
         // A checkpoint that omits the queue's records must wait until this deletion is durable.
         (self.placement_lsn, self.queue_names.last_lsn) = (lsn, lsn);
+        self.untally_queue(id);
         if let Some(live) = live(&self.partitions, id) {
             self.queue_names.remove(id, live);
             self.queue_logs.remove(&id);
             self.drop_partition(id);
             self.queue_unbound(id);
+        }
+    }
+
+    fn untally_queue(&mut self, id: PartitionId) {
+        if let Some(LiveQueue { namespace, queue, .. }) = live(&self.partitions, id) {
+            self.queue_tally.remove(*namespace, Footprint::of_queue(&queue.name, &queue.settings));
         }
     }
 
@@ -214,6 +224,7 @@ impl State {
     /// Loads a queue from a checkpoint.
     pub(super) fn load_queue(&mut self, object: QueueObject, mut partition: Partition) -> Result<(), FormatError> {
         let id = partition.id;
+        self.queue_tally.add(object.namespace, Footprint::of_queue(&object.queue.name, &object.queue.settings));
         let settings = self.queue_settings.shared(object.queue.settings);
         let queue = Arc::new(Queue { settings, ..object.queue });
         let ledger = Ledger::decode(queue.settings.ledger.clone(), &object.ledger)?;

@@ -7,10 +7,11 @@
 //! A binding is durable if both of its ends are. Volatile objects use the same functions but are never logged. Deleting
 //! a topic or queue removes its bindings without separate records. An auto-delete is a decision and has its own record.
 //!
-//! All tables are persistent maps, so a clone is O(1).
+//! All tables are persistent maps, so a clone copies only the sums by namespace.
 //!
 //! Invariant: `router` contains exactly the topics in these tables.
 
+use crate::footprint::{Footprint, Tally};
 use crate::queue::{Lifetime, RoutedTopic, VOLATILE_FROM};
 use crate::routing::{Binding, BindingPosition, Destination, Router};
 use model::{Lsn, NamespaceId, PartitionId, TopicId};
@@ -44,6 +45,7 @@ pub struct Routes {
     by_name: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<RoutedTopic>>,
     by_id: RedBlackTreeMapSync<TopicId, (NamespaceId, Arc<RoutedTopic>)>,
     router: Router,
+    pub tally: Tally,
     /// The last frame that changed routing.
     pub last_lsn: Lsn,
 }
@@ -123,6 +125,10 @@ impl Routes {
                 if settings.life == Lifetime::Durable {
                     changed.routed_topics.insert(*id);
                 }
+                if let Some((_, before)) = self.by_id.get(id) {
+                    self.tally.remove(*namespace, Footprint::of_routed_topic(before));
+                }
+                self.tally.add(*namespace, Footprint::of_routed_topic(routed_topic));
                 self.by_name.insert_mut((*namespace, name.clone()), routed_topic.clone());
                 self.by_id.insert_mut(*id, (*namespace, routed_topic.clone()));
                 self.router.put_topic(*id, *namespace, name, settings.kind.clone(), settings.alternate.clone());
@@ -137,11 +143,18 @@ impl Routes {
                 if survived {
                     changed.routed_topics.insert(*id);
                 }
+                self.tally.remove(namespace, Footprint::of_routed_topic(&routed_topic));
                 self.by_id.remove_mut(id);
                 self.by_name.remove_mut(&(namespace, routed_topic.name.clone()));
             }
             RouteChange::Bind(binding) => {
-                if self.router.bind(binding.clone()) && self.binding_survives(binding.source, binding.destination) {
+                if !self.router.bind(binding.clone()) {
+                    return;
+                }
+                if let Some((namespace, _)) = self.by_id.get(&binding.source) {
+                    self.tally.add(*namespace, Footprint::of_binding(binding));
+                }
+                if self.binding_survives(binding.source, binding.destination) {
                     changed.bindings.insert(binding.number, Some(binding.clone()));
                 }
             }
@@ -166,7 +179,10 @@ impl Routes {
         }
     }
 
-    fn gone(&self, binding: &Binding, changed: &mut RoutesChanged) {
+    fn gone(&mut self, binding: &Binding, changed: &mut RoutesChanged) {
+        if let Some((namespace, _)) = self.by_id.get(&binding.source) {
+            self.tally.remove(*namespace, Footprint::of_binding(binding));
+        }
         if self.binding_survives(binding.source, binding.destination) {
             changed.bindings.insert(binding.number, None);
         }

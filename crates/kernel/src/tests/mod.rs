@@ -22,6 +22,7 @@ mod origins;
 mod outbox;
 mod queue_check;
 mod queue_script;
+mod room;
 mod route_script;
 mod script;
 mod start_reads;

@@ -6,15 +6,9 @@
 //!
 //! Limits apply when a client connects, so lowering a limit closes no connection.
 
-use kernel::auth::facts::Settings;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
-
-/// Reads the connection limit from `settings`. `None` means unlimited.
-pub fn limit(settings: &Settings) -> Option<u64> {
-    ops::admin::limits::Limits::of(settings).connections_max
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum LimitKey {

@@ -7,7 +7,7 @@
 //! - Only a verified proof sets the user, and a connection's user never changes.
 //! - Every wrong proof gets its refusal after the same delay.
 
-use super::connection_limits::{self, ConnectionPermit, LimitReached};
+use super::connection_limits::{ConnectionPermit, LimitReached};
 use super::sasl::{self, ClientFirst, Scram, Verifier};
 use super::{edits, logins};
 use crate::net::listener::Endpoint;
@@ -17,6 +17,7 @@ use crate::process::random;
 use contract::login::{self, Mechanism, Proof, Question, Refusal, Revocation, Secret, Verdict};
 use contract::users::NAMESPACE_SETTING;
 use kernel::Ctx;
+use kernel::auth::quotas::{Measure, Party};
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::auth::{Access, Principal};
 use model::{HolderId, NamespaceId};
@@ -276,8 +277,8 @@ impl Gate {
             // A repeated login keeps its namespace and its slot.
             return if entered.ctx.namespace == ctx.namespace { Ok(ctx) } else { Err(Refusal::NoAccess) };
         }
-        let namespace_limit = access.namespace(namespace).and_then(|found| connection_limits::limit(&found.settings));
-        let user_limit = access.user(user).and_then(|account| connection_limits::limit(&account.settings));
+        let namespace_limit = access.quotas.limit(Party::Namespace, namespace, Measure::Connections);
+        let user_limit = access.quotas.limit(Party::User, user, Measure::Connections);
         let slot = node.connection_limits.enter((namespace, namespace_limit), (user, user_limit));
         let slot = slot.map_err(|full| match full {
             LimitReached::Vhost { limit } => Refusal::NamespaceFull { limit },

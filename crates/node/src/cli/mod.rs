@@ -18,6 +18,7 @@ mod permission;
 mod policy;
 mod produce;
 mod prompt;
+mod quota;
 mod ready;
 mod record_text;
 mod rule;
@@ -87,6 +88,7 @@ pub fn main() -> ExitCode {
         Some(("permission", matches)) => {
             talk(permission::PermissionCommand::from_arg_matches(matches), permission::PermissionCommand::run)
         }
+        Some(("quota", matches)) => talk(quota::QuotaCommand::from_arg_matches(matches), quota::QuotaCommand::run),
         Some(("vhost", matches)) => talk(vhost::VhostCommand::from_arg_matches(matches), vhost::VhostCommand::run),
         Some(("policy", matches)) => talk(policy::PolicyCommand::from_arg_matches(matches), policy::PolicyCommand::run),
         Some(("definitions", matches)) => {
@@ -152,6 +154,7 @@ fn command() -> Command {
         .subcommand(family::<permission::PermissionCommand>("permission", "Manage user permissions in vhosts"))
         .subcommand(family::<rule::RuleCommand>("rule", "Allow and deny actions on topics and groups"))
         .subcommand(family::<vhost::VhostCommand>("vhost", "Create, list and delete vhosts"))
+        .subcommand(family::<quota::QuotaCommand>("quota", "Limit users, client ids, vhosts and addresses"))
         .subcommand(family::<policy::PolicyCommand>(
             "policy",
             "Manage policies, which configure queues and exchanges by name pattern",

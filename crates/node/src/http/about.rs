@@ -24,6 +24,8 @@ pub struct About {
     pub data_dir: Option<PathBuf>,
     /// Limit per shard.
     pub tail_bytes_max: u64,
+    /// Pays for request heads, bodies and answers.
+    pub memory: contract::memory::Budget,
     pub limits: Limits,
 }
 

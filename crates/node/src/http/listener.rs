@@ -9,6 +9,7 @@
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
+use contract::memory::{Budget, Charge, Exhausted};
 use ops::Metrics;
 use ops::metrics::ProtocolMetrics;
 use parking_lot::Mutex;
@@ -32,6 +33,9 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const IDLE_MIN: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Heads and answers up to this size are free, so health checks pass even when the memory is full.
+const FREE_BYTES: usize = 16 * 1024;
+
 /// The state of an idle connection.
 struct Idle {
     since: Instant,
@@ -39,6 +43,8 @@ struct Idle {
     /// An answer is on its way out. Eviction takes such a connection last.
     is_sending: bool,
     waker: Option<Waker>,
+    /// The received part of the next request's head.
+    head_bytes: usize,
 }
 
 /// `None` while a handler runs.
@@ -47,7 +53,7 @@ type IdleCell = Mutex<Option<Idle>>;
 impl Idle {
     fn new(timeout: Duration) -> Idle {
         let since = Instant::now();
-        Idle { since, deadline: since + timeout, is_sending: false, waker: None }
+        Idle { since, deadline: since + timeout, is_sending: false, waker: None, head_bytes: 0 }
     }
 }
 
@@ -57,6 +63,8 @@ pub struct Client {
     pub peer: SocketAddr,
     idle: Arc<IdleCell>,
     permits: Arc<Semaphore>,
+    /// Pays for the largest head or answer so far, because the HTTP library never shrinks a connection's buffers.
+    buffers: Arc<Mutex<Charge>>,
 }
 
 impl Client {
@@ -66,6 +74,19 @@ impl Client {
         let answer = handler.await;
         *self.idle.lock() = Some(Idle::new(IDLE_MAX));
         answer
+    }
+
+    /// Pays for a buffer of `bytes` until the connection ends.
+    ///
+    /// # Errors
+    /// The budget has no room, and `may_refuse` is set.
+    pub fn pay_for_buffer(&self, bytes: usize, may_refuse: bool) -> Result<(), Exhausted> {
+        let mut charge = self.buffers.lock();
+        let bytes = bytes.saturating_sub(FREE_BYTES).max(charge.bytes());
+        if !may_refuse {
+            charge.resize(bytes);
+        }
+        charge.try_resize(bytes)
     }
 
     pub fn is_listener_full(&self) -> bool {
@@ -84,12 +105,13 @@ pub struct BoundedListener {
     permits: Arc<Semaphore>,
     connections: Vec<Weak<IdleCell>>,
     metrics: Arc<Metrics>,
+    memory: Budget,
 }
 
 impl BoundedListener {
-    pub fn new(listener: TcpListener, metrics: Arc<Metrics>) -> BoundedListener {
+    pub fn new(listener: TcpListener, metrics: Arc<Metrics>, memory: Budget) -> BoundedListener {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        BoundedListener { listener, permits, connections: Vec::new(), metrics }
+        BoundedListener { listener, permits, connections: Vec::new(), metrics, memory }
     }
 
     async fn make_room(&self) -> OwnedSemaphorePermit {
@@ -135,7 +157,8 @@ impl Listener for BoundedListener {
         let idle = Arc::new(Mutex::new(Some(Idle::new(FIRST_HEAD_MAX))));
         self.connections.retain(|cell| cell.strong_count() > 0);
         self.connections.push(Arc::downgrade(&idle));
-        let client = Client { peer, idle, permits: self.permits.clone() };
+        let client =
+            Client { peer, idle, permits: self.permits.clone(), buffers: Arc::new(Mutex::new(self.memory.charge())) };
         let timer = Box::pin(tokio::time::sleep(FIRST_HEAD_MAX));
         (BoundedStream { stream, client, timer, metrics: self.metrics.protocol("http"), _permit: permit }, peer)
     }
@@ -177,7 +200,14 @@ impl AsyncRead for BoundedStream {
         }
         let before = buffer.filled().len();
         let outcome = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.metrics.received.add((buffer.filled().len() - before) as u64);
+        let count = buffer.filled().len() - before;
+        self.metrics.received.add(count as u64);
+        if let Some(idle) = self.client.idle.lock().as_mut() {
+            idle.head_bytes += count;
+            self.client
+                .pay_for_buffer(idle.head_bytes, true)
+                .map_err(|_| io::Error::from(io::ErrorKind::OutOfMemory))?;
+        }
         outcome
     }
 }
@@ -216,7 +246,7 @@ mod tests {
     async fn eviction_ends_an_idle_connection_and_spares_an_older_one_with_a_handler() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        let mut listener = BoundedListener::new(socket, Arc::new(Metrics::default()));
+        let mut listener = BoundedListener::new(socket, Arc::new(Metrics::default()), Budget::default());
         let _peers = [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
         let (mut busy, _) = listener.accept().await;
         let (mut silent, _) = listener.accept().await;

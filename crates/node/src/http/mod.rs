@@ -11,6 +11,7 @@
 
 mod about;
 mod answer;
+mod body;
 mod guard;
 mod lag;
 mod listener;
@@ -27,14 +28,13 @@ use crate::node::Node;
 use crate::shards::disk_usage::DiskUsage;
 use answer::Refused;
 use axum::Router;
-use axum::body::Body;
+use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{any, get};
-use bytes::Bytes;
 use lag::Lag;
 use listener::{BoundedListener, CONNECTIONS_MAX, Client};
 use ops::admin::host::Host;
@@ -53,10 +53,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Further requests get 503, except health checks, which therefore always find a connection.
 const REQUESTS_MAX: usize = CONNECTIONS_MAX - 32;
-/// A body must arrive within this time.
-const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
-/// A larger body is refused. Definitions are the largest bodies.
-const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// This many administrative operations run at once. A further request waits up to `TURN_WAIT_MAX` and then gets 503.
 const TURNS_MAX: usize = 4;
 const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -101,6 +97,9 @@ impl Pages {
         let kafka = KafkaDialect { node_id: self.about.node_id, default_partition_count };
         let host = self.host.get_or_init(|| Arc::new(NodeHost::new(node.clone(), kafka))).clone();
         node.runtime.spawn(async move {
+            if let Err(error) = ops::admin::limits::upgrade(&*host).await {
+                tracing::warn!(%error, "connection limits of an earlier version are not in force");
+            }
             for (vhost, error) in ops::admin::policies::resume(&host).await {
                 tracing::warn!(%vhost, %error, "some objects do not follow the policies: set a policy again");
             }
@@ -138,7 +137,7 @@ pub fn start(address: SocketAddr, pages: Arc<Pages>) -> Result<SocketAddr, Strin
             "HTTP is not bound to a loopback address: passwords and tokens cross the network in clear text"
         );
     }
-    let listener = BoundedListener::new(listener, pages.metrics.clone());
+    let listener = BoundedListener::new(listener, pages.metrics.clone(), pages.about.memory.clone());
     let service = router(pages, is_loopback).into_make_service_with_connect_info::<Client>();
     tokio::spawn(async move {
         if let Err(error) = axum::serve(listener, service).await {
@@ -178,23 +177,21 @@ async fn admit(
 ) -> Response {
     let permit = pages.requests.try_acquire();
     let is_admitted = permit.is_ok() || matches!(request.uri().path(), "/healthz" | "/readyz");
+    // The answer to a change may carry settled messages, and operators need the metrics most when memory is full.
+    let may_refuse_answer = request.method().is_safe() && request.uri().path() != "/metrics";
     let mut response = if is_admitted {
         client.serve(next.run(request)).await
     } else {
         Refused::new(StatusCode::SERVICE_UNAVAILABLE, "too many requests are waiting; try again later").into_response()
     };
+    if client.pay_for_buffer(response.body().size_hint().lower() as usize, may_refuse_answer).is_err() {
+        response = Refused::new(StatusCode::SERVICE_UNAVAILABLE, body::NO_MEMORY).into_response();
+    }
     if client.is_listener_full() {
         // A client that keeps sending requests is never idle long enough for eviction.
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
-}
-
-async fn read_body(body: Body) -> Result<Bytes, AdminError> {
-    match tokio::time::timeout(BODY_WAIT_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
-        Ok(Ok(bytes)) => Ok(bytes),
-        _ => Err(AdminError::invalid(format!("the body is incomplete or exceeds {BODY_BYTES_MAX} bytes"))),
-    }
 }
 
 /// An empty body stands for `{}`.
@@ -251,6 +248,8 @@ async fn levels(pages: &Pages) -> Levels {
         started_at_s: pages.about.started_at_ms / 1000,
         shards: node.map_or_else(Vec::new, about::figures),
         mailbox_bytes: node.map_or(0, |node| about::mailbox_bytes(node)),
+        session_bytes: pages.about.memory.used_bytes() as u64,
+        session_refusals: pages.about.memory.refusal_count(),
         resident_bytes: crate::process::machine::resident_bytes(),
         machine: about::machine(),
         limits: pages.about.limits,

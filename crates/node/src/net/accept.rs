@@ -17,6 +17,7 @@ use crate::net::request_memory::RequestMemory;
 use crate::net::tls::Tls;
 use crate::node::Node;
 use crate::process::random;
+use contract::memory::Charge;
 use contract::{Head, NodeInfo, Peer, Session, Stream};
 use ops::metrics::CloseReason;
 use rustls::ServerConfig;
@@ -32,6 +33,9 @@ use tokio::sync::watch;
 const ERROR_BACKOFF: Duration = Duration::from_millis(20);
 /// Length of the listen queue.
 const BACKLOG: i32 = 1024;
+/// The memory of an idle connection beside its driver: the task, the socket's registration, the outbox, table entries.
+const CONNECTION_BYTES: usize = 2048;
+const TLS_BYTES: usize = 8192;
 
 /// State shared by all listeners.
 pub struct Shared {
@@ -134,6 +138,10 @@ fn admit<S: Session>(
 ) -> Option<Accepted<S>> {
     let node = &shared.node;
     let local = stream.local_addr().unwrap_or(endpoint.address);
+    let Some(memory) = reserve::<S>(shared, endpoint) else {
+        node.metrics.connections_refused.add(1);
+        return None;
+    };
     let (holder, outbox) = node.holders.join();
     match shared.admission.enter(peer.ip(), &outbox) {
         Verdict::Admitted => {}
@@ -145,7 +153,7 @@ fn admit<S: Session>(
         }
     }
     node.metrics.connections_accepted.add(1);
-    let counted = AdmissionGuard { shared: shared.clone(), peer: peer.ip(), outbox: outbox.clone() };
+    let counted = AdmissionGuard { shared: shared.clone(), peer: peer.ip(), outbox: outbox.clone(), _memory: memory };
     // Nagle's algorithm would delay small answers.
     let _ = stream.set_nodelay(true);
     let now = node.clock.now();
@@ -155,6 +163,20 @@ fn admit<S: Session>(
         open(local.ip(), &Peer { holder, address: peer.ip(), requires_credentials, seed: random::seed(), now });
     let arrival = Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms };
     Some(Accepted { stream, driver: Driver::new(node.clone(), session, outbox, arrival), counted })
+}
+
+/// Pays for a new connection. When the memory is full, the connection takes the place of a silent connection.
+fn reserve<S: Session>(shared: &Shared, endpoint: &Endpoint) -> Option<Charge> {
+    let bytes = size_of::<Driver<S>>() + CONNECTION_BYTES + endpoint.tls.as_ref().map_or(0, |_| TLS_BYTES);
+    let mut charge = shared.info.memory.charge();
+    if charge.try_grow(bytes).is_err() {
+        if !shared.admission.make_room() {
+            return None;
+        }
+        shared.node.metrics.connections_evicted.add(1);
+        charge.resize(bytes);
+    }
+    Some(charge)
 }
 
 fn start<S: Stream>(
@@ -202,6 +224,7 @@ pub struct AdmissionGuard {
     shared: Arc<Shared>,
     peer: IpAddr,
     outbox: Arc<crate::net::outbox::Outbox>,
+    _memory: Charge,
 }
 
 impl AdmissionGuard {

@@ -123,8 +123,8 @@ impl Admission {
         verdict
     }
 
-    /// Frees a file descriptor by evicting the oldest silent connection, if any.
-    pub fn make_room(&self) {
+    /// Frees a file descriptor and memory by evicting the oldest silent connection. Returns false if none exists.
+    pub fn make_room(&self) -> bool {
         let evicted = {
             let mut inner = self.inner.lock();
             let evicted = inner.silent.pop();
@@ -133,9 +133,7 @@ impl Admission {
             }
             evicted
         };
-        if let Some((_, outbox)) = evicted {
-            outbox.ask_close();
-        }
+        evicted.inspect(|(_, outbox)| outbox.ask_close()).is_some()
     }
 
     /// Records the end of an admitted connection.

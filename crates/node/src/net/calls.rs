@@ -88,8 +88,9 @@ async fn run<M: JsonMachine>(node: Arc<Node>, mut stream: TcpStream, mut driver:
             Some(Close::Fault(reason)) => return Ok(End::Fault(reason)),
             None => {}
         }
-        let wants_read = driver.session.wants_input() && input.len() <= BUFFER_BYTES_MAX;
-        let due_us = driver.session.poll_timeout();
+        let now = node.clock.now();
+        let wants_read = driver.session.wants_input() && !driver.is_paused(now) && input.len() <= BUFFER_BYTES_MAX;
+        let due_us = driver.session.poll_timeout().into_iter().chain(driver.resume_us(now)).min();
         let timer = tokio::time::sleep_until(node.clock.instant(due_us.unwrap_or(0)).into());
         tokio::select! {
             () = poll_fn(|context| outbox.poll(context, false)) => {}
@@ -133,10 +134,10 @@ fn step<M: JsonMachine>(
         let part = json!({ "call": call.0, "answer": answer, "last": is_last });
         output.extend_from_slice(format!("{part}\n").as_bytes());
     }
-    while let Some(submission) = driver.session.poll_command() {
+    while let Some(submission) = driver.poll_command(now) {
         driver.submit(submission);
     }
     driver.flush();
-    driver.report();
+    driver.report(now);
     Ok(())
 }

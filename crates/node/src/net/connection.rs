@@ -273,12 +273,12 @@ impl<S: Stream> Connection<S> {
                 tokio::time::sleep(MAILBOX_WAIT).await;
                 continue;
             }
-            let wanted_us = self.next_timeout_us();
+            let wanted_us = self.next_timeout_us().min(self.driver.resume_us(now).unwrap_or(u64::MAX));
             if wanted_us < armed_us {
                 armed_us = wanted_us;
                 sleep.as_mut().reset(self.node.clock.instant(wanted_us).into());
             }
-            match self.event(sleep.as_mut()).await {
+            match self.event(now, sleep.as_mut()).await {
                 Event::Delivered | Event::Writable => {}
                 Event::Read(Ok(0)) => self.input_ended = true,
                 Event::Read(Ok(count)) => {
@@ -366,7 +366,7 @@ impl<S: Stream> Connection<S> {
     }
 
     fn send_commands(&mut self, now: Now) {
-        while let Some(submission) = self.driver.session.poll_command() {
+        while let Some(submission) = self.driver.poll_command(now) {
             self.unanswered += usize::from(submission.command.is_answered());
             if let Command::Read(read) = &submission.command {
                 // The reads of one wave together fit into one answer.
@@ -424,7 +424,7 @@ impl<S: Stream> Connection<S> {
             self.fetch.leaving_us = now.mono_us;
         }
         (self.fetch.held_bytes, self.fetch.came) = (held_bytes, false);
-        self.driver.report();
+        self.driver.report(now);
         self.output_bytes > before
     }
 
@@ -618,7 +618,7 @@ impl<S: Stream> Connection<S> {
     }
 
     /// Waits for a delivery, memory, socket readiness or the timer.
-    async fn event(&mut self, mut sleep: Pin<&mut Sleep>) -> Event {
+    async fn event(&mut self, now: Now, mut sleep: Pin<&mut Sleep>) -> Event {
         if self.input.is_empty() {
             // An idle connection holds no buffer.
             self.input = BytesMut::new();
@@ -626,7 +626,8 @@ impl<S: Stream> Connection<S> {
         if self.sealed.is_empty() {
             self.sealed = BytesMut::new();
         }
-        let wants_read = !self.input_ended && self.may_take_input();
+        let wants_read = !self.input_ended && self.may_take_input() && !self.driver.is_paused(now);
+        let step_bytes = if self.driver.is_limited() { READ_BYTES_MIN } else { usize::MAX };
         let wants_write = !self.output.is_empty();
         let Connection { driver, stream, tls, sealed, share, fetch, input, stop_seen, read_bytes, read_held, .. } =
             self;
@@ -649,7 +650,7 @@ impl<S: Stream> Connection<S> {
             if wants_read {
                 match stream.poll_read_ready(context) {
                     Poll::Ready(Ok(())) => {
-                        let most = share.may_read(context);
+                        let most = share.may_read(context).min(step_bytes);
                         *read_held = most == 0;
                         if most > 0 {
                             input.reserve((*read_bytes).min(most));

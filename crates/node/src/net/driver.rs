@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Connects one session to the rest of the node: shards, login, metrics and operators.
+//! Connects one session to the rest of the node: shards, login, quotas, metrics and operators.
 //!
 //! The same code serves both layers of the contract. A transport adds only the side that faces the client.
 //! Must not know: sockets, buffers, or any protocol.
@@ -9,6 +9,7 @@ use crate::access::gate::{Gate, Step};
 use crate::net::listener::Endpoint;
 use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
+use crate::quotas::meter::Meter;
 use crate::shards::shard_cell::Mail;
 use contract::view::ConnectionView;
 use contract::{Activity, Event, Session, Submission};
@@ -32,6 +33,9 @@ pub struct Driver<S: Session> {
     pub outbox: Arc<Outbox>,
     pub metrics: Arc<ProtocolMetrics>,
     node: Arc<Node>,
+    meter: Meter,
+    /// The end of the throttle that the session last heard of.
+    throttled_until_us: u64,
     arrival: Arrival,
     gate: Gate,
     /// The slow part of a login question, which ends with the connection.
@@ -39,6 +43,8 @@ pub struct Driver<S: Session> {
     /// The shards that received commands since the last flush.
     mailed: Vec<ShardId>,
     has_submitted: bool,
+    /// The current step has run commands.
+    has_flushed: bool,
     /// This session's share of the protocol's metrics.
     activity: Option<Box<Activity>>,
 }
@@ -54,11 +60,14 @@ impl<S: Session> Driver<S> {
             outbox,
             metrics,
             node,
+            meter: Meter::default(),
+            throttled_until_us: 0,
             arrival,
             gate,
             check: None,
             mailed: Vec::new(),
             has_submitted: false,
+            has_flushed: false,
             activity: None,
         }
     }
@@ -68,11 +77,13 @@ impl<S: Session> Driver<S> {
         if let Some(renewed) = self.gate.renew(&catalog.access) {
             self.session.handle_event(now, catalog, Event::Access(renewed));
         }
+        self.select_quotas(now, catalog);
     }
 
     /// Handles one entry of the outbox.
     pub fn deliver(&mut self, now: Now, catalog: &Catalog, delivery: Delivery) {
         self.renew_access(now, catalog);
+        self.meter_delivery(now, &delivery);
         let event = match delivery {
             Delivery::Reply(ticket, reply) => Event::Reply(ticket, reply),
             Delivery::Wake(watch) => Event::Wake(watch),
@@ -113,6 +124,34 @@ impl<S: Session> Driver<S> {
         }
     }
 
+    /// The session's next command, charged to the client's quotas. A command that asks for records may come out later.
+    pub fn poll_command(&mut self, now: Now) -> Option<Submission> {
+        let mut admitted = self.meter.poll_deferred(now.mono_us);
+        while admitted.is_none() {
+            let submission = self.session.poll_command()?;
+            if self.meter.identify(&submission.ctx) {
+                self.select_quotas(now, &self.node.catalog.load());
+            }
+            admitted = self.meter.admit(now.mono_us, &self.node.usage, submission);
+        }
+        admitted
+    }
+
+    /// True while the client is over a quota or over its fair share. The transport then reads nothing from the client.
+    pub fn is_paused(&self, now: Now) -> bool {
+        self.meter.is_paused(now.mono_us)
+    }
+
+    /// True if the client has quotas. The transport should then read in small steps, which keep the pauses short.
+    pub fn is_limited(&self) -> bool {
+        self.meter.is_limited()
+    }
+
+    /// The monotonic time at which the transport must run a throttled session again.
+    pub fn resume_us(&self, now: Now) -> Option<u64> {
+        self.meter.resume_us(now.mono_us)
+    }
+
     /// Puts a command into its shard's mailbox. [`Driver::flush`] runs the command.
     pub fn submit(&mut self, Submission { shard, ctx, ticket, command }: Submission) {
         if !self.gate.has_granted() {
@@ -137,21 +176,68 @@ impl<S: Session> Driver<S> {
 
     /// Drains the mailboxes that received commands.
     pub fn flush(&mut self) {
+        self.has_flushed |= !self.mailed.is_empty();
         for cell in self.mailed.drain(..).filter_map(|shard| self.node.shard(shard)) {
             cell.drain(&self.node);
         }
     }
 
-    /// Reports the session's progress to the metrics and to admission control.
-    pub fn report(&mut self) {
+    /// Reports the session's progress to the metrics, the quotas and admission control. The step began at `began`.
+    pub fn report(&mut self, began: Now) {
+        let mut request_count = 0u32;
         while let Some(served) = self.session.poll_served() {
+            request_count = request_count.saturating_add(served.count);
             self.metrics.count(served);
         }
         if let Some(activity) = self.session.activity() {
             self.metrics.update(self.activity.get_or_insert_default(), activity);
         }
+        self.meter_step(began, request_count);
         if self.session.is_established() {
             self.outbox.set_established();
+        }
+    }
+
+    fn select_quotas(&mut self, now: Now, catalog: &Catalog) {
+        let client = (self.session.client_id(), self.arrival.peer.ip());
+        if self.meter.select(now.mono_us, &self.node.usage, &catalog.access, client).is_err() {
+            self.outbox.tell(Delivery::Close("the client has reached its quota of connections".into()));
+        }
+        if let Some(limits) = self.meter.limits() {
+            self.session.handle_limits(limits);
+        }
+    }
+
+    /// Charges records before the session sees them, so that their answer can carry the throttle time.
+    fn meter_delivery(&mut self, now: Now, delivery: &Delivery) {
+        match delivery {
+            Delivery::Reply(ticket, reply) => self.meter.note_reply(now.mono_us, *ticket, reply),
+            Delivery::Records(records) if self.meter.is_limited() => {
+                self.meter.note_records(now.mono_us, records.iter().map(|delivery| delivery.record.len()).sum());
+            }
+            _ => {}
+        }
+        self.announce_throttle(now);
+    }
+
+    fn meter_step(&mut self, began: Now, request_count: u32) {
+        let has_logged_in = !self.meter.has_identity() && self.meter.identify(self.session.ctx());
+        if has_logged_in || self.meter.is_limited() {
+            self.select_quotas(began, &self.node.catalog.load());
+            let now_us = self.node.clock.mono_us();
+            // A step that only ends a pause is free. Charging that step could renew the pause forever.
+            let is_working = std::mem::take(&mut self.has_flushed) || request_count > 0;
+            let busy_us = if is_working { now_us.saturating_sub(began.mono_us) } else { 0 };
+            self.meter.note_step(now_us, busy_us, request_count, self.session.activity().channels);
+        }
+        self.announce_throttle(began);
+    }
+
+    fn announce_throttle(&mut self, now: Now) {
+        let until_us = self.meter.throttled_until_us();
+        if until_us != std::mem::replace(&mut self.throttled_until_us, until_us) {
+            self.node.metrics.throttles.add(u64::from(until_us > now.mono_us));
+            self.session.handle_throttle(until_us);
         }
     }
 

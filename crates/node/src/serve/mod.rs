@@ -6,6 +6,7 @@
 //!
 //! Must not know: how the parts work, or any particular protocol.
 
+mod budget;
 mod listeners;
 mod report;
 mod stop;
@@ -20,11 +21,12 @@ use crate::process::clock::Clock;
 use crate::process::failure::Failure;
 use crate::process::notify::Notify;
 use crate::process::{machine, spare_memory};
+use crate::quotas::fairness;
 use crate::settings::{Loaded, Settings};
 use crate::shards::storage::{Storage, StorageSettings};
 use crate::shards::{directory_watch, timers, volume};
 use contract::NodeInfo;
-use contract::settings::MIB;
+use contract::memory::Budget;
 use listeners::Listening;
 use ops::health::Phase;
 use ops::metrics::Limits;
@@ -36,9 +38,6 @@ use std::time::{Duration, Instant};
 use stop::Signals;
 use threads::Threads;
 use tokio::runtime::Runtime;
-
-/// Memory for one producer's state in one partition.
-const PRODUCER_BYTES: u64 = 350;
 
 /// Serves until the node stops, and returns the exit code.
 ///
@@ -55,12 +54,14 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let parts = parts(&runtime, notify.clone())?;
 
     let (mut storage, limits) = open_storage(loaded)?;
-    let info = node_info(settings, &storage, &runtime);
+    let memory = Budget::new(limits.session_bytes_max as usize);
+    let info = NodeInfo { memory: memory.clone(), ..node_info(settings, &storage, &runtime) };
     let about = About {
         node_id: info.node_id,
         cluster_id: storage.cluster_id.clone(),
         started_at_ms: parts.clock.now().wall_ms,
         started,
+        memory,
         storage: storage.mode().to_owned(),
         data_dir: (storage.mode() == "local").then(|| settings.data_dir.clone()),
         tail_bytes_max: storage.shard_tail_bytes_max(),
@@ -73,6 +74,9 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let node = Node::new(parts, logins, recovered.shards);
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
     start_tasks(&node);
+    if settings.fairness {
+        node.runtime.spawn(share_fairly(node.clone()));
+    }
     if storage.mode() == "local" {
         directory_watch::start(&node, &settings.data_dir);
         operator_token::publish(&settings.data_dir, http, &node.logins.operator_token);
@@ -136,28 +140,22 @@ fn parts(runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
 /// Derives the memory budgets from the machine's memory limit, and locks the data directory.
 fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
     let settings = &loaded.settings;
-    let memory_bytes = machine::memory_limit_bytes();
-    let tail_bytes_max = settings.memory_tail_bytes_max.unwrap_or((memory_bytes / 8).clamp(4 * MIB, 64 * MIB));
-    let read_ahead_bytes_max = settings.memory_read_ahead_bytes_max.unwrap_or((memory_bytes / 32).min(64 * MIB));
-    let producers_max = settings.producers_max.unwrap_or((memory_bytes / 8 / PRODUCER_BYTES).clamp(1_000, 1_000_000));
+    let budget::Division { limits, volatile_bytes_max, producers_max } = budget::divide(settings);
     let storage = Storage::open(&StorageSettings {
         mode: settings.storage.clone(),
         data_dir: settings.data_dir.clone(),
         shards: settings.shards.map(|shards| shards as u32),
-        tail_bytes_max,
-        read_ahead_bytes_max,
+        tail_bytes_max: limits.tail_bytes_max,
+        read_ahead_bytes_max: limits.read_ahead_bytes_max,
+        declared_bytes_max: limits.declared_bytes_max,
+        volatile_bytes_max,
         slot_bytes: settings.wal_slot_bytes,
         retention_check_ms: settings.retention_check_ms,
         producer_expiry_ms: settings.producer_expiry_ms,
         producers_max: producers_max as u32,
         values: loaded.values.clone(),
     })?;
-    let limits = Limits {
-        tail_bytes_max: storage.shard_tail_bytes_max() * u64::from(storage.shard_count()),
-        request_bytes_max: settings.memory_request_bytes_max.unwrap_or(memory_bytes / 8),
-        fetch_bytes_max: settings.memory_fetch_bytes_max.unwrap_or(memory_bytes / 8),
-        read_ahead_bytes_max,
-    };
+    let limits = Limits { tail_bytes_max: storage.shard_tail_bytes_max() * u64::from(storage.shard_count()), ..limits };
     Ok((storage, limits))
 }
 
@@ -199,5 +197,15 @@ fn start_tasks(node: &Arc<Node>) {
     node.runtime.spawn(async move { balanced.loops.balance().await });
     for cell in &node.shards {
         cell.start(node);
+    }
+}
+
+async fn share_fairly(node: Arc<Node>) {
+    let mut slowed_count = 0;
+    loop {
+        let began = Instant::now();
+        tokio::time::sleep(fairness::ROUND).await;
+        let count = node.usage.fairness.end_round(began.elapsed().as_secs_f64());
+        node.metrics.slowed_users.change(std::mem::replace(&mut slowed_count, count), count);
     }
 }

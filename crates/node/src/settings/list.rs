@@ -75,6 +75,19 @@ contract::declare_settings! {
         Kind::Count { min: 0, max: 100_000 }, "1000", None,
         "Maximum group-topic pairs whose lag appears in /metrics. Further pairs, in name order, are only counted.";
 
+    fairness: bool = "fairness", Kind::Switch, "true", None,
+        "Slow a user whose surge of publishes takes throughput from lighter users.";
+
+    memory_bytes_max: Option<u64> = "memory.bytes_max", Kind::SizeOrAuto { min: 64 * MIB, max: TIB }, "auto", None,
+        "The memory limit, which the other memory settings divide. auto = the memory of the machine or container.";
+    memory_declared_bytes_max: Option<u64> = "memory.declared_bytes_max",
+        Kind::SizeOrAuto { min: MIB, max: TIB }, "auto", None,
+        "Memory for topics, queues, exchanges, bindings and groups. At the limit, new objects are refused. auto = 1/4 \
+         of the memory limit.";
+    memory_session_bytes_max: Option<u64> = "memory.session_bytes_max",
+        Kind::SizeOrAuto { min: MIB, max: TIB }, "auto", None,
+        "Memory for connections, channels, consumers, fetch sessions, parsed requests and HTTP bodies. At the limit, \
+         growth is refused. auto = 1/8 of the memory limit.";
     memory_tail_bytes_max: Option<u64> = "memory.tail_bytes_max",
         Kind::SizeOrAuto { min: 4 * MIB, max: TIB }, "auto", None,
         "Memory for records not yet spilled to segments, across all shards. Also limits the replay after a crash. \

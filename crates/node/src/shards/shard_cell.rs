@@ -23,6 +23,7 @@ use crate::net::loops::Sleeper;
 use crate::net::outbox::Delivery;
 use crate::node::Node;
 use crate::shards::jobs::Job;
+use kernel::auth::Access;
 use kernel::log::read::VerifiedBlocks;
 use kernel::shard::{ShardFigures, ShardMessage};
 use kernel::spill::{Work, WorkDone};
@@ -56,6 +57,8 @@ pub enum Mail {
         from: ShardId,
         message: ShardMessage,
     },
+    /// The meta shard has published new access tables.
+    Quotas(Arc<Access>),
     Wal(WalDone),
     Blob(BlobTag, BlobDone),
     Blocks(BlobTag, VerifiedBlocks),
@@ -241,6 +244,7 @@ impl ShardCell {
                 match mail {
                     Mail::Command { ctx, ticket, command } => shard.submit(now, &ctx, ticket, command),
                     Mail::Message { from, message } => shard.handle_message(now, from, message),
+                    Mail::Quotas(access) => shard.set_quotas(access),
                     Mail::Wal(done) => shard.handle_wal(now, done),
                     Mail::Blob(tag, done) => shard.handle_blob(now, tag, done),
                     Mail::Blocks(tag, got) => shard.handle_blocks(now, tag, got),
@@ -293,7 +297,13 @@ impl ShardCell {
                 }
             }
             // Cells publish from different threads; `rcu` repeats a merge that lost the race.
-            Effect::Catalog(part) => drop(node.catalog.rcu(|catalog| catalog.merged(&part))),
+            Effect::Catalog(part) => {
+                let before = node.catalog.rcu(|catalog| catalog.merged(&part));
+                if self.id == ShardId::META && !Arc::ptr_eq(&before.access, &part.access) {
+                    // A shard needs the quotas only for its next command, and that command drains the mailbox.
+                    node.shards.iter().for_each(|cell| cell.put(Mail::Quotas(part.access.clone())));
+                }
+            }
             Effect::Wal(op) => {
                 node.wal.put(self.id, op, node.clock.mono_us());
                 after.wal = true;

@@ -15,7 +15,7 @@ use crate::process::random;
 use crate::shards::read_pool::ReadPool;
 use contract::settings::Values;
 use kernel::Shard;
-use kernel::shard::{Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
+use kernel::shard::{DeclaredBudget, Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
 use media::disk::real::{DirLock, RealDisk};
 use media::identity::{self, Identity};
 use media::local::blobs::LocalBlobs;
@@ -48,6 +48,8 @@ pub struct StorageSettings {
     pub tail_bytes_max: u64,
     /// Total for all shards.
     pub read_ahead_bytes_max: u64,
+    pub declared_bytes_max: u64,
+    pub volatile_bytes_max: u64,
     pub slot_bytes: Option<u64>,
     pub retention_check_ms: u64,
     pub producer_expiry_ms: u64,
@@ -176,9 +178,10 @@ impl Storage {
     pub fn recover(&mut self, health: &Health, clock: Clock) -> Result<Recovered, String> {
         let mut shards = Vec::new();
         let mut wals = Vec::new();
+        let declared = DeclaredBudget::new(self.settings.declared_bytes_max, self.shard_count);
         for number in 0..self.shard_count {
             let shard = ShardId(number);
-            let (opened, wal) = self.recover_shard(shard, health, clock)?;
+            let (opened, wal) = self.recover_shard(shard, declared.clone(), health, clock)?;
             shards.push(opened);
             wals.push(wal);
         }
@@ -192,10 +195,17 @@ impl Storage {
         Ok(Recovered { shards, wals })
     }
 
-    fn recover_shard(&self, shard: ShardId, health: &Health, clock: Clock) -> Result<(Shard, AnyWal), String> {
+    fn recover_shard(
+        &self,
+        shard: ShardId,
+        declared: DeclaredBudget,
+        health: &Health,
+        clock: Clock,
+    ) -> Result<(Shard, AnyWal), String> {
         let failed = |error: &dyn std::fmt::Display| format!("cannot open shard {shard}: {error}");
         let config = ShardConfig {
             shard,
+            declared,
             shard_count: self.shard_count,
             tail_bytes_max: self.shard_tail_bytes_max(),
             read_ahead_bytes_max: self.settings.read_ahead_bytes_max / u64::from(self.shard_count.max(1)),
@@ -204,8 +214,8 @@ impl Storage {
             producers_max: (self.settings.producers_max / self.shard_count.max(1)).max(1),
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
-            // Every shard can hold queues, so the shards split both budgets. All tails take an eighth of the memory.
-            volatile_bytes_max: self.shard_tail_bytes_max().saturating_mul(4),
+            // Every shard can hold queues, so the shards split both budgets.
+            volatile_bytes_max: self.settings.volatile_bytes_max / u64::from(self.shard_count.max(1)),
             scratch_bytes_max: if matches!(self.medium, Medium::Local { .. }) {
                 SCRATCH_BYTES_MAX / u64::from(self.shard_count.max(1))
             } else {

@@ -292,7 +292,7 @@ fn a_binding_has_rabbitmqs_properties_key_and_is_found_with_either_encoding() {
 #[test]
 fn definitions_carry_limits_and_passwords_and_name_the_skipped_parts() {
     let (source, target) = (Broker::start(), Broker::start());
-    let limits = json!({ "max-connections": 7, "max-queues": 9 });
+    let limits = json!({ "max-connections": 7, "max-queues": 9, "max-widgets": 1 });
     let document = json!({
         "users": [{ "name": "ann", "password": "ann", "tags": "management", "limits": { "max-connections": 2 } }],
         "vhosts": [{ "name": "shop" }],
@@ -302,7 +302,7 @@ fn definitions_carry_limits_and_passwords_and_name_the_skipped_parts() {
         ],
         "global_parameters": [{ "name": "cluster_name", "value": "old" }],
     });
-    let skipped = json!(["global_parameters", "limit max-queues of \"shop\"", "shovel parameter \"move\""]);
+    let skipped = json!(["global_parameters", "limit max-widgets of \"shop\"", "shovel parameter \"move\""]);
     assert_eq!(source.ok(&format!("POST /v1/definitions {document}"))["skipped"], skipped);
 
     let exported = source.ok("GET /api/definitions");
@@ -310,7 +310,10 @@ fn definitions_carry_limits_and_passwords_and_name_the_skipped_parts() {
     assert_eq!((ann.get("password_hash"), ann.get("hashing_algorithm")), (None, None), "RabbitMQ cannot use these");
     assert!(exported["polylog_note"].as_str().unwrap().contains("RabbitMQ cannot verify"));
     target.ok(&format!("POST /api/definitions {exported}"));
-    assert_eq!(target.ok("GET /api/vhost-limits"), json!([{ "vhost": "shop", "value": { "max-connections": 7 } }]));
+    assert_eq!(
+        target.ok("GET /api/vhost-limits"),
+        json!([{ "vhost": "shop", "value": { "max-connections": 7, "max-queues": 9 } }])
+    );
     assert_eq!(target.send("ann", JSON, "GET /v1/whoami").1["limits"]["connections_max"], 2);
 }
 

@@ -21,6 +21,7 @@ mod life;
 mod line;
 mod management;
 mod process;
+mod quotas;
 mod rights;
 mod schema;
 mod service;

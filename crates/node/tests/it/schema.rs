@@ -34,6 +34,7 @@ fn fits(document: &Value, schema: &Value, value: &Value, place: &str) -> Result<
                     "string" => value.is_string(),
                     "boolean" => value.is_boolean(),
                     "integer" => value.is_i64() || value.is_u64(),
+                    "number" => value.is_number(),
                     "null" => value.is_null(),
                     other => panic!("unknown type {other}"),
                 };

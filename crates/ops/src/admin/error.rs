@@ -110,6 +110,7 @@ impl From<QueueError> for AdminError {
             Bind(cause) => AdminError::invalid(format!("the binding is invalid: {cause:?}")),
             TooCostly => AdminError::invalid("routing the message takes too many steps"),
             TooLarge { bytes_max } => AdminError::invalid(format!("the limit is {bytes_max} bytes")),
+            Full(full) => AdminError::conflict(full.to_string()),
             Overloaded { .. } | StorageFull | LogFailed | Unreadable | NotOwner => not_now(&error),
         }
     }
@@ -132,6 +133,7 @@ impl From<DeclareError> for AdminError {
             Exists => AdminError::conflict("the topic already exists"),
             Name(cause) | Setting(cause) => AdminError::invalid(cause),
             PartitionCount { max } => partition_count(max),
+            Full(full) => AdminError::conflict(full.to_string()),
             Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
         }
     }
@@ -147,6 +149,7 @@ impl From<AlterError> for AdminError {
             Fewer { current } => AdminError::invalid(format!("the topic has {current} partitions and cannot shrink")),
             PartitionCount { max } => partition_count(max),
             Setting(cause) => AdminError::invalid(cause),
+            Full(full) => AdminError::conflict(full.to_string()),
             Overloaded { .. } | StorageFull | LogFailed | NotOwner => not_now(&error),
         }
     }

@@ -1,63 +1,217 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Limits of users and namespaces.
+//! Quotas of users, client ids, namespaces and addresses.
 //!
-//! Owns: which limits exist, and their keys among the settings of a user or a namespace.
-//! Must not know: how the node enforces a limit.
+//! Owns: the operator's names for subjects and measures.
+//! Must not know: how the node enforces a quota.
 
-use super::{Admin, AdminError, Result, Right, registry};
+use super::host::Host;
+use super::listing::{Key, Row, Selector};
+use super::{Admin, AdminError, Page, Query, Result, Right};
 use crate::api::shape::{objects, requests};
-use kernel::auth::facts::{Account, FactKey, Settings};
+use kernel::auth::Access;
+use kernel::auth::facts::{Account, Fact, FactKey, Namespace};
+use kernel::auth::quotas::{Amount, Measure, Party, Subject};
+use serde_json::Number;
+use std::collections::BTreeMap;
 
-const CONNECTIONS_MAX: &str = "max-connections";
+/// Stands for every name that has no quota of its own.
+pub const DEFAULT_NAME: &str = "<default>";
+
+/// Amounts by the name of their measure. An absent measure has no limit.
+pub type Limits = BTreeMap<String, Number>;
+/// New amounts by the name of their measure. Null removes a limit.
+pub type NewLimits = BTreeMap<String, Option<Number>>;
 
 objects! {
-    /// The limits of a user or a namespace. Null means no limit.
-    Limits {
-        /// The largest number of open connections. Lowering the limit closes no connection.
-        connections_max: Option<u64>,
+    /// The limits of one subject. The name `<default>` stands for every name without a limit of its own.
+    Quota {
+        /// The user.
+        user: Option<String>,
+        /// The name that clients give themselves.
+        client_id: Option<String>,
+        /// The namespace.
+        namespace: Option<String>,
+        /// The IP address.
+        address: Option<String>,
+        /// The amounts by measure, such as `in_bytes_per_s` or `connections_max`.
+        limits: Limits,
     }
 }
 
+impl Row for Quota {
+    const PLURAL: &'static str = "quotas";
+}
+
+requests! {
+    /// Changes the limits of a user, a client id, both of these, a namespace or an address.
+    QuotaChange {
+        /// The user, who need not exist yet, or `<default>`.
+        user: Option<String>,
+        /// The name that clients give themselves, or `<default>`.
+        client_id: Option<String>,
+        /// The namespace, or `<default>`.
+        namespace: Option<String>,
+        /// The IP address, or `<default>`.
+        address: Option<String>,
+        /// The amounts by measure. Null removes a limit, and an absent measure stays unchanged.
+        limits: NewLimits,
+    }
+}
+
+/// A user or a namespace that must exist.
 #[derive(Clone, Copy, Debug)]
 pub enum Limited<'a> {
     User(&'a str),
     Namespace(&'a str),
 }
 
-impl Limits {
-    /// Reads the limits from the settings of a user or a namespace.
-    pub fn of(settings: &Settings) -> Limits {
-        Limits { connections_max: settings.get(CONNECTIONS_MAX).and_then(|value| value.parse().ok()) }
+impl Limited<'_> {
+    fn subject(self) -> Subject {
+        match self {
+            Limited::User(name) => Subject::named(Party::User, name),
+            Limited::Namespace(name) => Subject::named(Party::Namespace, name),
+        }
+    }
+
+    pub(super) fn limits(self, access: &Access) -> Limits {
+        limits_of(access, &self.subject())
     }
 }
 
-requests! {
-    /// Replaces all limits of a user or a namespace. An absent field means no limit.
-    NewLimits {
-        /// The largest number of open connections.
-        connections_max: Option<u64>,
+pub fn measure_name(measure: Measure) -> &'static str {
+    match measure {
+        Measure::BytesIn => "in_bytes_per_s",
+        Measure::BytesOut => "out_bytes_per_s",
+        Measure::Requests => "requests_per_s",
+        Measure::BusyPercent => "busy_percent",
+        Measure::Connects => "connections_per_s",
+        Measure::Declarations => "declarations_per_s",
+        Measure::Connections => "connections_max",
+        Measure::Channels => "channels_max",
+        Measure::Queues => "queues_max",
+        Measure::DeclaredBytes => "declared_bytes_max",
     }
+}
+
+/// The change that removes every limit.
+pub fn no_limits() -> NewLimits {
+    Measure::ALL.map(|measure| (measure_name(measure).to_owned(), None)).into()
 }
 
 impl Admin {
-    pub async fn set_limits(&self, limited: Limited<'_>, limits: &NewLimits) -> Result<()> {
+    /// Lists all quotas. The name filters test the subject's first name.
+    pub fn quotas(&self, query: &Query) -> Result<Page<Quota>> {
         self.require(Right::Administer)?;
-        let store = |settings: &mut Settings| {
-            match limits.connections_max {
-                Some(max) => settings.insert(CONNECTIONS_MAX.into(), max.to_string().into()),
-                None => settings.remove(CONNECTIONS_MAX),
-            };
-            Ok(())
-        };
-        match limited {
-            Limited::Namespace(name) => registry::update_namespace(&*self.host, name, store).await,
-            Limited::User(name) => {
-                let edit = |account: &mut Option<Account>| match account {
-                    Some(account) => store(&mut account.settings),
-                    None => Err(AdminError::not_found("user", name)),
-                };
-                registry::update(&*self.host, FactKey::User(name.into()), edit).await
-            }
+        let catalog = self.host.catalog();
+        let mut selector = Selector::new(query)?;
+        for (subject, _) in catalog.access.quotas.all() {
+            let name = subject.parts().first().and_then(|(_, name)| name.as_deref()).unwrap_or(DEFAULT_NAME);
+            selector.offer(Key { detail: &format!("{:?}", subject.parts()), ..Key::named(name) }, subject);
         }
+        Ok(selector.finish().map(|subject| row(&catalog.access, subject)))
+    }
+
+    /// Applies all limits of the change, or none.
+    pub async fn change_quota(&self, change: &QuotaChange) -> Result<()> {
+        self.require(Right::Administer)?;
+        let QuotaChange { user, client_id, namespace, address, limits } = change;
+        let mut parts = Vec::new();
+        for (party, name) in [
+            (Party::User, user),
+            (Party::ClientId, client_id),
+            (Party::Namespace, namespace),
+            (Party::Address, address),
+        ] {
+            parts.extend(name.as_deref().map(|name| (party, (name != DEFAULT_NAME).then(|| name.into()))));
+        }
+        let subject = Subject::new(parts).map_err(|error| AdminError::invalid(error.to_string()))?;
+        self.store_limits(&subject, limits).await
+    }
+
+    /// Changes the named limits of a user or a namespace, and keeps the other limits.
+    pub async fn change_limits(&self, limited: Limited<'_>, limits: &NewLimits) -> Result<()> {
+        self.require(Right::Administer)?;
+        match limited {
+            Limited::User(name) => drop(self.account(name)?),
+            Limited::Namespace(name) => drop(self.namespace(name)?),
+        }
+        self.store_limits(&limited.subject(), limits).await
+    }
+
+    /// Replaces all limits of a user or a namespace.
+    pub async fn set_limits(&self, limited: Limited<'_>, limits: &NewLimits) -> Result<()> {
+        let mut all = no_limits();
+        all.extend(limits.clone());
+        self.change_limits(limited, &all).await
+    }
+
+    /// Removes the limits of a deleted user or namespace.
+    pub(super) async fn forget_limits(&self, limited: Limited<'_>) -> Result<()> {
+        if limited.limits(&self.host.catalog().access).is_empty() {
+            return Ok(());
+        }
+        self.store_limits(&limited.subject(), &no_limits()).await
+    }
+
+    async fn store_limits(&self, subject: &Subject, limits: &NewLimits) -> Result<()> {
+        let mut changes = Vec::new();
+        for (name, value) in limits {
+            let Some(measure) = Measure::ALL.into_iter().find(|measure| measure_name(*measure) == name) else {
+                let known = Measure::ALL.map(measure_name).join(", ");
+                return Err(AdminError::invalid(format!("{name:?} is not one of {known}")));
+            };
+            let amount = value.as_ref().and_then(Number::as_f64).map(Amount::of);
+            if let Some(amount) = amount {
+                subject.check(measure, amount).map_err(|error| AdminError::invalid(format!("{name}: {error}")))?;
+            }
+            changes.push((FactKey::Quota(subject.clone(), measure), amount.map(Fact::Quota)));
+        }
+        self.host.change_registry(Vec::new(), changes).await.map(drop)
+    }
+}
+
+/// Turns the connection limits that earlier versions stored inside users and namespaces into quotas.
+///
+/// # Errors
+/// The registry refused the change. The next start tries again.
+pub async fn upgrade(host: &dyn Host) -> Result<()> {
+    let access = host.catalog().access.clone();
+    let users = access.users().map(|(name, _)| (FactKey::User(name.clone()), Limited::User(name).subject()));
+    let namespaces =
+        access.namespaces().map(|(name, _)| (FactKey::Namespace(name.clone()), Limited::Namespace(name).subject()));
+    let (mut seen, mut changes) = (Vec::new(), Vec::new());
+    for (key, subject) in users.chain(namespaces) {
+        let mut fact = access.fact(&key);
+        if let Some(Fact::User(Account { settings, .. }) | Fact::Namespace(Namespace { settings, .. })) = &mut fact
+            && let Some(max) = settings.remove("max-connections").and_then(|text| text.parse().ok())
+        {
+            seen.push((key.clone(), access.fact(&key)));
+            changes.push((key, fact));
+            changes.push((FactKey::Quota(subject, Measure::Connections), Some(Fact::Quota(Amount::of(max)))));
+        }
+    }
+    if changes.is_empty() { Ok(()) } else { host.change_registry(seen, changes).await.map(drop) }
+}
+
+fn limits_of(access: &Access, subject: &Subject) -> Limits {
+    let entry = |(measure, amount): (Measure, Amount)| {
+        let (value, whole) = (amount.get(), amount.get() as u64);
+        let number = if whole as f64 == value { whole.into() } else { Number::from_f64(value)? };
+        Some((measure_name(measure).to_owned(), number))
+    };
+    access.quotas.of(subject).filter_map(entry).collect()
+}
+
+fn row(access: &Access, subject: &Subject) -> Quota {
+    let name = |wanted| {
+        let (_, name) = subject.parts().iter().find(|(party, _)| *party == wanted)?;
+        Some(name.as_deref().unwrap_or(DEFAULT_NAME).to_owned())
+    };
+    Quota {
+        user: name(Party::User),
+        client_id: name(Party::ClientId),
+        namespace: name(Party::Namespace),
+        address: name(Party::Address),
+        limits: limits_of(access, subject),
     }
 }

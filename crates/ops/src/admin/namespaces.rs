@@ -5,7 +5,7 @@
 //! Must not know: how the registry assigns a namespace to a shard.
 
 use super::error::optional;
-use super::limits::Limits;
+use super::limits::{Limited, Limits};
 use super::listing::{Key, Row, Selector};
 use super::permissions::NewPermission;
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, Scope, registry};
@@ -69,7 +69,7 @@ fn row(scope: Scope) -> Namespace {
         default_queue_type: setting(DEFAULT_QUEUE_TYPE),
         tracing: setting(TRACING).is_some_and(|value| value == "true"),
         shard: scope.shard().0,
-        limits: Limits::of(&scope.namespace.settings),
+        limits: Limited::Namespace(&scope.name).limits(&scope.host.catalog().access),
     }
 }
 
@@ -130,6 +130,7 @@ impl Admin {
         registry::remove_grants(&*self.host, scope.ctx.namespace).await?;
         close_connections(&scope).await;
         delete_contents(&scope).await?;
+        self.forget_limits(Limited::Namespace(name)).await?;
         let edit = |namespace: &mut Option<facts::Namespace>| Ok(namespace.take());
         registry::update(&*self.host, FactKey::Namespace(name.into()), edit).await.map(drop)
     }

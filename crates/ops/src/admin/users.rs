@@ -4,11 +4,12 @@
 //! Owns: the operations on users. Must not know: how a credential is derived or verified.
 //! Invariant: no shape carries a credential. Only [`Admin::credentials`] reveals stored hashes.
 
-use super::limits::Limits;
+use super::limits::{Limited, Limits};
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Right, Saved, registry};
 use crate::api::shape::{objects, requests};
 use contract::users::{self, NAMESPACE_SETTING};
+use kernel::auth::Access;
 use kernel::auth::facts::{Account, FactKey};
 use std::sync::Arc;
 
@@ -53,18 +54,18 @@ pub enum Secret {
     Credentials(Vec<Arc<str>>),
 }
 
-fn row(name: &str, account: &Account) -> User {
+fn row(access: &Access, name: &str, account: &Account) -> User {
     let tags = account.tags.iter().map(ToString::to_string).collect();
     let keys = account.credentials.iter().filter_map(|key| users::key_name(key)).map(str::to_owned).collect();
     let namespace = account.settings.get(NAMESPACE_SETTING).map(ToString::to_string);
-    User { name: name.to_owned(), tags, namespace, keys, limits: Limits::of(&account.settings) }
+    User { name: name.to_owned(), tags, namespace, keys, limits: Limited::User(name).limits(access) }
 }
 
 impl Admin {
     /// Returns the caller's own user.
     pub fn whoami(&self) -> Result<User> {
         let name = self.require(Right::Manage)?;
-        self.account(name).map(|account| row(name, &account))
+        self.account(name).map(|account| row(&self.host.catalog().access, name, &account))
     }
 
     pub fn users(&self, query: &Query) -> Result<Page<User>> {
@@ -72,12 +73,12 @@ impl Admin {
         let catalog = self.host.catalog();
         let mut selector = Selector::new(query)?;
         catalog.access.users().for_each(|(name, account)| selector.offer(Key::named(name), account));
-        Ok(selector.finish_with(|key, account| row(key.name, account)))
+        Ok(selector.finish_with(|key, account| row(&catalog.access, key.name, account)))
     }
 
     pub fn user(&self, name: &str) -> Result<User> {
         self.require(Right::Administer)?;
-        self.account(name).map(|account| row(name, &account))
+        self.account(name).map(|account| row(&self.host.catalog().access, name, &account))
     }
 
     /// Returns a user's password hashes for an export. Keys are left out, because they depend on the master key.
@@ -146,7 +147,8 @@ impl Admin {
     pub async fn delete_user(&self, name: &str) -> Result<()> {
         self.require(Right::Administer)?;
         let edit = |account: &mut Option<Account>| account.take().ok_or_else(|| AdminError::not_found("user", name));
-        registry::update(&*self.host, FactKey::User(name.into()), edit).await.map(drop)
+        registry::update(&*self.host, FactKey::User(name.into()), edit).await?;
+        self.forget_limits(Limited::User(name)).await
     }
 
     pub(super) fn account(&self, name: &str) -> Result<Arc<Account>> {

@@ -44,6 +44,12 @@ impl Shape for Map<String, Value> {
     }
 }
 
+impl Shape for serde_json::Number {
+    fn schema() -> Value {
+        json!({ "type": "number" })
+    }
+}
+
 impl Shape for bool {
     fn schema() -> Value {
         json!({ "type": "boolean" })

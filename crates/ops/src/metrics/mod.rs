@@ -162,6 +162,10 @@ pub struct Metrics {
     /// Time for which one mailbox drain held a shard.
     pub shard_drain: Histogram,
     pub shard_handovers: Counter,
+    /// Times that a quota or the fair share delayed a connection.
+    pub throttles: Counter,
+    /// Users that the node slows for the sake of other users.
+    pub slowed_users: Gauge,
     scrapes: Counter,
     protocols: Mutex<BTreeMap<&'static str, Arc<ProtocolMetrics>>>,
 }
@@ -176,6 +180,9 @@ pub struct Levels {
     /// Indexed by shard number.
     pub shards: Vec<ShardFigures>,
     pub mailbox_bytes: u64,
+    pub session_bytes: u64,
+    /// Times that the session memory refused a client.
+    pub session_refusals: u64,
     pub resident_bytes: Option<u64>,
     pub machine: MachineLevels,
     pub limits: Limits,
@@ -189,6 +196,8 @@ pub struct Limits {
     pub tail_bytes_max: u64,
     pub request_bytes_max: u64,
     pub fetch_bytes_max: u64,
+    pub declared_bytes_max: u64,
+    pub session_bytes_max: u64,
     pub read_ahead_bytes_max: u64,
 }
 

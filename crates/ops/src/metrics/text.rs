@@ -199,15 +199,19 @@ impl Scrape {
         let owners = [
             ("tail", levels.shards.iter().map(|figures| figures.tail_bytes).sum()),
             ("mailbox", levels.mailbox_bytes),
+            ("declared", levels.shards.iter().map(|figures| figures.declared_bytes).sum()),
+            ("sessions", levels.session_bytes),
             ("input", metrics.input.get()),
             ("output", metrics.output.get()),
             ("fetch", metrics.fetch_memory.get()),
             ("read-ahead", levels.shards.iter().map(|figures| figures.read_ahead_bytes).sum()),
         ];
-        let help = "Memory by purpose: log tail, shard mailboxes, input, output, fetches, read-ahead";
+        let help = "Memory by purpose";
         page.levels("memory", Measure::Bytes, help, labelled("owner", owners))?;
         let limits = [
             ("tail", levels.limits.tail_bytes_max),
+            ("declared", levels.limits.declared_bytes_max),
+            ("sessions", levels.limits.session_bytes_max),
             ("input and output", levels.limits.request_bytes_max),
             ("fetch", levels.limits.fetch_bytes_max),
             ("read-ahead", levels.limits.read_ahead_bytes_max),
@@ -215,6 +219,12 @@ impl Scrape {
         page.levels("memory_limit", Measure::Bytes, "Memory limit by purpose", labelled("owner", limits))?;
         let resident = levels.resident_bytes.map_or_else(Vec::new, one);
         page.levels("resident_memory", Measure::Bytes, "Resident set size of the process", resident)?;
+        let help = "Times that the memory for sessions refused a client";
+        page.counts("memory_refusals", Measure::Count, help, one(levels.session_refusals))?;
+        let help = "Times that a quota or the fair share delayed a connection";
+        page.counts("throttles", Measure::Count, help, one(metrics.throttles.get()))?;
+        let help = "Users that the node slows for the sake of other users";
+        page.levels("slowed_users", Measure::Count, help, one(metrics.slowed_users.get()))?;
         let waits = [("requests", metrics.request_memory_waits.get()), ("fetch", metrics.fetch_memory_waits.get())];
         page.counts(
             "memory_waits",

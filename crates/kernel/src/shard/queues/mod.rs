@@ -36,6 +36,7 @@ mod spread;
 use crate::auth::{self, Action, Resource, Verdict};
 use crate::command::{Command, Ctx, Origin};
 use crate::effect::Effect;
+use crate::footprint::Footprint;
 use crate::format::v1::entry::Record;
 use crate::journal::Journal;
 use crate::live_queue::{Counted, LiveQueue};
@@ -327,6 +328,10 @@ impl QueueOps<'_> {
         }
     }
 
+    fn has_memory_for(&self, ctx: &Ctx, more: Footprint) -> Result<(), QueueError> {
+        self.journal.check_room(ctx.namespace, more).map_err(QueueError::Full)
+    }
+
     // Creating and deleting queues.
 
     fn declare_queue(&mut self, now: Now, ctx: &Ctx, declare: DeclareQueue) -> Outcome<Declared<Queue>> {
@@ -347,6 +352,7 @@ impl QueueOps<'_> {
                     may_use_queue(ctx, &declare.name, Action::Read)?;
                     self.may_dead_letter(ctx, target)?;
                 }
+                self.has_memory_for(ctx, Footprint::of_queue(&declare.name, &settings))?;
                 let (object, lsn) = self.make_queue(now, ctx.namespace, declare.name, settings)?;
                 let lsn = if planted(Bug::DeclaredBeforeDurable) { Lsn(0) } else { lsn };
                 Ok((Declared { object, existed: false, ready: 0, consumers: 0 }, lsn))
@@ -375,6 +381,7 @@ impl QueueOps<'_> {
             let lsn = self.journal.log(Record::QueuePut { namespace, queue: queue.clone() });
             (queue, lsn)
         } else {
+            self.journal.queue_tally().add(namespace, Footprint::of_queue(&name, &settings));
             let queues = &mut *self.queues;
             let id = PartitionId(VOLATILE_FROM + queues.volatile_next);
             queues.volatile_next += 1;
@@ -413,6 +420,8 @@ impl QueueOps<'_> {
             return Ok((0, self.queue_lsn(id)));
         }
         let (namespace, name) = (live.namespace, live.queue.name.clone());
+        let (before, after) = (Footprint::of_queue(&name, &seen), Footprint::of_queue(&name, &settings));
+        self.has_memory_for(ctx, after.beyond(before))?;
         let queue = Arc::new(Queue { id, name, settings: self.journal.intern_settings(settings) });
         let lsn = if id.0 < VOLATILE_FROM {
             self.has_room_for_queues()?;
@@ -421,6 +430,8 @@ impl QueueOps<'_> {
             if let Some(live) = self.queue_for_change(id) {
                 live.set_queue(queue);
             }
+            self.journal.queue_tally().remove(namespace, before);
+            self.journal.queue_tally().add(namespace, after);
             Lsn(0)
         };
         // Existing records may now exceed a limit or TTL.
@@ -449,6 +460,7 @@ impl QueueOps<'_> {
         let (namespace, queue, counted) = (live.namespace, live.queue.clone(), live.counted);
         self.count_change(counted, Counted::default());
         let lsn = if id.0 >= VOLATILE_FROM {
+            self.journal.queue_tally().remove(namespace, Footprint::of_queue(&queue.name, &queue.settings));
             if let Some(queue) = self.queues.volatile.remove(&id) {
                 self.queues.volatile_bytes -= queue.held.bytes;
                 self.queues.scratch.is_large(id, false);

@@ -9,6 +9,7 @@
 
 use crate::auth::{Action, Principal};
 use crate::command::Ctx;
+use crate::footprint::Footprint;
 use crate::queue::{
     Alter, AttributeValue, Attributes, Bind, BindTo, DeclareRoutedTopic, Declared, QueueError, RoutedTopic,
     RoutedTopicSettings,
@@ -95,6 +96,9 @@ impl QueueOps<'_> {
         }
         self.has_room_for_queues()?;
         let routed_topic = Arc::new(RoutedTopic { id, name, settings });
+        if !is_given {
+            self.has_memory_for(ctx, Footprint::of_routed_topic(&routed_topic))?;
+        }
         let lsn = self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic.clone())]);
         Ok((declared(routed_topic, false), lsn))
     }
@@ -114,7 +118,9 @@ impl QueueOps<'_> {
             .filter(|routed_topic| routed_topic.settings == seen);
         let Some(routed_topic) = routed_topic.cloned() else { return Ok((0, self.journal.state().routes.last_lsn)) };
         self.has_room_for_queues()?;
+        let before = Footprint::of_routed_topic(&routed_topic);
         let routed_topic = Arc::new(RoutedTopic { id: routed_topic.id, name: routed_topic.name.clone(), settings });
+        self.has_memory_for(ctx, Footprint::of_routed_topic(&routed_topic).beyond(before))?;
         Ok((1, self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)])))
     }
 
@@ -150,6 +156,7 @@ impl QueueOps<'_> {
             if self.routed_topic_named(ctx, name).is_err() {
                 self.has_room_for_queues()?;
                 let routed_topic = self.routed_topic_or_log(ctx, name)?;
+                self.has_memory_for(ctx, Footprint::of_routed_topic(&routed_topic))?;
                 self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)]);
             }
         }
@@ -166,6 +173,7 @@ impl QueueOps<'_> {
         let Bind { key, arguments, .. } = bind;
         let binding = Binding { source: source.id, destination, key, arguments, user, number };
         router.check_cost(&binding).map_err(QueueError::Bind)?;
+        self.has_memory_for(ctx, Footprint::of_binding(&binding))?;
         Ok((0, self.journal.change_routes(vec![RouteChange::Bind(Arc::new(binding))])))
     }
 

@@ -110,8 +110,9 @@ fn export_parameters(admin: &Admin, only: Option<&str>) -> Result<Vec<Value>> {
         .map(|policy| parameter(&policy.namespace, OPERATOR_POLICY, &policy.name, policies::value(&policy)))
         .rows;
     for vhost in admin.namespaces(&Query::all())?.rows {
-        if vhost.limits.connections_max.is_some() && only.is_none_or(|only| only == vhost.name) {
-            rows.push(parameter(&vhost.name, VHOST_LIMITS, "limits", limits::value(&vhost.limits)));
+        let limits = limits::value(limits::OF_VHOSTS, &vhost.limits);
+        if !limits.is_empty() && only.is_none_or(|only| only == vhost.name) {
+            rows.push(parameter(&vhost.name, VHOST_LIMITS, "limits", json!(limits)));
         }
     }
     Ok(rows)
@@ -203,9 +204,11 @@ impl Import<'_> {
         let Some(given) = values.0.as_object() else { return Ok(()) };
         let (Limited::User(owner) | Limited::Namespace(owner)) = limited;
         for name in given.keys() {
-            match name.as_str() {
-                limits::CONNECTIONS_MAX => self.admin.set_limits(limited, &limits::read(values, name)?).await?,
-                _ => self.skip(format!("limit {name} of {owner:?}")),
+            match limits::measure(limited, name) {
+                Some(measure) => {
+                    self.admin.change_limits(limited, &[(measure, limits::read(values, name)?)].into()).await?
+                }
+                None => self.skip(format!("limit {name} of {owner:?}")),
             }
         }
         Ok(())

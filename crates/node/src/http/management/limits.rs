@@ -1,13 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `/api/vhost-limits` and `/api/user-limits`. A limit that the node would not enforce is refused.
+//! `/api/vhost-limits` and `/api/user-limits`: RabbitMQ's view of the node's quotas.
 
 use super::body::missing;
 use super::{Answer, Body, Request, done, not_found};
-use ops::admin::limits::{Limited, Limits, NewLimits};
+use kernel::auth::quotas::Measure;
+use ops::admin::limits::{Limited, Limits, measure_name};
 use ops::admin::{AdminError, Query, Result};
-use serde_json::{Value, json};
+use serde_json::{Number, Value, json};
 
-pub const CONNECTIONS_MAX: &str = "max-connections";
+type Names = [(&'static str, Measure); 2];
+
+pub const OF_USERS: Names = [("max-connections", Measure::Connections), ("max-channels", Measure::Channels)];
+pub const OF_VHOSTS: Names = [("max-connections", Measure::Connections), ("max-queues", Measure::Queues)];
 
 pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     let (admin, is_user) = (request.admin, path.first() == Some(&"user-limits"));
@@ -19,31 +23,38 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
             };
             let mut rows = Vec::new();
             for (name, limits) in all.rows {
-                if limits.connections_max.is_some() && path.get(1).is_none_or(|only| *only == name) {
-                    rows.push((name.clone(), json!({ owner: name, "value": value(&limits) })));
+                let limits = value(if is_user { OF_USERS } else { OF_VHOSTS }, &limits);
+                if !limits.is_empty() && path.get(1).is_none_or(|only| *only == name) {
+                    rows.push((name.clone(), json!({ owner: name, "value": limits })));
                 }
             }
             request.listing.list_named(&rows, Value::clone).await
         }
-        ("PUT" | "DELETE", [_, name, CONNECTIONS_MAX]) => {
-            let limits =
-                if request.verb == "PUT" { read(request.body, "value")? } else { NewLimits { connections_max: None } };
+        ("PUT" | "DELETE", [_, name, limit]) => {
             let limited = if is_user { Limited::User(name) } else { Limited::Namespace(name) };
-            admin.set_limits(limited, &limits).await.map(done)
-        }
-        ("PUT" | "DELETE", [_, _, other]) => {
-            Err(AdminError::invalid(format!("{other} is not supported: the only limit is {CONNECTIONS_MAX}")))
+            let measure =
+                measure(limited, limit).ok_or_else(|| AdminError::invalid(format!("unknown limit {limit}")))?;
+            let amount = if request.verb == "PUT" { read(request.body, "value")? } else { None };
+            admin.change_limits(limited, &[(measure, amount)].into()).await.map(done)
         }
         _ => Err(not_found()),
     }
 }
 
-/// Reads the connection limit from `field`. A negative number means no limit.
-pub fn read(body: Body<'_>, field: &str) -> Result<NewLimits> {
-    let value: i64 = body.scalar(field)?.ok_or_else(|| missing(field))?;
-    Ok(NewLimits { connections_max: value.try_into().ok() })
+/// Translates RabbitMQ's name of a limit. Returns `None` if RabbitMQ has no such limit for this kind of owner.
+pub fn measure(limited: Limited<'_>, limit: &str) -> Option<String> {
+    let names = if matches!(limited, Limited::User(_)) { OF_USERS } else { OF_VHOSTS };
+    names.iter().find(|(name, _)| *name == limit).map(|(_, measure)| measure_name(*measure).to_owned())
 }
 
-pub fn value(limits: &Limits) -> Value {
-    limits.connections_max.map_or_else(|| json!({}), |max| json!({ CONNECTIONS_MAX: max }))
+/// Reads an amount from `field`. A negative number means no limit.
+pub fn read(body: Body<'_>, field: &str) -> Result<Option<Number>> {
+    let value: i64 = body.scalar(field)?.ok_or_else(|| missing(field))?;
+    Ok((value >= 0).then(|| value.into()))
+}
+
+/// Returns the limits that RabbitMQ has names for.
+pub fn value(names: Names, limits: &Limits) -> Limits {
+    let entry = |(name, measure): (&str, Measure)| Some((name.to_owned(), limits.get(measure_name(measure))?.clone()));
+    names.into_iter().filter_map(entry).collect()
 }

@@ -211,7 +211,7 @@ mod tests {
         let named: Vec<_> = rows.into_iter().map(|row| (row["name"].as_str().unwrap().to_owned(), row)).collect();
         tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
             let response = Listing::new(query)?.list_named(&named, Value::clone).await?;
-            crate::http::parse_body(&crate::http::read_body(response.into_body()).await?)
+            crate::http::parse_body(&crate::http::body::read(&Default::default(), response.into_body()).await?)
         })
     }
 

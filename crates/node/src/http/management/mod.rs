@@ -26,7 +26,7 @@ mod vhosts;
 pub use rates::Rates;
 
 use super::answer::{JSON_TYPE, serialized};
-use super::{Pages, parse_body, query, read_body};
+use super::{Pages, parse_body, query};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use body::Body;
@@ -55,7 +55,7 @@ async fn run(pages: &Pages, request: axum::extract::Request) -> Answer {
     let (head, body) = request.into_parts();
     let admin = pages.log_in(&head).await?;
     admin.require(Right::Manage)?;
-    let body = read_body(body).await?;
+    let body = super::body::read(&pages.about.memory, body).await?;
     let _turn = pages.turn().await?;
     let body = Value::Object(parse_body(&body)?);
     let listing = Listing::new(head.uri.query().unwrap_or_default())?;

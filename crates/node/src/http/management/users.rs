@@ -60,7 +60,7 @@ fn row(admin: &Admin, user: &User) -> Value {
 }
 
 fn without_secret(user: &User) -> Value {
-    json!({ "name": user.name, "tags": user.tags, "limits": limits::value(&user.limits) })
+    json!({ "name": user.name, "tags": user.tags, "limits": limits::value(limits::OF_USERS, &user.limits) })
 }
 
 async fn delete_all(admin: &Admin, body: Body<'_>) -> Result<()> {
@@ -112,7 +112,7 @@ mod tests {
             tags: Vec::new(),
             namespace: None,
             keys: Vec::new(),
-            limits: Limits { connections_max: None },
+            limits: Limits::new(),
         };
         for (credentials, has_hash) in
             [(passwords::credentials(b"a"), false), (vec![passwords::quick(b"a")], true), (Vec::new(), true)]

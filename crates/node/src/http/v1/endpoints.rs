@@ -13,7 +13,7 @@ use ops::admin::bindings::{Binding, Ends, NewBinding};
 use ops::admin::connections::{Connection, Consumer};
 use ops::admin::groups::{GroupAnswer, GroupSummary};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
-use ops::admin::limits::{Limited, NewLimits};
+use ops::admin::limits::{Limited, NewLimits, Quota, QuotaChange};
 use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
 use ops::admin::namespaces::{Namespace, NamespaceChange};
 use ops::admin::offsets::{Moves, Reset, Trim};
@@ -211,6 +211,12 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     /// Replaces the limits of a namespace.
     limit_namespace: PUT "/v1/namespaces/{name}/limits", Required, [] (limits: NewLimits) -> () =
         call.admin()?.set_limits(Limited::Namespace(call.name()), &limits).await;
+
+    /// Lists the quotas of users, client ids, namespaces and addresses.
+    quotas: GET "/v1/quotas", Required, [LIST] -> Page<Quota> = call.admin()?.quotas(&call.query()?);
+    /// Sets or removes limits of one subject.
+    change_quota: POST "/v1/quotas", Required, [] (change: QuotaChange) -> () =
+        call.admin()?.change_quota(&change).await;
 
     /// Lists permissions. The name filters test the user.
     permissions: GET "/v1/permissions", Required, [ANY_NAMESPACE, USER, LIST] -> Page<Permission> =

@@ -11,7 +11,7 @@ mod endpoints;
 pub use endpoints::ENDPOINTS;
 
 use super::answer::{self, Refused};
-use super::{Pages, login, read_body};
+use super::{Pages, login};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -81,7 +81,7 @@ async fn run(pages: &Pages, endpoint: &Endpoint, request: Request) -> Result<Res
     admin.require(Right::Manage)?;
     let body = match operation.request {
         Content::Empty => Default::default(),
-        Content::Text | Content::Json { .. } => read_body(body).await?,
+        Content::Text | Content::Json { .. } => super::body::read(&pages.about.memory, body).await?,
     };
     let call = Call::new(pages, admin, operation, &head.uri, body)?;
     let _turn = pages.turn().await?;

@@ -1,0 +1,278 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Slows a user whose surge of publishes takes throughput from lighter users. No quota needs to be set.
+//!
+//! The node's capacity depends on the disk, the processor and the message size, so this file assumes no capacity.
+//! Each round compares every user with that user's usual figures instead:
+//! - A user *suffers* if its rate fell, its latency rose, and it spends a good part of its time waiting for the node.
+//! - While a user suffers, each heavier user who has surged gets a limit, which falls by a factor every round.
+//! - While nobody suffers, limits rise. A limit ends once its user stays well below the limit.
+//!
+//! Must not know: protocols, quotas, or the cause of a slowdown.
+//! Invariants:
+//! - A user who harms nobody has no limit, so a single user gets the whole node.
+//! - A limit never falls below the rate of the suffering user, or below `FLOOR` of the surge.
+
+use super::bucket::Bucket;
+use model::Ticket;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+pub const ROUND: Duration = Duration::from_millis(100);
+
+/// Work is measured in bytes. A command costs about as much as this many bytes of records.
+const COMMAND_BYTES: u64 = 1024;
+/// Timers fire a few milliseconds late, and a limited user may catch up on that time.
+const BURST_US: u64 = 10_000;
+/// One pause stays far below the timeouts of clients.
+const PAUSE_US_MAX: u64 = 5_000_000;
+/// The node forgets a user after this many rounds without a publish.
+const IDLE_ROUNDS_MAX: u32 = 60;
+
+/// The weight of one round in the recent figures (a quarter of a second) and in the usual figures (three seconds).
+const RECENT_WEIGHT: f64 = 0.4;
+const USUAL_WEIGHT: f64 = 0.03;
+/// The weight of a round in the usual figures of a user whom the lowest limits do not help (half a minute).
+const RESIGNED_WEIGHT: f64 = 0.003;
+/// A user suffers below this part of its usual rate. The margin above 80% absorbs the swings of the control.
+const KEPT_MIN: f64 = 0.88;
+/// A user who waits for a smaller part of the time sets its own pace.
+const WAITING_MIN: f64 = 0.25;
+/// A user has surged above this multiple of its usual rate.
+const SURGE: f64 = 1.5;
+const DECREASE: f64 = 0.7;
+const INCREASE: f64 = 1.08;
+const FLOOR: f64 = 0.03;
+
+/// The users who have published lately.
+#[derive(Default)]
+pub struct Fairness {
+    is_on: AtomicBool,
+    users: Mutex<HashMap<Arc<str>, (Arc<Share>, Trend)>>,
+}
+
+/// The counters of one user's current round, and that user's limit.
+#[derive(Default)]
+struct Share {
+    work_bytes: AtomicU64,
+    /// The summed latency of the timed publishes, and their number.
+    waited_us: AtomicU64,
+    timed_count: AtomicU64,
+    /// 0 means no limit.
+    bytes_per_s_max: AtomicU64,
+    bucket: Bucket,
+    is_forgotten: AtomicBool,
+}
+
+/// One connection's link to its user's share. The link times one publish at a time.
+#[derive(Default)]
+pub(super) struct Publisher {
+    share: Option<Arc<Share>>,
+    timed: Option<(Ticket, u64)>,
+}
+
+impl Publisher {
+    /// Counts a publish, and returns the time until which the connection must pause.
+    pub fn publish(&mut self, now_us: u64, fairness: &Fairness, user: &Arc<str>, ticket: Ticket, bytes: usize) -> u64 {
+        if !fairness.is_on.load(Relaxed) {
+            return 0;
+        }
+        self.share.take_if(|share| share.is_forgotten.load(Relaxed));
+        let share = self.share.get_or_insert_with(|| fairness.users.lock().entry(user.clone()).or_default().0.clone());
+        self.timed.get_or_insert((ticket, now_us));
+        let work_bytes = bytes as u64 + COMMAND_BYTES;
+        share.work_bytes.fetch_add(work_bytes, Relaxed);
+        match share.bytes_per_s_max.load(Relaxed) {
+            0 => 0,
+            rate => share.bucket.charge(now_us, work_bytes as f64 / rate as f64, BURST_US).min(now_us + PAUSE_US_MAX),
+        }
+    }
+
+    pub fn note_reply(&mut self, now_us: u64, ticket: Ticket) {
+        if let Some((_, since_us)) = self.timed.take_if(|(timed, _)| *timed == ticket)
+            && let Some(share) = &self.share
+        {
+            share.waited_us.fetch_add(now_us.saturating_sub(since_us), Relaxed);
+            share.timed_count.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+impl Fairness {
+    /// Ends a round that took `seconds`, and returns the number of limited users. Counting starts with the first call.
+    pub fn end_round(&self, seconds: f64) -> u64 {
+        self.is_on.store(true, Relaxed);
+        let mut users = self.users.lock();
+        users.retain(|_, (share, trend)| {
+            let per_s = |counter: &AtomicU64| counter.swap(0, Relaxed) as f64 / seconds;
+            let waiting = per_s(&share.waited_us) / 1e6;
+            trend.observe(Figures { rate: per_s(&share.work_bytes), waiting, timed_per_s: per_s(&share.timed_count) });
+            let is_forgotten = trend.idle_rounds > IDLE_ROUNDS_MAX;
+            share.is_forgotten.store(is_forgotten, Relaxed);
+            !is_forgotten
+        });
+        steer(&mut users.values_mut().map(|(_, trend)| trend).collect::<Vec<_>>());
+        for (share, trend) in users.values() {
+            share.bytes_per_s_max.store(trend.limit.map_or(0, |limit| limit.rate as u64), Relaxed);
+            if trend.limit.is_none() {
+                share.bucket.forgive();
+            }
+        }
+        users.values().filter(|(_, trend)| trend.limit.is_some()).count() as u64
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Figures {
+    /// Bytes of work a second.
+    rate: f64,
+    /// The mean number of connections that wait for a reply.
+    waiting: f64,
+    timed_per_s: f64,
+}
+
+impl Figures {
+    fn latency_s(&self) -> f64 {
+        self.waiting / self.timed_per_s.max(f64::MIN_POSITIVE)
+    }
+
+    fn approach(&mut self, goal: Figures, weight: f64) {
+        self.rate += (goal.rate - self.rate) * weight;
+        self.waiting += (goal.waiting - self.waiting) * weight;
+        self.timed_per_s += (goal.timed_per_s - self.timed_per_s) * weight;
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Limit {
+    rate: f64,
+    floor: f64,
+}
+
+/// One user's history.
+#[derive(Debug, Default)]
+struct Trend {
+    recent: Figures,
+    usual: Figures,
+    limit: Option<Limit>,
+    idle_rounds: u32,
+}
+
+impl Trend {
+    fn observe(&mut self, round: Figures) {
+        self.recent.approach(round, RECENT_WEIGHT);
+        self.idle_rounds = if round.rate > 0.0 { 0 } else { self.idle_rounds + 1 };
+    }
+
+    fn waits(&self) -> bool {
+        self.limit.is_none() && self.recent.waiting >= WAITING_MIN
+    }
+
+    fn suffers(&self) -> bool {
+        self.waits()
+            && self.recent.rate < KEPT_MIN * self.usual.rate
+            && KEPT_MIN * self.recent.latency_s() > self.usual.latency_s()
+    }
+
+    /// Lowers the limit for the sake of a user with `victim_rate`. Returns false if the limit cannot fall.
+    fn tighten(&mut self, victim_rate: f64) -> bool {
+        let rate = self.recent.rate;
+        if self.limit.is_none() && rate > SURGE * self.usual.rate.max(victim_rate) {
+            self.limit = Some(Limit { rate, floor: FLOOR * rate });
+        }
+        let Some(limit) = &mut self.limit else { return false };
+        let floor = limit.floor.max(victim_rate);
+        limit.rate = floor.max(DECREASE * limit.rate);
+        limit.rate > floor
+    }
+
+    fn relax(&mut self) {
+        let raised = self.limit.map(|limit| Limit { rate: INCREASE * limit.rate, ..limit });
+        // A limited user sends in bursts, so only a limit above the whole surge proves that the limit is idle.
+        self.limit = raised.filter(|limit| limit.rate < 2.0 * self.recent.rate.max(limit.floor / FLOOR));
+    }
+}
+
+/// Sets the limits for the next round.
+fn steer(users: &mut [&mut Trend]) {
+    let victim_rate = users.iter().filter(|user| user.suffers()).map(|user| user.recent.rate).reduce(f64::max);
+    let heaviest_rate = users.iter().map(|user| user.recent.rate).fold(0.0, f64::max);
+    let mut limits_help = victim_rate.is_none();
+    for user in users.iter_mut() {
+        match victim_rate {
+            // A small user is not the cause, however fast that user has grown.
+            Some(_) if user.limit.is_none() && user.recent.rate < heaviest_rate / 4.0 => {}
+            Some(rate) => limits_help |= user.tighten(rate),
+            None => user.relax(),
+        }
+    }
+    let is_contended = users.iter().any(|user| user.limit.is_some());
+    for user in users {
+        // A protected user must not get used to its loss, or the protection would wear away.
+        let is_protected = is_contended && user.waits() && user.recent.rate < SURGE * user.usual.rate;
+        let weight = match (is_protected, limits_help) {
+            (false, _) => USUAL_WEIGHT,
+            (true, true) => 0.0,
+            (true, false) => RESIGNED_WEIGHT,
+        };
+        user.usual.approach(user.recent, weight);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL_SPEED: f64 = 500e6;
+
+    /// A light user with one publish in flight, beside a heavy user whose load adds to everybody's latency.
+    #[derive(Default)]
+    struct Model {
+        light: Trend,
+        heavy: Trend,
+    }
+
+    impl Model {
+        /// Runs for five minutes. Returns the light user's publishes a second and the heavy user's part of full speed.
+        fn run(&mut self, light_per_s_max: f64, heavy_demand: f64, base_latency_s: f64) -> (f64, f64) {
+            const ROUNDS: u32 = 3000;
+            let mut sums = (0.0, 0.0);
+            for _ in 0..ROUNDS {
+                let rate = self.heavy.limit.map_or(heavy_demand, |limit| limit.rate.min(heavy_demand));
+                let latency_s = base_latency_s / (1.0 - 0.9 * rate / FULL_SPEED);
+                let per_s = light_per_s_max.min(1.0 / latency_s);
+                self.light.observe(Figures { rate: per_s * 2000.0, waiting: per_s * latency_s, timed_per_s: per_s });
+                self.heavy.observe(Figures { rate, waiting: rate / FULL_SPEED, timed_per_s: rate / 1e6 });
+                steer(&mut [&mut self.light, &mut self.heavy]);
+                sums = (sums.0 + per_s, sums.1 + rate / FULL_SPEED);
+            }
+            (sums.0 / f64::from(ROUNDS), sums.1 / f64::from(ROUNDS))
+        }
+    }
+
+    #[test]
+    fn a_waiting_user_keeps_its_rate_and_the_limit_ends_when_that_user_leaves() {
+        let mut model = Model::default();
+        let (before, _) = model.run(f64::MAX, 0.0, 0.001);
+        let (light, heavy) = model.run(f64::MAX, FULL_SPEED, 0.001);
+        assert!(light > 0.85 * before && heavy > 0.08, "{light} of {before}, {heavy}");
+        assert!(model.run(0.0, FULL_SPEED, 0.001).1 > 0.99 && model.heavy.limit.is_none());
+    }
+
+    #[test]
+    fn a_user_who_keeps_its_own_pace_limits_nobody() {
+        let mut model = Model::default();
+        model.run(50.0, 0.0, 0.001);
+        assert_eq!(model.run(50.0, FULL_SPEED, 0.001), (50.0, 1.0));
+    }
+
+    #[test]
+    fn a_slower_disk_is_not_blamed_on_a_steady_user() {
+        let mut model = Model::default();
+        model.run(f64::MAX, FULL_SPEED, 0.001);
+        assert_eq!(model.run(f64::MAX, FULL_SPEED, 0.004).1, 1.0);
+    }
+}

@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Divides the node's memory limit among everything that clients can make the node hold.
+//!
+//! Each part has its own bound, so that one kind of load cannot starve another kind. A setting overrides any part.
+//! Must not know: how a part enforces its bound. `docs/user/quotas.md` lists the behaviour at each bound.
+
+use crate::process::machine;
+use crate::settings::Settings;
+use contract::settings::MIB;
+use ops::metrics::Limits;
+
+/// Memory for one producer's state in one partition.
+const PRODUCER_BYTES: u64 = 350;
+
+pub struct Division {
+    pub limits: Limits,
+    /// Records of volatile queues, which overflow to disk from half of this size.
+    pub volatile_bytes_max: u64,
+    pub producers_max: u64,
+}
+
+pub fn divide(settings: &Settings) -> Division {
+    let memory_bytes = settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes);
+    let eighth = memory_bytes / 8;
+    let limits = Limits {
+        tail_bytes_max: settings.memory_tail_bytes_max.unwrap_or(eighth.clamp(4 * MIB, 64 * MIB)),
+        request_bytes_max: settings.memory_request_bytes_max.unwrap_or(eighth),
+        fetch_bytes_max: settings.memory_fetch_bytes_max.unwrap_or(eighth),
+        // The prices of objects cover their peak during a start, when the other parts are empty.
+        declared_bytes_max: settings.memory_declared_bytes_max.unwrap_or(2 * eighth),
+        session_bytes_max: settings.memory_session_bytes_max.unwrap_or(eighth),
+        read_ahead_bytes_max: settings.memory_read_ahead_bytes_max.unwrap_or((eighth / 4).min(64 * MIB)),
+    };
+    Division {
+        limits,
+        volatile_bytes_max: (4 * limits.tail_bytes_max).min(eighth),
+        producers_max: settings.producers_max.unwrap_or((eighth / PRODUCER_BYTES).clamp(1_000, 1_000_000)),
+    }
+}
