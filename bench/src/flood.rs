@@ -7,7 +7,7 @@
 //! - `cap.rs`: the broker's memory cgroup and its OOM kill count.
 //! - `client.rs`: a steady producer, a reader and two committers.
 //! - `raw.rs`: connections that send arbitrary bytes from their own addresses.
-//! - `waves.rs`, `lies.rs`, `bombs.rs`, `swarms.rs`, `amqp.rs`: the attacks, each bounded in time and count.
+//! - `waves.rs` and the other files: the attacks, each bounded in time and count.
 //! - The control raises the broker's memory limits beyond the cap. The system *must* kill that broker, or the rig is
 //!   blind.
 //!
@@ -21,8 +21,10 @@ mod amqp;
 mod bombs;
 mod cap;
 mod client;
+mod declarations;
 mod lies;
 mod raw;
+mod sessions;
 mod swarms;
 mod waves;
 
@@ -68,13 +70,13 @@ pub struct FloodPlan {
     pub seed: u64,
     pub program: PathBuf,
     pub folder: PathBuf,
-    /// Only the waves whose names contain this; `control` is one of them.
+    /// Only the waves whose names contain one of these comma-separated texts; `control` is one of them.
     pub only: Option<String>,
 }
 
 impl FloodPlan {
     fn wants(&self, name: &str) -> bool {
-        self.only.as_ref().is_none_or(|only| name.contains(only.as_str()))
+        self.only.as_ref().is_none_or(|only| only.split(',').any(|part| name.contains(part)))
     }
 }
 
@@ -207,6 +209,14 @@ fn flood(plan: &FloodPlan, cap: &MemoryCap, folder: &Path) -> Result<bool, Strin
     load::read_everything(&mut connection, &drained, client::CLIENTS as u32 + 1).map_err(words)?;
     if !broker.stop(TIMEOUT).map_err(words)? {
         wrong.push("the broker did not stop cleanly".to_owned());
+    }
+    if plan.wants(declarations::WAVE) {
+        // The first restart replayed the log. This start loads the objects from the checkpoint of the clean stop.
+        let broker = Broker::start(&broker_plan, TIMEOUT).map_err(words)?;
+        let resident = process::resident_bytes(broker.pid()).map_err(words)?;
+        let did = declarations::delete_and_refill((&broker).into())?;
+        println!("  after a clean stop and a start: {} MiB; {did}", resident >> 20);
+        broker.kill().map_err(words)?;
     }
     if cap.killed()? > 0 {
         wrong.push("the OOM killer ran".to_owned());

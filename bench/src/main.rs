@@ -8,7 +8,7 @@
 //! - Fault tests: `kill`, `power`, `rot` (corruption at rest), `disk` (full and failing disks), `flood` (hostile
 //!   clients), `soak`.
 //! - Comparisons: `kafka` (with Apache Kafka), `amqp` (with RabbitMQ).
-//! - Measurements: `scale` (engine limits), `floors` and `relay` (hardware limits).
+//! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits).
 //!
 //! Shared modules: `apart` (private namespaces), `fuse` (a faulty disk), `wire` (a raw client), `broker` (the program
 //! under test), `process` (`/proc`) and `results` (one JSON line per run).
@@ -20,10 +20,12 @@ mod broker;
 mod cells;
 mod comparison;
 mod disk;
+mod fairness;
 mod flood;
 mod floors;
 mod fuse;
 mod goals;
+mod http;
 mod journal;
 mod kafka;
 mod kill;
@@ -108,7 +110,7 @@ enum Command {
         /// Seed for positions and sizes; threads stay nondeterministic [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
-        /// Run only the idle waves and those matching this text; `control` runs a broker without limits, which must die
+        /// Run only the idle waves and those matching one of these comma-separated texts; `control` must kill the broker
         #[arg(long, value_name = "WAVE")]
         only: Option<String>,
     },
@@ -175,6 +177,12 @@ enum Command {
         #[arg(long)]
         keep: bool,
     },
+    /// Measure the rate that a light user keeps beside a user who publishes at full speed
+    Fairness {
+        /// Duration of each of the 18 phases
+        #[arg(long, default_value_t = 10)]
+        seconds: u64,
+    },
     /// Measure the machine's limits: loopback, disk and memory
     Floors,
     /// Regenerate the tables in docs/benchmarks.md from the recorded results
@@ -233,6 +241,11 @@ fn run(arguments: Arguments) -> Result<bool, String> {
             program,
             folder: root.join("target").join("torture"),
             only,
+        }),
+        Command::Fairness { seconds } => fairness::run(&fairness::FairnessPlan {
+            phase: std::time::Duration::from_secs(seconds),
+            program,
+            folder: root.join("target").join("bench"),
         }),
         Command::Soak { minutes, seed } => soak::run(&soak::SoakPlan {
             minutes,

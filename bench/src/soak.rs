@@ -245,7 +245,7 @@ impl Soak {
     /// Only Kafka clients use the proxy. AMQP keepers connect directly, because a dropped connection would leave a
     /// request's outcome open.
     fn endpoints(&self, broker: &Broker) -> Endpoints {
-        Endpoints { kafka: self.cuts.address(), amqp: broker.amqp }
+        Endpoints { kafka: self.cuts.address(), ..broker.into() }
     }
 
     /// Starts the broker and waits for its first data response.

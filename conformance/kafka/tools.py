@@ -583,6 +583,60 @@ def configs_groups(place):
     place.tools.fails("no.such", CONFIGS, *group, "--alter", "--add-config", "no.such=1")
 
 
+def quotas_become(place, entity, wanted):
+    """Waits until `kafka-configs --describe` shows these quotas. Apache Kafka applies a change after answering."""
+
+    def shown():
+        told = place.tools.well(CONFIGS, *entity, "--describe").out
+        return {key: float(value) for key, value in re.findall(r"(\w+_rate|request_percentage)=([\d.E]+)", told)}
+
+    until(lambda: shown() == wanted, RUN_S_MAX, f"the quotas of {entity} are {wanted}")
+
+
+@tool("kafka-configs for quotas of users, client ids, both, defaults and addresses: describe, alter, delete")
+def quotas_set(place):
+    user, client = ("--user", place.name), ("--client", place.name)
+    entities = [
+        (user, {"producer_byte_rate": 1024, "request_percentage": 12.5}),
+        (client, {"consumer_byte_rate": 2048}),
+        (user + client, {"controller_mutation_rate": 0.5}),
+        (user + ("--client-defaults",), {"producer_byte_rate": 4096}),
+        (("--ip", "192.0.2.7"), {"connection_creation_rate": 10}),
+    ]
+    for entity, quotas in entities:
+        change = ",".join(f"{key}={value}" for key, value in quotas.items())
+        says(place.tools.well(CONFIGS, *entity, "--alter", "--add-config", change), "Completed updating")
+    for entity, quotas in entities:
+        quotas_become(place, entity, quotas)
+        place.tools.well(CONFIGS, *entity, "--alter", "--delete-config", ",".join(quotas))
+        quotas_become(place, entity, {})
+
+
+@tool("kafka-configs for quotas: zero, negative, fractional and infinite byte rates refused")
+def quotas_refused(place):
+    client = ("--client", place.name)
+    for value in ("0", "-1", "1.5", "Infinity"):
+        change = f"producer_byte_rate={value}"
+        place.tools.fails("InvalidRequestException", CONFIGS, *client, "--alter", "--add-config", change)
+    quotas_become(place, client, {})
+
+
+@tool("kafka-producer-perf-test under a quota: the record arrives, and the client sees throttle times")
+def quotas_throttle(place):
+    made(place)
+    client = ("--client", place.name)
+    place.tools.well(CONFIGS, *client, "--alter", "--add-config", "producer_byte_rate=1000")
+    quotas_become(place, client, {"producer_byte_rate": 1000})
+    sent = place.tools.well(
+        PRODUCER_PERF, "--topic", place.name, "--num-records", 1, "--record-size", 50_000, "--throughput", -1,
+        "--print-metrics", "--command-property", f"client.id={place.name}",
+    )
+    place.tools.well(CONFIGS, *client, "--alter", "--delete-config", "producer_byte_rate")
+    throttle_ms = float(re.search(r"produce-throttle-time-max\S*\s+: (\S+)", sent.out)[1])
+    expect(0 < throttle_ms < 51_000, f"the throttle time is {throttle_ms} ms")
+    equal(place.wire.list_offset(place.name, -1, 0), 1, "the end of the partition")
+
+
 @tool("kafka-log-dirs --describe")
 def log_dirs(place):
     made(place, 2)

@@ -96,6 +96,11 @@ impl Connection {
 
     /// Like `open`, on a connected stream.
     pub fn open_on(stream: TcpStream) -> Result<Connection, LinkError> {
+        Connection::log_in(stream, "guest", "guest")
+    }
+
+    /// Like `open_on`, as any user.
+    pub fn log_in(stream: TcpStream, user: &str, password: &str) -> Result<Connection, LinkError> {
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         let mut connection = Connection { stream, out: b"AMQP\0\0\x09\x01".to_vec(), written: 0, rest: Vec::new() };
@@ -103,7 +108,7 @@ impl Connection {
         let start = Arguments::default().table(&[("product", "polylog-bench")]).short("PLAIN");
         connection.call(
             frames::CONNECTION_START_OK,
-            &start.long(b"\0guest\0guest").short("en_US"),
+            &start.long(format!("\0{user}\0{password}").as_bytes()).short("en_US"),
             frames::CONNECTION_TUNE,
         )?;
         // Disable heartbeats: runs are short, and a stalled load times out anyway.

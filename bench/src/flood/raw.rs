@@ -63,6 +63,11 @@ impl WaveContext {
         self.connect_to(self.endpoints.amqp.ok_or(io::ErrorKind::NotConnected)?, host)
     }
 
+    /// Connects from 127.0.0.`host` to the HTTP listener.
+    pub fn connect_http(&self, host: u8) -> io::Result<TcpStream> {
+        self.connect_to(self.endpoints.http.ok_or(io::ErrorKind::NotConnected)?, host)
+    }
+
     fn connect_to(&self, to: SocketAddr, host: u8) -> io::Result<TcpStream> {
         let SocketAddr::V4(to) = to else { return Err(io::ErrorKind::Unsupported.into()) };
         let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)?;

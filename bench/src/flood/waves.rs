@@ -8,7 +8,7 @@
 //! they are only counted.
 
 use super::raw::{self, WaveContext};
-use super::{TIMEOUT, amqp, bombs, lies, swarms, words};
+use super::{TIMEOUT, amqp, bombs, declarations, lies, sessions, swarms, words};
 use crate::wire::codec::Encoder;
 use crate::wire::{Code, Connection, WireError, now_ms};
 use checker::rng::Rng;
@@ -40,6 +40,11 @@ pub const WAVES: &[Wave] = &[
     Wave { name: "amqp-slow", run: amqp::slow_consumers },
     Wave { name: "amqp-lies", run: amqp::lies },
     Wave { name: "amqp-queues", run: amqp::queues },
+    Wave { name: "wrong-logins", run: sessions::wrong_logins },
+    Wave { name: "http-half-sent", run: sessions::http_half_sent },
+    Wave { name: "fetch-sessions", run: sessions::fetch_sessions },
+    // This attack comes last, because its objects stay until the broker has restarted.
+    Wave { name: declarations::WAVE, run: declarations::run },
     Wave { name: "idle again", run: idle },
 ];
 

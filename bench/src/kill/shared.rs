@@ -32,11 +32,12 @@ pub struct Endpoints {
     pub kafka: SocketAddr,
     /// Without it, AMQP clients keep waiting.
     pub amqp: Option<SocketAddr>,
+    pub http: Option<SocketAddr>,
 }
 
 impl From<&Broker> for Endpoints {
     fn from(broker: &Broker) -> Endpoints {
-        Endpoints { kafka: broker.address, amqp: broker.amqp }
+        Endpoints { kafka: broker.address, amqp: broker.amqp, http: broker.http }
     }
 }
 

@@ -85,7 +85,7 @@ impl Guest {
             }
         });
         let (log, socket) = (plan.log.clone(), plan.socket.clone());
-        let endpoints = Endpoints { kafka, amqp: Some(amqp) };
+        let endpoints = Endpoints { kafka, amqp: Some(amqp), http: None };
         let mut guest = Guest { qemu, drive: Some(drive), lines, orders, log, socket, trigger, endpoints, started };
         guest.wait_ready(time_limit)?;
         Ok(guest)

@@ -44,6 +44,7 @@ cargo xtask COMMAND
   bench kafka [--quick] [--only ROW] [--bulk-gb N]
                                       compare with Apache Kafka and check the performance goals
   bench amqp [--quick] [--only ROW]   compare with RabbitMQ over AMQP 0-9-1 (as root)
+  bench fairness [--seconds N]        measure a light user beside a user who publishes at full speed
   bench scale [--quick|--large]       measure 100,000 partitions, 10 GB of data, long queues and restarts
   conformance [kafka|amqp] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer]
                                       test the broker with real clients; results are in docs/compat/;
