@@ -78,10 +78,8 @@ pub fn run(plan: &FairnessPlan) -> Result<bool, String> {
             removed.map_err(|error| format!("{}: {error}", data.display()))?;
             let protocol = if matches!(load, Load::Kafka) { "Kafka" } else { "AMQP" };
             let kept = light / light_alone;
-            println!(
-                "| {window} unconfirmed | {protocol} | {fairness} | {light_alone:.0} | {light:.0} | {:.0}% | {heavy:.0} |",
-                kept * 100.0
-            );
+            let figures = format!("{light_alone:.0} | {light:.0} | {:.0}% | {heavy:.0}", kept * 100.0);
+            println!("| {window} unconfirmed | {protocol} | {fairness} | {figures} |");
             is_fair &= !fairness || kept >= KEPT_MIN;
         }
     }

@@ -110,7 +110,8 @@ enum Command {
         /// Seed for positions and sizes; threads stay nondeterministic [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
-        /// Run only the idle waves and those matching one of these comma-separated texts; `control` must kill the broker
+        /// Run only the idle waves and those matching one of these comma-separated texts;
+        /// `control` runs a broker without limits, which must die
         #[arg(long, value_name = "WAVE")]
         only: Option<String>,
     },

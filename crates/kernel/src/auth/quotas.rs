@@ -12,10 +12,10 @@
 //! Source of the precedence between users and client ids: KIP-55.
 
 use crate::format::v1::fields::{Fields, put_text};
+use core::net::IpAddr;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 const NAME_BYTES_MAX: usize = 255;

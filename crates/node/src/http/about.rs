@@ -105,9 +105,9 @@ pub fn is_disk_full(pages: &Pages) -> bool {
     pages.node.get().is_some_and(|node| figures(node).iter().any(|figures| figures.storage_full))
 }
 
-pub fn machine() -> MachineLevels {
+pub fn machine(pages: &Pages) -> MachineLevels {
     MachineLevels {
-        memory_bytes_max: machine::memory_limit_bytes(),
+        memory_bytes_max: pages.about.limits.total_bytes_max,
         open_files: machine::open_files(),
         open_files_max: machine::open_files_max(),
     }

@@ -251,7 +251,7 @@ async fn levels(pages: &Pages) -> Levels {
         session_bytes: pages.about.memory.used_bytes() as u64,
         session_refusals: pages.about.memory.refusal_count(),
         resident_bytes: crate::process::machine::resident_bytes(),
-        machine: about::machine(),
+        machine: about::machine(pages),
         limits: pages.about.limits,
         disk: disk.map(|disk| DiskLevels {
             used_bytes: disk.used_bytes,

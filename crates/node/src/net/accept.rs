@@ -161,7 +161,8 @@ fn admit<S: Session>(
         node.logins.implicit_user(&node.catalog.load().access, peer.ip(), &endpoint.login).is_none();
     let session =
         open(local.ip(), &Peer { holder, address: peer.ip(), requires_credentials, seed: random::seed(), now });
-    let arrival = Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms };
+    let arrival =
+        Arrival { endpoint: endpoint.clone(), peer, local, since_ms: now.wall_ms, memory: shared.info.memory.clone() };
     Some(Accepted { stream, driver: Driver::new(node.clone(), session, outbox, arrival), counted })
 }
 
@@ -190,7 +191,8 @@ fn start<S: Stream>(
         Some(None) => return counted.ended(End::Fault("cannot set up TLS".to_owned())),
     };
     let shared = counted.shared.clone();
-    let (node, memory) = (shared.node.clone(), (shared.memory.share(), shared.fetch_memory.share()));
+    let (node, memory) =
+        (shared.node.clone(), (shared.memory.share(), shared.fetch_memory.share(), shared.info.memory.charge()));
     // A socket must register with the event loop that will poll it.
     let stream = stream.into_std();
     shared.node.loops.carry(async move {

@@ -23,9 +23,11 @@ use crate::net::tls::Tls;
 use crate::node::Node;
 use crate::shards::shard_cell::MAILBOX_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use contract::memory::Charge;
 use contract::{Close, Stream, Submission};
 use kernel::{Command, Reply};
 use model::Now;
+use model::limits::PAGE_BYTES;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
@@ -101,6 +103,8 @@ pub struct Connection<S: Stream> {
     look: usize,
     bounds: Bounds,
     share: Share,
+    /// Pays for a partial request that is too small for `share` to count.
+    input_charge: Charge,
     fetch: FetchUsage,
     input: BytesMut,
     /// Buffer size for the next read.
@@ -189,7 +193,7 @@ impl<S: Stream> Connection<S> {
         (stream, tls): (TcpStream, Option<Box<Tls>>),
         driver: Driver<S>,
         bounds: Bounds,
-        (share, fetch_share): (Share, FetchShare),
+        (share, fetch_share, input_charge): (Share, FetchShare, Charge),
     ) -> Connection<S> {
         Connection {
             node,
@@ -200,6 +204,7 @@ impl<S: Stream> Connection<S> {
             look: 0,
             bounds,
             share,
+            input_charge,
             fetch: FetchUsage::new(fetch_share),
             input: BytesMut::new(),
             read_bytes: READ_BYTES_MIN,
@@ -243,6 +248,7 @@ impl<S: Stream> Connection<S> {
             let now = self.node.clock.now();
             self.take_deliveries(now);
             self.take_input(now);
+            self.pay_for_small_input(now);
             self.driver.answer_questions(now);
             self.answer_early(now);
             self.send_commands(now);
@@ -353,6 +359,16 @@ impl<S: Stream> Connection<S> {
         }
         if self.input_ended && !self.finishing && !self.input_wanted() && self.may_take_input() {
             self.finishing = true;
+        }
+    }
+
+    /// Thousands of small partial requests add up. Without memory, only a peer that is no client yet is evicted.
+    fn pay_for_small_input(&mut self, now: Now) {
+        let bytes = self.input.len().min(STEP_BYTES) / PAGE_BYTES * PAGE_BYTES;
+        if self.driver.session.is_established() {
+            self.input_charge.resize(bytes);
+        } else if self.input_charge.try_resize(bytes).is_err() {
+            self.closing = Some((End::Evicted, now.mono_us));
         }
     }
 

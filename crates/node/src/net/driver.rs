@@ -11,6 +11,8 @@ use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
 use crate::quotas::meter::Meter;
 use crate::shards::shard_cell::Mail;
+use contract::login::{Proof, Question};
+use contract::memory::Budget;
 use contract::view::ConnectionView;
 use contract::{Activity, Event, Session, Submission};
 use kernel::{Catalog, Command, Reply};
@@ -20,12 +22,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
 
+/// The task of a waiting login, with an ordinary password.
+const LOGIN_BYTES: usize = 1024;
+
 /// Where and when a client connected.
 pub struct Arrival {
     pub endpoint: Arc<Endpoint>,
     pub peer: SocketAddr,
     pub local: SocketAddr,
     pub since_ms: u64,
+    /// Pays for the client's waiting login.
+    pub memory: Budget,
 }
 
 pub struct Driver<S: Session> {
@@ -113,12 +120,21 @@ impl<S: Session> Driver<S> {
             && let Some(question) = self.session.poll_question()
         {
             let catalog = self.node.catalog.load();
+            let secret_bytes = secret_bytes(&question);
             match self.gate.ask(&self.node, &catalog.access, question) {
                 Step::Done(verdict) => self.session.handle_event(now, &catalog, Event::Verdict(verdict)),
                 Step::Later(work) => {
+                    // An ordinary login always gets its memory, so a flood of long passwords cannot block logins.
+                    let Ok(mut charge) = self.arrival.memory.try_charge(secret_bytes.saturating_sub(LOGIN_BYTES))
+                    else {
+                        return self.outbox.ask_close();
+                    };
+                    charge.resize(secret_bytes + LOGIN_BYTES);
                     let outbox = self.outbox.clone();
-                    self.check =
-                        Some(self.node.runtime.spawn(async move { outbox.tell(Delivery::Checked(work.await)) }));
+                    self.check = Some(self.node.runtime.spawn(async move {
+                        outbox.tell(Delivery::Checked(work.await));
+                        drop(charge);
+                    }));
                 }
             }
         }
@@ -228,7 +244,8 @@ impl<S: Session> Driver<S> {
             // A step that only ends a pause is free. Charging that step could renew the pause forever.
             let is_working = std::mem::take(&mut self.has_flushed) || request_count > 0;
             let busy_us = if is_working { now_us.saturating_sub(began.mono_us) } else { 0 };
-            self.meter.note_step(now_us, busy_us, request_count, self.session.activity().channels);
+            let channel_count = self.activity.as_ref().map_or(0, |activity| activity.channels);
+            self.meter.note_step(now_us, busy_us, request_count, channel_count);
         }
         self.announce_throttle(began);
     }
@@ -256,6 +273,13 @@ impl<S: Session> Driver<S> {
             client: self.session.view(),
         }
     }
+}
+
+/// The size of the password or token that a question holds while the question waits.
+fn secret_bytes(question: &Question) -> usize {
+    let (Question::Login(proof) | Question::Request { proof, .. }) = question else { return 0 };
+    let (Proof::Password { password: secret, .. } | Proof::Sasl { message: secret, .. }) = proof else { return 0 };
+    secret.0.len()
 }
 
 impl<S: Session> Drop for Driver<S> {

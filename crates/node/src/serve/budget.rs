@@ -23,6 +23,7 @@ pub fn divide(settings: &Settings) -> Division {
     let memory_bytes = settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes);
     let eighth = memory_bytes / 8;
     let limits = Limits {
+        total_bytes_max: memory_bytes,
         tail_bytes_max: settings.memory_tail_bytes_max.unwrap_or(eighth.clamp(4 * MIB, 64 * MIB)),
         request_bytes_max: settings.memory_request_bytes_max.unwrap_or(eighth),
         fetch_bytes_max: settings.memory_fetch_bytes_max.unwrap_or(eighth),

@@ -193,6 +193,8 @@ pub struct Levels {
 /// The configured memory limits, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
+    /// The limit that the other limits divide.
+    pub total_bytes_max: u64,
     pub tail_bytes_max: u64,
     pub request_bytes_max: u64,
     pub fetch_bytes_max: u64,

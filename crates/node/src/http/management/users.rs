@@ -107,13 +107,8 @@ mod tests {
 
     #[test]
     fn an_export_restores_every_form_of_credentials_and_shows_only_usable_hashes() {
-        let user = User {
-            name: "ann".into(),
-            tags: Vec::new(),
-            namespace: None,
-            keys: Vec::new(),
-            limits: Limits::new(),
-        };
+        let user =
+            User { name: "ann".into(), tags: Vec::new(), namespace: None, keys: Vec::new(), limits: Limits::new() };
         for (credentials, has_hash) in
             [(passwords::credentials(b"a"), false), (vec![passwords::quick(b"a")], true), (Vec::new(), true)]
         {
