@@ -17,10 +17,10 @@ use model::NamespaceId;
 use std::sync::Arc;
 
 impl Journal {
-    /// The memory of this shard's objects and coordinators.
+    /// The memory of this shard's objects, coordinators and group ledgers.
     pub(crate) fn declared_bytes(&self) -> u64 {
         let coordinators = self.state.coordinators.values().map(|hosted| hosted.machine.held_bytes());
-        self.tallies().into_iter().map(Tally::bytes).chain(coordinators).sum()
+        self.tallies().into_iter().map(Tally::bytes).chain(coordinators).sum::<u64>() + self.state.ledgers.bytes
     }
 
     /// Shows this shard's usage to the other shards.
@@ -40,6 +40,11 @@ impl Journal {
     /// The number of bytes by which a coordinator may grow.
     pub(crate) fn coordinator_room_bytes(&self, which: u8) -> u64 {
         let held_bytes = self.state.coordinators.get(&which).map_or(0, |hosted| hosted.machine.held_bytes());
+        self.room_bytes(held_bytes)
+    }
+
+    /// The number of bytes by which a coordinator or the group ledgers may grow from `held_bytes`.
+    pub(crate) fn room_bytes(&self, held_bytes: u64) -> u64 {
         self.free_bytes().min((self.config.declared.bytes_max / 2).saturating_sub(held_bytes))
     }
 

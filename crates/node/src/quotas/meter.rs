@@ -148,7 +148,9 @@ impl Meter {
                 return None;
             }
             // These commands must keep their place among the client's other commands, so the next request waits.
-            Command::Take { .. } | Command::Consume(_) => self.pause_input(now_us, paid_at_us),
+            Command::Take { .. } | Command::Consume(_) | Command::Acquire(_) | Command::Find(_) => {
+                self.pause_input(now_us, paid_at_us)
+            }
             command => self.charge_input(now_us, Measure::Declarations, declared_count(command).into()),
         }
         Some(submission)
@@ -163,6 +165,8 @@ impl Meter {
         match reply {
             Reply::Read(Ok(read)) => self.note_records(now_us, read.bytes),
             Reply::Taken(Ok(Some(taken))) => self.note_records(now_us, taken.delivery.record.len()),
+            Reply::Acquired(Ok(got)) => self.note_records(now_us, got.records.iter().map(|one| one.record.len()).sum()),
+            Reply::Found(Ok(got)) => self.note_records(now_us, got.records.iter().map(|one| one.record.len()).sum()),
             _ => self.publisher.note_reply(now_us, ticket),
         }
     }

@@ -11,7 +11,7 @@
 //! ```
 //! Invariant: a turn logs every change that the turn made to a ledger.
 //!
-//! Bounds: a turn looks up about `TURN_STEPS_MAX` records. The ledgers share `LEDGER_BYTES_MAX` of memory.
+//! Bounds: a turn looks up about `TURN_STEPS_MAX` records. The ledgers count as declared memory.
 
 mod acquire;
 mod dead_letters;
@@ -39,8 +39,6 @@ use waiting::{Job, Task, Wait, Waiting};
 
 /// About a millisecond of work. A command with more work gets another turn.
 const TURN_STEPS_MAX: usize = 4_096;
-/// At this size no ledger is created, and a ledger examines a new record only while the ledger has no entry.
-const LEDGER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The volatile state of a shard's timed leases.
 #[derive(Debug, Default)]
@@ -240,8 +238,9 @@ impl LeaseOps<'_> {
         self.journal.end_group();
     }
 
+    /// Without room no ledger is created, and a ledger examines a new record only while the ledger has no entry.
     fn ledger_room_bytes(&self) -> u64 {
-        LEDGER_BYTES_MAX.saturating_sub(self.journal.state().ledgers.bytes)
+        self.journal.room_bytes(self.journal.state().ledgers.bytes)
     }
 
     /// Makes the checks that all lease commands share.

@@ -39,7 +39,8 @@ fn failure(request: &Request<'_>, check: &[&str]) -> Option<&'static str> {
 }
 
 async fn node(request: &Request<'_>) -> Value {
-    let (node, limits, metrics) = (about::node(request.pages).await, about::machine(pages), &request.pages.metrics);
+    let (node, limits, metrics) =
+        (about::node(request.pages).await, about::machine(request.pages), &request.pages.metrics);
     let row = json!({
         "name": request.node_name(),
         "type": "disc",
