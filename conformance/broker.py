@@ -126,7 +126,7 @@ class Broker(Served):
         for name, value in self.settings.items():
             environment["POLYLOG_" + name.upper().replace(".", "_")] = str(value)
         command = [Broker.program, "serve", "--data-dir", self.data_dir]
-        for door in ("kafka", "amqp", "http"):
+        for door in ("kafka", "amqp", "mqtt", "http"):
             command += [f"--{door}", self.served_at(door) if self.ready else "127.0.0.1:0"]
         command += ["--ready-json", str(write_end), *self.arguments]
         with open(self.log_path, "ab") as log:

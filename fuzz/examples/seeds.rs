@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Writes the seed corpus: small, valid inputs of every kind. Run `cargo run --example seeds` in `fuzz/`.
 
+#[allow(dead_code, reason = "the seeds need only the encoder")]
+#[path = "../../crates/head-mqtt/tests/it/lines.rs"]
+mod mqtt_lines;
+
 use bytes::Bytes;
 use head_amqp::wire::frame as amqp_frame;
 use head_kafka::wire::messages::{
@@ -19,6 +23,11 @@ use model::batch::{self, NewRecord, Numbering};
 use model::media::{BlobKind, BlobName};
 use model::{Lsn, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, ShardId};
 use std::path::Path;
+
+const MQTT_TALK: &str = "connect id=a durable will=w:x will.delay=1 alias-max=1 receive-max=2; \
+    subscribe 1 t/#:2 $share/g/+:2 $SYS/#:20 subscription=3; publish t x qos=2 id=1 retain user=k:v alias=1; pubrel 1; \
+    pubrec 1; pubcomp 1; publish $delayed/1/t y qos=1 id=2 expiry=5 response=r; unsubscribe 2 t/#; disconnect; \
+    connect id=a keep method=PLAIN; auth 18 method=PLAIN; pingreq";
 
 fn main() -> std::io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join("seeds");
@@ -44,6 +53,12 @@ fn main() -> std::io::Result<()> {
             let open = framed_method(&[0, 20, 0, 10, 0]);
             put("amqp_session", &name, &[&[9], open.as_slice(), &seed].concat())?;
         }
+    }
+    for level in [3, 4, 5] {
+        let packets = MQTT_TALK.split(';').map(|line| mqtt_lines::encode(line, level));
+        let steps = packets.flat_map(|packet| [vec![0, packet.len() as u8], packet].concat());
+        put("mqtt_packet", &format!("level-{level}"), &mqtt_lines::encode(MQTT_TALK, level))?;
+        put("mqtt_session", &format!("level-{level}"), &steps.collect::<Vec<u8>>())?;
     }
     put("wal_frame", "slot", &slot(&plain))?;
     put("wal_frame", "body", &[plain.as_ref(), &[0; 8]].concat())?;

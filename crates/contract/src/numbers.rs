@@ -10,6 +10,7 @@ pub enum CoordinatorNumber {
     KafkaGroups = 1,
     KafkaConfigs = 2,
     RocketMq = 3,
+    MqttSessions = 6,
     Access = kernel::auth::registry::ACCESS,
     Recalls = kernel::recalls::RECALLS,
     Outbox = kernel::outbox::OUTBOX,

@@ -100,6 +100,11 @@ pub trait Session: Send + 'static {
 pub trait Stream: Session {
     /// The driver takes at most this much output ahead of the socket. The session must throttle on the remainder.
     const OUTPUT_AHEAD_BYTES_MAX: usize = 256 * 1024;
+    /// The names under which every listener also takes the stream through WebSocket, the preferred name first.
+    /// The driver recognizes WebSocket by the first byte, so the protocol itself must not begin with `G`.
+    const WEBSOCKET_SUBPROTOCOLS: &[&str] = &[];
+    /// True makes the driver free its queues whenever the connection waits, at two allocations for each wakeup.
+    const IS_MOSTLY_IDLE: bool = false;
 
     /// Consumes whole frames from the front of `input` and leaves the rest. Stops early at a bound.
     fn handle_input(&mut self, now: Now, catalog: &Catalog, input: &mut BytesMut);

@@ -63,6 +63,12 @@ impl Principal {
         self.edited(|user| user.client.id = Some(id.into()))
     }
 
+    /// Lifts all checks but keeps the name. A head's private binding then counts against its own user's limits.
+    #[must_use]
+    pub fn unchecked(self) -> Principal {
+        self.edited(|user| user.is_superuser = true)
+    }
+
     fn edited(mut self, edit: impl FnOnce(&mut User)) -> Principal {
         if let Principal::User(user) = &mut self {
             edit(Arc::make_mut(user));

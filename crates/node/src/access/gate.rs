@@ -102,6 +102,13 @@ impl Gate {
         }
     }
 
+    /// Treats a local client like a remote client, so that `guest` cannot log in.
+    pub fn forget_loopback(&mut self) {
+        if self.peer.to_canonical().is_loopback() {
+            self.peer = IpAddr::from([0, 0, 0, 0]);
+        }
+    }
+
     pub fn user(&self) -> Option<&Arc<str>> {
         self.identity.as_ref().map(|identity| &identity.user)
     }

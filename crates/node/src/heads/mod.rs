@@ -15,6 +15,7 @@ pub static HEADS: &[Row] = &[
     Row::of::<head_kafka::Kafka>(),
     Row::of::<head_amqp::Amqp>(),
     Row::of::<head_rocketmq::RocketMq>(),
+    Row::of::<head_mqtt::Mqtt>(),
     #[cfg(debug_assertions)]
     Row { serve: crate::net::calls::serve::<head_line::Line>, ..Row::of::<head_line::Line>() },
 ];

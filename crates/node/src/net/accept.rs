@@ -23,7 +23,6 @@ use ops::metrics::CloseReason;
 use rustls::ServerConfig;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -195,30 +194,32 @@ fn start<S: Stream>(
         (shared.node.clone(), (shared.memory.share(), shared.fetch_memory.share(), shared.info.memory.charge()));
     // A socket must register with the event loop that will poll it.
     let stream = stream.into_std();
-    shared.node.loops.carry(async move {
-        match stream.and_then(TcpStream::from_std) {
-            Ok(stream) => carry_on(counted, Connection::new(node, (stream, tls), driver, bounds, memory)).await,
-            Err(error) => counted.ended(End::Socket(error)),
-        }
-    });
+    let open =
+        move || Ok(Box::new(Connection::new(node, (TcpStream::from_std(stream?)?, tls), driver, bounds, memory)));
+    carry(counted, Box::new(open));
 }
 
+/// Registers a connection with the current event loop.
+type Arrive<S> = Box<dyn FnOnce() -> io::Result<Box<Connection<S>>> + Send>;
+
 /// Runs a connection and follows its migrations between event loops.
-fn carry_on<S: Stream>(counted: AdmissionGuard, connection: Connection<S>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    Box::pin(async move {
+///
+/// The task holds only boxes, because a future keeps room for each value that it has ever owned.
+fn carry<S: Stream>(counted: AdmissionGuard, arrive: Arrive<S>) {
+    let node = counted.shared.node.clone();
+    node.loops.carry(async move {
+        let mut connection = match arrive() {
+            Ok(connection) => connection,
+            Err(error) => return counted.ended(End::Socket(error)),
+        };
         match connection.run().await {
-            Outcome::Ended(end) => counted.ended(end),
-            Outcome::Migrates(mut connection) => {
-                let node = counted.shared.node.clone();
-                node.loops.carry(async move {
-                    match connection.arrive() {
-                        Ok(()) => carry_on(counted, *connection).await,
-                        Err(error) => counted.ended(End::Socket(error)),
-                    }
-                });
+            Outcome::Ended(end) => {
+                drop(connection);
+                counted.ended(end);
             }
+            Outcome::Migrates => carry(counted, Box::new(|| connection.arrive().map(|()| connection))),
         }
-    })
+    });
 }
 
 /// Removes the connection from the counts on drop, even after a panic.

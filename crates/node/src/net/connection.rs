@@ -20,6 +20,7 @@ use crate::net::fetch_memory::FetchShare;
 use crate::net::outbox::Delivery;
 use crate::net::request_memory::{STEP_BYTES, Share};
 use crate::net::tls::Tls;
+use crate::net::websocket::{self, WebSocket};
 use crate::node::Node;
 use crate::shards::shard_cell::MAILBOX_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -85,10 +86,10 @@ pub enum End {
 }
 
 /// The result of running a connection on one event loop.
-pub enum Outcome<S: Stream> {
+pub enum Outcome {
     Ended(End),
     /// The connection migrates to another event loop.
-    Migrates(Box<Connection<S>>),
+    Migrates,
 }
 
 /// One connection, from accept to close.
@@ -98,6 +99,9 @@ pub struct Connection<S: Stream> {
     tls: Option<Box<Tls>>,
     /// Received TLS bytes that are not decrypted yet.
     sealed: BytesMut,
+    websocket: Option<Box<WebSocket>>,
+    /// The first byte of plaintext has not arrived, and may open a WebSocket.
+    may_upgrade: bool,
     driver: Driver<S>,
     /// The last rebalancing round that this connection saw (`loops.rs`).
     look: usize,
@@ -200,6 +204,8 @@ impl<S: Stream> Connection<S> {
             stream,
             tls,
             sealed: BytesMut::new(),
+            websocket: None,
+            may_upgrade: !S::WEBSOCKET_SUBPROTOCOLS.is_empty(),
             driver,
             look: 0,
             bounds,
@@ -237,13 +243,13 @@ impl<S: Stream> Connection<S> {
     }
 
     /// Runs until the connection ends or must migrate.
-    pub async fn run(mut self) -> Outcome<S> {
+    pub async fn run(&mut self) -> Outcome {
         let mut sleep = pin!(tokio::time::sleep(FAR_AWAY));
         let mut armed_us = u64::MAX;
         loop {
             self.node.loops.run_remote_wakeups();
             if self.node.loops.should_migrate(&mut self.look) {
-                return Outcome::Migrates(Box::new(self));
+                return Outcome::Migrates;
             }
             let now = self.node.clock.now();
             self.take_deliveries(now);
@@ -284,12 +290,14 @@ impl<S: Stream> Connection<S> {
                 armed_us = wanted_us;
                 sleep.as_mut().reset(self.node.clock.instant(wanted_us).into());
             }
+            let old_bytes = self.input.len();
             match self.event(now, sleep.as_mut()).await {
                 Event::Delivered | Event::Writable => {}
                 Event::Read(Ok(0)) => self.input_ended = true,
                 Event::Read(Ok(count)) => {
                     self.note_read(count);
                     self.open_sealed();
+                    self.open_frames(old_bytes);
                 }
                 Event::Read(Err(error)) => return Outcome::Ended(End::Socket(error)),
                 Event::Timer => {
@@ -333,7 +341,9 @@ impl<S: Stream> Connection<S> {
                 self.driver.deliver(now, &catalog, delivery);
             }
         }
-        self.deliveries = deliveries;
+        if !S::IS_MOSTLY_IDLE {
+            self.deliveries = deliveries;
+        }
     }
 
     /// The session accepts requests only while their responses can be buffered.
@@ -417,6 +427,7 @@ impl<S: Stream> Connection<S> {
     /// Moves the session's output to the write queue. Returns whether any output was added.
     fn collect_output(&mut self, now: Now) -> bool {
         let before = self.output_bytes;
+        self.put_websocket_reply(now);
         loop {
             self.output_is_ahead = self.output_bytes >= S::OUTPUT_AHEAD_BYTES_MAX;
             if self.output_is_ahead {
@@ -426,12 +437,11 @@ impl<S: Stream> Connection<S> {
             if piece.is_empty() {
                 continue;
             }
-            match &mut self.tls {
-                None => self.put_output(now, piece),
-                Some(tls) => {
-                    tls.seal(&piece);
-                    self.put_sealed(now);
-                }
+            match self.websocket.as_ref().map(|websocket| websocket.header(piece.len())) {
+                None => self.put_plain(now, piece),
+                Some(Some(header)) => [header.into(), piece].into_iter().for_each(|piece| self.put_plain(now, piece)),
+                // No data may follow a Close frame.
+                Some(None) => {}
             }
         }
         let held_bytes = self.driver.session.held_bytes();
@@ -450,6 +460,42 @@ impl<S: Stream> Connection<S> {
         }
         self.output_bytes += piece.len();
         self.output.push_back(piece);
+    }
+
+    /// Queues plaintext, through TLS if the connection has TLS.
+    fn put_plain(&mut self, now: Now, piece: Bytes) {
+        match &mut self.tls {
+            None => self.put_output(now, piece),
+            Some(tls) => {
+                tls.seal(&piece);
+                self.put_sealed(now);
+            }
+        }
+    }
+
+    fn put_websocket_reply(&mut self, now: Now) {
+        let has_room = self.output_bytes < S::OUTPUT_AHEAD_BYTES_MAX;
+        if let Some(reply) = self.websocket.as_mut().and_then(|websocket| websocket.take_reply(has_room)) {
+            self.put_plain(now, reply);
+        }
+    }
+
+    /// Replaces the WebSocket frames behind the first `old_bytes` of the input with their payload.
+    fn open_frames(&mut self, old_bytes: usize) {
+        if !self.input.is_empty() && std::mem::take(&mut self.may_upgrade) && self.input[0] == websocket::FIRST_BYTE {
+            self.websocket = Some(Box::new(WebSocket::new(S::WEBSOCKET_SUBPROTOCOLS)));
+        }
+        let Some(websocket) = &mut self.websocket else { return };
+        let frames = self.input[old_bytes..].to_vec();
+        self.input.truncate(old_bytes);
+        let opened = websocket.open(&frames, &mut self.input);
+        self.input_ended |= websocket.has_ended();
+        if websocket.is_foreign_page() {
+            self.driver.distrust();
+        }
+        if let Err(why) = opened {
+            self.closing.get_or_insert((End::Fault(format!("WebSocket: {why}")), self.node.clock.mono_us()));
+        }
     }
 
     /// Queues pending TLS records.
@@ -487,10 +533,13 @@ impl<S: Stream> Connection<S> {
                 Close::Fault(reason) => End::Fault(reason),
             };
             self.closing = Some((end, now.mono_us + CLOSE_FLUSH_US));
-            if let Some(tls) = &mut self.tls {
-                tls.send_close_notify();
-                self.put_sealed(now);
-            }
+        }
+        // The layers say goodbye after the session's last bytes. Each layer ignores a repeated call.
+        if self.closing.is_some() && !self.output_is_ahead {
+            self.websocket.iter_mut().for_each(|websocket| websocket.send_close());
+            self.put_websocket_reply(now);
+            self.tls.iter_mut().for_each(|tls| tls.send_close_notify());
+            self.put_sealed(now);
         }
     }
 
@@ -520,9 +569,9 @@ impl<S: Stream> Connection<S> {
         let fetch = &mut self.fetch;
         fetch.leaving_bytes = fetch.leaving_bytes.min(self.output_bytes);
         fetch.share.set(fetch.in_flight_bytes + fetch.held_bytes + fetch.leaving_bytes);
+        let input_bytes = self.input.len() + self.websocket.as_ref().map_or(0, |websocket| websocket.held_bytes());
         // Records count only against fetch memory, so stalled consumers cannot block producers.
-        self.share
-            .set(self.input.len() + self.driver.session.arriving_bytes(), self.output_bytes - fetch.leaving_bytes);
+        self.share.set(input_bytes + self.driver.session.arriving_bytes(), self.output_bytes - fetch.leaving_bytes);
         match (self.holds_memory(), self.moved_since_us) {
             (true, None) => (self.moved_bytes, self.moved_since_us) = (0, Some(now.mono_us)),
             (false, Some(_)) => self.moved_since_us = None,
@@ -557,7 +606,7 @@ impl<S: Stream> Connection<S> {
     fn ended(&mut self, now: Now) -> Option<End> {
         if let Some((_, give_up_us)) = &self.closing {
             // Respond to the requests that preceded the fault.
-            let all_said = self.output.is_empty() && self.unanswered == 0;
+            let all_said = self.output.is_empty() && !self.output_is_ahead && self.unanswered == 0;
             if all_said || *give_up_us <= now.mono_us {
                 return self.closing.take().map(|(end, _)| end);
             }
@@ -639,6 +688,9 @@ impl<S: Stream> Connection<S> {
             // An idle connection holds no buffer.
             self.input = BytesMut::new();
         }
+        if S::IS_MOSTLY_IDLE && self.output.is_empty() {
+            self.output = VecDeque::new();
+        }
         if self.sealed.is_empty() {
             self.sealed = BytesMut::new();
         }
@@ -675,6 +727,10 @@ impl<S: Stream> Connection<S> {
                             if let Poll::Ready(outcome) = read.poll(context) {
                                 return Poll::Ready(Event::Read(outcome));
                             }
+                            // The readiness was stale, and the wait may be long.
+                            if input.is_empty() {
+                                *input = BytesMut::new();
+                            }
                         }
                     }
                     Poll::Ready(Err(error)) => return Poll::Ready(Event::Read(Err(error))),
@@ -705,6 +761,16 @@ fn offer<'a>(slices: &mut [IoSlice<'a>], output: &'a VecDeque<Bytes>, mut room: 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_task_of_a_connection_is_small() {
+        type Device = Connection<head_mqtt::Connection>;
+        fn future_bytes<'a, F>(_run: impl Fn(&'a mut Device) -> F) -> usize {
+            size_of::<F>()
+        }
+        let sizes = [future_bytes(Device::run), size_of::<Device>() - size_of::<head_mqtt::Connection>()];
+        assert!(sizes[0] <= 384 && sizes[1] <= 1_200, "{sizes:?}");
+    }
 
     #[test]
     fn a_write_offers_at_most_the_first_mebibyte() {

@@ -114,6 +114,11 @@ impl<S: Session> Driver<S> {
         self.session.handle_event(now, &self.node.catalog.load(), Event::Certificate(name));
     }
 
+    /// The client is a foreign web page. The page must not get the rights of the machine that its browser runs on.
+    pub fn distrust(&mut self) {
+        self.gate.forget_loopback();
+    }
+
     /// Answers the session's questions, up to the first one that takes time.
     pub fn answer_questions(&mut self, now: Now) {
         while !self.gate.is_busy()

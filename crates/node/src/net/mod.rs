@@ -18,3 +18,4 @@ pub mod outbox;
 pub mod request_memory;
 pub mod tls;
 pub mod views;
+pub mod websocket;

@@ -20,6 +20,8 @@ mod http;
 mod life;
 mod line;
 mod management;
+mod mqtt;
+mod mqtt_client;
 mod process;
 mod quotas;
 mod rights;

@@ -83,6 +83,8 @@ pub fn serve(data: &Path) -> Command {
             "127.0.0.1:0",
             "--amqp",
             "127.0.0.1:0",
+            "--mqtt",
+            "127.0.0.1:0",
             "--http",
             "127.0.0.1:0",
             "--log-format",

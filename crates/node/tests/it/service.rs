@@ -26,8 +26,9 @@ fn the_service_manager_is_told_of_recovery_readiness_and_the_stop() {
         message = receive(&manager);
     }
     let amqp = node.ready["amqp"][0]["address"].as_str().unwrap();
+    let mqtt = crate::mqtt_client::address(&node, 0);
     let ready = format!(
-        "READY=1\nSTATUS=serving Kafka clients on {}, AMQP clients on {amqp}, HTTP on {}\n",
+        "READY=1\nSTATUS=serving Kafka clients on {}, AMQP clients on {amqp}, MQTT clients on {mqtt}, HTTP on {}\n",
         node.kafka, node.http
     );
     assert_eq!(message, ready);

@@ -16,11 +16,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-fn file(name: &str) -> PathBuf {
+pub fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/testdata/tls").join(name)
 }
 
-fn connect(address: SocketAddr, with_certificate: bool) -> StreamOwned<ClientConnection, TcpStream> {
+pub fn connect(address: SocketAddr, with_certificate: bool) -> StreamOwned<ClientConnection, TcpStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(file("ca.pem")).unwrap()).unwrap();
     #[expect(deprecated, reason = "as in the broker")]

@@ -1,0 +1,290 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The life of a session: open, take-over, departure, will and expiry.
+//!
+//! [`Sessions::step`] does the next thing that a session without a connection needs. A lost socket, a take-over, a
+//! timer and a restart all end there.
+//!
+//! Invariants:
+//! - A session has at most one connection. A successor starts after the kernel has returned the old leases.
+//! - The old connection's will is routed before the successor gets its CONNACK.
+//!
+//! Source: MQTT 5.0, sections 3.1.2.4, 3.1.2.5, 3.1.2.11.2, 3.1.4 and 4.1.
+
+use super::notes::{self, IN_USE, Key, MessageNote, NEVER, RECEIVED, SUBSCRIPTION, SessionNote, WILL};
+use super::store::{NOTE_BYTES, Table};
+use super::verb::{Open, Opened, Verb};
+use super::{Request, Sequel, Sessions, first_failure};
+use crate::message::Message;
+use crate::topic::{DOLLAR_EXCHANGE, EXCHANGE, LOG};
+use crate::wire::properties::WILL_DELAY;
+use crate::wire::{Reader, Reason};
+use crate::{errors, record};
+use kernel::coordinator::Acted;
+use kernel::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueError, RoutedTopicSettings};
+use kernel::routing::{Arguments, Kind};
+use kernel::{Command, Reply};
+use model::random::Random;
+use model::{HolderId, NamespaceId, Ticket, TopicId};
+use std::sync::Arc;
+
+/// The pause before another attempt to route a will on a full shard.
+const WILL_RETRY_MS: u64 = 1_000;
+
+/// The connection of a session.
+#[derive(Debug)]
+pub(super) struct Online {
+    holder: HolderId,
+    /// The open [`Verb::Watch`].
+    watch: Option<Ticket>,
+    drops_will: bool,
+    /// The expiry interval from DISCONNECT.
+    expiry_s: Option<u32>,
+}
+
+impl Request {
+    fn open(&self) -> Option<Open<'_>> {
+        if let Ok(Verb::Open(open)) = Verb::decode(&self.input) { Some(open) } else { None }
+    }
+}
+
+impl Sessions {
+    /// The session that a holder has opened.
+    pub(super) fn session_of(&self, holder: HolderId) -> Option<Key> {
+        let session = self.holders.get(&holder)?;
+        (self.online.get(session)?.holder == holder).then(|| session.clone())
+    }
+
+    pub(super) fn arrive(&mut self, request: Request, queue: &str) {
+        let session = Key::session(request.ctx.namespace, queue);
+        let is_new = self.session_note(&session).is_none();
+        let note_count = usize::from(is_new) + usize::from(request.open().is_some_and(|open| open.will.is_some()));
+        if !self.reserve(note_count * (NOTE_BYTES + request.input.len())) {
+            return self.answer(&request, Reason::QUOTA_EXCEEDED, &[]);
+        }
+        self.refuse_arrival(&session, Reason::SERVER_UNAVAILABLE);
+        self.holders.insert(request.ctx.holder, session.clone());
+        self.arrivals.insert(session.clone(), request);
+        self.end_watch(&session, Reason::SESSION_TAKEN_OVER);
+        self.step(&session);
+    }
+
+    pub(super) fn watch(&mut self, request: &Request, session: &Key) {
+        if let Some(online) = self.online.get_mut(session) {
+            online.watch = Some(request.ticket);
+        }
+        if self.arrivals.contains_key(session) {
+            self.end_watch(session, Reason::SESSION_TAKEN_OVER);
+        }
+    }
+
+    /// The change takes effect at the departure, so a full log cannot refuse a clean DISCONNECT.
+    pub(super) fn amend(&mut self, request: &Request, session: &Key, drops_will: bool, expiry_s: Option<u32>) {
+        if let Some(online) = self.online.get_mut(session) {
+            online.drops_will |= drops_will;
+            online.expiry_s = expiry_s.or(online.expiry_s);
+        }
+        self.answer(request, Reason::SUCCESS, &[]);
+    }
+
+    pub(super) fn depart(&mut self, holder: HolderId) {
+        let is_online = self.session_of(holder).is_some();
+        let Some(session) = self.holders.remove(&holder) else { return };
+        if !is_online {
+            return self.refuse_arrival(&session, Reason::SERVER_UNAVAILABLE);
+        }
+        self.end_watch(&session, Reason::SUCCESS);
+        let Some(online) = self.online.remove(&session) else { return };
+        self.count_connection(session.namespace(), -1);
+        if online.drops_will {
+            self.remove(Table::Durable, session.sibling(WILL, &[]));
+        }
+        if let Some(expiry_s) = online.expiry_s {
+            let note = SessionNote { due_ms: IN_USE, expiry_s };
+            self.put(self.store.table_of(&session), session.clone(), note.encode());
+        }
+        if self.decision.notes.is_empty() { self.step(&session) } else { self.store.wake(session) }
+    }
+
+    /// Takes the next step of a session that has no connection.
+    pub(super) fn step(&mut self, session: &Key) {
+        if self.online.contains_key(session) {
+            return;
+        }
+        let now_ms = self.now.wall_ms;
+        let note = self.session_note(session).map(|note| SessionNote { due_ms: self.end_ms(note), ..note });
+        let starts_clean = self.arrivals.get(session).and_then(Request::open).is_some_and(|open| open.clean_start);
+        let is_over = starts_clean || note.is_none_or(|note| note.due_ms <= now_ms);
+        if self.will(session).is_some_and(|will| is_over || will.due_ms <= now_ms) {
+            self.route_will(session);
+        } else if is_over && note.is_some() {
+            self.end(session);
+        } else if let Some(request) = self.arrivals.remove(session) {
+            self.admit(session, request, note.is_some());
+        } else if let Some(note) = note {
+            self.start_timers(session, note);
+        }
+    }
+
+    fn session_note(&self, session: &Key) -> Option<SessionNote> {
+        SessionNote::decode(self.store.get(self.store.table_of(session), session)?)
+    }
+
+    /// An interval that has not started yet starts now.
+    fn end_ms(&self, note: SessionNote) -> u64 {
+        match note {
+            SessionNote { due_ms: IN_USE, expiry_s: u32::MAX } => NEVER,
+            SessionNote { due_ms: IN_USE, expiry_s } => self.now.wall_ms + u64::from(expiry_s) * 1000,
+            SessionNote { due_ms, .. } => due_ms,
+        }
+    }
+
+    /// The session's will. A delay that has not started yet starts now.
+    fn will(&self, session: &Key) -> Option<MessageNote<'_>> {
+        let mut will = MessageNote::decode(self.store.get(Table::Durable, &session.sibling(WILL, &[]))?)?;
+        if will.due_ms == IN_USE {
+            will.due_ms = self.now.wall_ms + u64::from(will.message.properties.number(WILL_DELAY).unwrap_or(0)) * 1000;
+        }
+        will.message.since_ms = self.now.wall_ms;
+        Some(will)
+    }
+
+    fn start_timers(&mut self, session: &Key, note: SessionNote) {
+        self.put(Table::Durable, session.clone(), note.encode());
+        if let Some(will) = self.will(session).map(MessageNote::encode) {
+            self.put(Table::Durable, session.sibling(WILL, &[]), will);
+        }
+    }
+
+    fn route_will(&mut self, session: &Key) {
+        let Some(will) = self.will(session) else { return };
+        let route = record::route(self.now.wall_ms, &will.message, 0);
+        self.decision_bytes += route.batch.bytes().len();
+        let act = self.act(session.namespace(), Command::Route(Box::new(route)));
+        self.sequels.push(Sequel::WillRouted { session: session.clone(), act });
+    }
+
+    pub(super) fn will_routed(&mut self, session: Key, reply: &Reply) {
+        if let Reply::Routed(Err(QueueError::Overloaded { .. } | QueueError::StorageFull)) = reply {
+            self.refuse_arrival(&session, errors::of_reply(reply));
+            return self.store.wake_at(self.now.wall_ms + WILL_RETRY_MS, session);
+        }
+        let stored = self.will(&session).filter(|will| will.message.retain).map(MessageNote::encode);
+        if let Some(MessageNote { message, .. }) = stored.as_deref().and_then(MessageNote::decode) {
+            // A stale "online" would mislead more than no retained message.
+            let fits = self.retained_growth(session.namespace(), &message).is_some();
+            self.retain(session.namespace(), &if fits { message } else { Message { payload: &[], ..message } });
+        }
+        self.remove(Table::Durable, session.sibling(WILL, &[]));
+        self.store.wake(session);
+    }
+
+    fn end(&mut self, session: &Key) {
+        self.forget_content(session);
+        self.remove(self.store.table_of(session), session.clone());
+        self.delete_queue(session.namespace(), session.queue());
+        if self.arrivals.contains_key(session) {
+            self.store.wake(session.clone());
+        }
+    }
+
+    fn forget_content(&mut self, session: &Key) {
+        let table = self.store.table_of(session);
+        for kind in [SUBSCRIPTION, RECEIVED] {
+            let keys: Vec<Key> = self.store.of_session(session, kind).map(|(key, _)| key.clone()).collect();
+            keys.into_iter().for_each(|key| self.remove(table, key));
+        }
+    }
+
+    fn admit(&mut self, session: &Key, request: Request, resumes: bool) {
+        let Some(open) = request.open() else { return };
+        let namespace = session.namespace();
+        let mut random = Random::new(open.seed);
+        if !resumes {
+            // A client of another protocol may have declared the name, with bindings of its own choice.
+            self.delete_queue(namespace, session.queue());
+        }
+        let table = if resumes || open.expiry_s > 0 { Table::Durable } else { Table::Volatile };
+        let first = self.declare_queue(namespace, session.queue(), table);
+        for name in [EXCHANGE, DOLLAR_EXCHANGE, LOG] {
+            let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
+            let id = TopicId::from_random(random.bytes());
+            let declare = DeclareRoutedTopic { id, name: name.into(), settings, by_policy: false, is_given: true };
+            self.act(namespace, Command::DeclareRoutedTopic(declare));
+        }
+        self.sequels.push(Sequel::Opened { request, acts: first..self.decision.acts.len() });
+        // These bindings fail if the log has partitions on other shards. MQTT clients still reach each other then.
+        for (source, destination) in [(EXCHANGE, LOG), (LOG, EXCHANGE)] {
+            let (source, destination) = (source.into(), BindTo::Topic(destination.into()));
+            let bind = Bind { source, destination, key: Arc::from(*b"#"), arguments: Arguments::default() };
+            self.act(namespace, Command::Bind(bind));
+        }
+    }
+
+    /// `results` begins with the declaration of the queue.
+    pub(super) fn opened(&mut self, request: &Request, results: &[Acted]) {
+        let holder = request.ctx.holder;
+        let (Some(open), Some(session)) = (request.open(), self.holders.get(&holder).cloned()) else { return };
+        let is_stored = self.session_note(&session).is_some();
+        if let Some(reason) = first_failure(results) {
+            if !is_stored {
+                self.delete_queue(session.namespace(), session.queue());
+            }
+            self.holders.remove(&holder);
+            self.store.wake(session);
+            return self.answer(request, reason, &[]);
+        }
+        // An operator ends a session by deleting its queue.
+        let has_queue = matches!(&results[0].reply, Reply::Queue(Ok(declared)) if declared.existed);
+        let opened = if is_stored && has_queue {
+            self.content(&session)
+        } else {
+            self.forget_content(&session);
+            Opened { is_durable: is_stored || open.expiry_s > 0, ..Opened::default() }
+        };
+        let table = if opened.is_durable { Table::Durable } else { Table::Volatile };
+        self.put(table, session.clone(), SessionNote { due_ms: IN_USE, expiry_s: open.expiry_s }.encode());
+        match open.will.map(|message| MessageNote { due_ms: IN_USE, message }) {
+            Some(will) => self.put(Table::Durable, session.sibling(WILL, &[]), will.encode()),
+            None => self.remove(Table::Durable, session.sibling(WILL, &[])),
+        }
+        self.count_connection(session.namespace(), 1);
+        self.online.insert(session, Online { holder, watch: None, drops_will: false, expiry_s: None });
+        self.answer(request, Reason::SUCCESS, &opened.encode());
+    }
+
+    fn content(&self, session: &Key) -> Opened {
+        let received = self.store.of_session(session, RECEIVED).filter_map(|(key, _)| Reader(key.suffix()).u16().ok());
+        let stored = self.store.of_session(session, SUBSCRIPTION);
+        let subscriptions = stored.filter_map(|(key, value)| Some(notes::decode_subscription(key, value)?.0));
+        Opened {
+            is_present: true,
+            is_durable: true,
+            received: received.collect(),
+            subscriptions: subscriptions.collect(),
+        }
+    }
+
+    fn refuse_arrival(&mut self, session: &Key, reason: Reason) {
+        if let Some(request) = self.arrivals.remove(session) {
+            self.holders.remove(&request.ctx.holder);
+            self.answer(&request, reason, &[]);
+        }
+    }
+
+    fn end_watch(&mut self, session: &Key, reason: Reason) {
+        if let Some(online) = self.online.get_mut(session)
+            && let Some(ticket) = online.watch.take()
+        {
+            self.decision.replies.push((online.holder, ticket, vec![reason.0].into()));
+        }
+    }
+
+    pub(super) fn declare_queue(&mut self, namespace: NamespaceId, name: Arc<str>, table: Table) -> usize {
+        let settings = Some(self.queue_settings[table as usize].clone());
+        self.act(namespace, Command::DeclareQueue(DeclareQueue { name, settings, by_policy: false }))
+    }
+
+    pub(super) fn delete_queue(&mut self, namespace: NamespaceId, name: Arc<str>) {
+        self.act(namespace, Command::DeleteQueue { name, if_unused: false, if_empty: false });
+    }
+}

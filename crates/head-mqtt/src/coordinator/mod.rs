@@ -1,0 +1,291 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The coordinator: sessions, wills, subscriptions, QoS 2 receipts and retained messages of a shard's namespaces.
+//!
+//! Owns: the dispatch of verbs and timers, and the decision that is being built.
+//! Must not know: packets, versions, or the delivery of queued messages.
+//!
+//! ```text
+//! verb or timer -> acts, and a `Sequel` -> the shard acts -> the sequel writes notes and answers     (one frame)
+//! ```
+//! Invariants:
+//! - A note that describes an act follows the act's success, in the same frame.
+//! - A decision reads only applied notes. It therefore takes at most one step for a session.
+//! - The connection has checked wills and filters. The kernel checks a publish, as the client's own act.
+
+mod lifecycle;
+mod notes;
+mod publishing;
+mod replay;
+mod store;
+mod subscribing;
+mod system;
+pub mod verb;
+
+use crate::Settings;
+use crate::wire::Reason;
+use bytes::Bytes;
+use contract::numbers::CoordinatorNumber;
+use kernel::auth::Principal;
+use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
+use kernel::queue::{Lifetime, QueueSettings};
+use kernel::{Command, Ctx, subscription};
+use lifecycle::Online;
+use model::time::JumpGuard;
+use model::{HolderId, NamespaceId, Now, Ticket};
+use notes::{Key, RETAINED, SESSION, SHARE, SYSTEM, WILL};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use store::{Store, Table};
+use verb::Verb;
+
+pub const WHICH: u8 = CoordinatorNumber::MqttSessions as u8;
+
+/// One timeout handles this many timers, or this many bytes of notes and wills. Other clients get a turn in between.
+const TIMERS_MAX: usize = 128;
+const TIMER_BYTES_MAX: usize = 256 * 1024;
+
+/// A verb that awaits its answer.
+#[derive(Clone, Debug)]
+struct Request {
+    ctx: Ctx,
+    ticket: Ticket,
+    input: Bytes,
+}
+
+/// The work that follows the acts of a decision. An index names an act of that decision.
+#[derive(Debug)]
+enum Sequel {
+    Opened { request: Request, acts: Range<usize> },
+    WillRouted { session: Key, act: usize },
+    Published { request: Request, receipt: Option<Key>, act: usize },
+    Bound { request: Request, session: Key, bindings: Vec<subscribing::Binding> },
+    Paged(replay::Page),
+}
+
+#[derive(Debug)]
+pub struct Sessions {
+    store: Store,
+    online: BTreeMap<Key, Online>,
+    /// The connection that gets a session next.
+    arrivals: BTreeMap<Key, Request>,
+    /// The session of each holder in `online` or `arrivals`.
+    holders: BTreeMap<HolderId, Key>,
+    figures: BTreeMap<NamespaceId, system::Figures>,
+
+    decision: Decision,
+    decision_bytes: usize,
+    sequels: Vec<Sequel>,
+
+    /// The time of the latest call, without sudden jumps: a wrong clock must not expire every session.
+    now: Now,
+    jump_guard: JumpGuard,
+    /// The bytes by which the node's budget lets the store grow.
+    room_bytes: usize,
+    retained_bytes_max: usize,
+    sys_interval_ms: u64,
+    /// The settings that all queues of a [`Table`] share.
+    queue_settings: [Arc<QueueSettings>; 2],
+}
+
+impl Sessions {
+    pub fn new(settings: &Settings) -> Sessions {
+        let ledger = Arc::new(subscription::Settings {
+            records_max: Some(settings.queue_messages_max),
+            bytes_max: Some(settings.queue_bytes_max),
+            ..subscription::Settings::default()
+        });
+        let queue = |life| Arc::new(QueueSettings { life, ledger: ledger.clone(), ..QueueSettings::default() });
+        Sessions {
+            store: Store::default(),
+            online: BTreeMap::new(),
+            arrivals: BTreeMap::new(),
+            holders: BTreeMap::new(),
+            figures: BTreeMap::new(),
+            decision: Decision::default(),
+            decision_bytes: 0,
+            sequels: Vec::new(),
+            now: Now::default(),
+            jump_guard: JumpGuard::default(),
+            room_bytes: usize::MAX,
+            retained_bytes_max: settings.retained_bytes_max as usize,
+            sys_interval_ms: settings.sys_interval_ms,
+            queue_settings: [Lifetime::Durable, Lifetime::Volatile].map(queue),
+        }
+    }
+
+    fn decide(&mut self, now: Now, build: impl FnOnce(&mut Sessions)) -> Decision {
+        self.now = self.jump_guard.read(now);
+        self.decision_bytes = 0;
+        self.sequels.clear();
+        build(self);
+        std::mem::take(&mut self.decision)
+    }
+
+    fn serve(&mut self, request: Request, verb: Verb<'_>) {
+        let session = self.session_of(request.ctx.holder);
+        match (verb, session) {
+            (Verb::Open(open), None) => self.arrive(request, open.queue),
+            (Verb::Report(traffic), _) => self.report(&request, traffic),
+            (Verb::Publish { packet_id: 0, delay_s, message }, _) => self.publish(request, None, &message, delay_s),
+            // A parked verb can arrive after its holder has left. The session may belong to a successor by now.
+            (_, None) | (Verb::Open(_), Some(_)) => self.answer(&request, Reason::UNSPECIFIED, &[]),
+            (Verb::Watch, Some(session)) => self.watch(&request, &session),
+            (Verb::Amend { drops_will, expiry_s }, Some(session)) => {
+                self.amend(&request, &session, drops_will, expiry_s)
+            }
+            (Verb::Publish { packet_id, delay_s, message }, Some(session)) => {
+                self.publish(request, Some(publishing::receipt(&session, packet_id)), &message, delay_s);
+            }
+            (Verb::Release { packet_id }, Some(session)) => {
+                self.remove(Table::Durable, publishing::receipt(&session, packet_id));
+                self.answer(&request, Reason::SUCCESS, &[]);
+            }
+            (Verb::Subscribe(subscriptions), Some(session)) => self.subscribe(request, session, subscriptions),
+            (Verb::Unsubscribe(subscriptions), Some(session)) => self.unsubscribe(&request, &session, &subscriptions),
+            (Verb::Replay { filter }, Some(session)) => self.replay(request, session, filter),
+        }
+    }
+
+    fn follow(&mut self, sequel: Sequel, results: &[Acted]) {
+        match sequel {
+            Sequel::Opened { request, acts } => self.opened(&request, &results[acts]),
+            Sequel::WillRouted { session, act } => self.will_routed(session, &results[act].reply),
+            Sequel::Published { request, receipt, act } => self.published(&request, receipt, &results[act].reply),
+            Sequel::Bound { request, session, bindings } => self.bound(request, session, bindings, results),
+            Sequel::Paged(page) => self.paged(page, first_failure(results)),
+        }
+    }
+
+    fn run_timers(&mut self) {
+        let mut seen = BTreeSet::new();
+        while seen.len() < TIMERS_MAX
+            && self.decision_bytes < TIMER_BYTES_MAX
+            && let Some(key) = self.store.pop_due(self.now.wall_ms)
+        {
+            let key = if key.kind() == WILL { key.sibling(SESSION, &[]) } else { key };
+            if !seen.insert(key.clone()) {
+                // The first step may have set this timer for the session's next step.
+                return self.store.wake(key);
+            }
+            match key.kind() {
+                SESSION => self.step(&key),
+                RETAINED => self.remove(Table::Durable, key),
+                SHARE => self.end_share_if_unused(key),
+                SYSTEM => self.tick(key),
+                _ => {}
+            }
+        }
+    }
+
+    // Building the decision.
+
+    fn put(&mut self, table: Table, key: Key, value: Vec<u8>) {
+        if self.store.get(table, &key) != Some(&value) || !self.decision.notes.is_empty() {
+            self.write(table, key, Some(value));
+        }
+    }
+
+    fn remove(&mut self, table: Table, key: Key) {
+        if self.store.get(table, &key).is_some() {
+            self.write(table, key, None);
+        }
+    }
+
+    fn write(&mut self, table: Table, Key(key): Key, value: Option<Vec<u8>>) {
+        self.decision_bytes += key.len() + value.as_ref().map_or(0, Vec::len);
+        match table {
+            Table::Durable => self.decision.notes.push(Note { key, value: value.map(Bytes::from) }),
+            Table::Volatile => self.store.set(table, &key, value.as_deref()),
+        }
+    }
+
+    /// Takes `bytes` from the node's budget. Returns false if the budget has no room.
+    fn reserve(&mut self, bytes: usize) -> bool {
+        self.room_bytes.checked_sub(bytes).map(|left| self.room_bytes = left).is_some()
+    }
+
+    /// Adds an act of the broker itself, and returns its index.
+    fn act(&mut self, namespace: NamespaceId, command: Command) -> usize {
+        self.act_as(Ctx { principal: Principal::System, namespace, holder: HolderId(0) }, command)
+    }
+
+    fn act_as(&mut self, ctx: Ctx, command: Command) -> usize {
+        let index = self.decision.acts.len();
+        self.decision.acts.push(Act { ctx, ticket: Ticket(index as u64), command });
+        index
+    }
+
+    fn answer(&mut self, request: &Request, reason: Reason, rest: &[u8]) {
+        self.decision.replies.push((request.ctx.holder, request.ticket, [&[reason.0], rest].concat().into()));
+    }
+}
+
+fn first_failure(results: &[Acted]) -> Option<Reason> {
+    results.iter().map(|acted| crate::errors::of_reply(&acted.reply)).find(|reason| reason.is_failure())
+}
+
+impl Coordinator for Sessions {
+    fn which(&self) -> u8 {
+        WHICH
+    }
+
+    /// Every user of a namespace may have sessions there. Permissions concern topics.
+    fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
+        true
+    }
+
+    fn only_reads(&self, input: &Bytes) -> bool {
+        Verb::is_volatile(input)
+    }
+
+    fn handle(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
+        let request = Request { ctx: ctx.clone(), ticket, input: input.clone() };
+        self.decide(now, |sessions| match Verb::decode(input) {
+            Ok(verb) => sessions.serve(request, verb),
+            Err(_) => sessions.answer(&request, Reason::UNSPECIFIED, &[]),
+        })
+    }
+
+    fn acted(&mut self, now: Now, results: Vec<Acted>) -> Decision {
+        let sequels = std::mem::take(&mut self.sequels);
+        self.decide(now, |sessions| sequels.into_iter().for_each(|sequel| sessions.follow(sequel, &results)))
+    }
+
+    fn handle_gone(&mut self, now: Now, holder: HolderId) -> Decision {
+        self.decide(now, |sessions| sessions.depart(holder))
+    }
+
+    fn handle_timeout(&mut self, now: Now) -> Decision {
+        self.decide(now, Sessions::run_timers)
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        let wait_ms = self.store.next_due_ms()?.saturating_sub(self.now.wall_ms);
+        // After recovery the coordinator has seen no clock yet.
+        Some(if self.now == Now::default() { 0 } else { self.now.mono_us_after_ms(wait_ms) })
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.store.bytes() as u64
+    }
+
+    fn set_room(&mut self, bytes: u64) {
+        self.room_bytes = bytes as usize;
+    }
+
+    fn apply(&mut self, note: &Note) {
+        self.store.set(Table::Durable, &note.key, note.value.as_deref());
+    }
+
+    fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
+        for (key, value) in self.store.table(Table::Durable) {
+            // A clone would give each stored key a reference count of its own, for good.
+            emit(Note { key: Bytes::copy_from_slice(&key.0), value: Some(Bytes::copy_from_slice(value)) });
+        }
+    }
+
+    fn note(&self, key: &Bytes) -> Option<Bytes> {
+        self.store.get(Table::Durable, &Key(key.clone())).map(Bytes::copy_from_slice)
+    }
+}

@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The layout of the coordinator's notes. The layout is a stored format.
+//!
+//! ```text
+//! key: kind u8 | namespace u64 | name                  value
+//! 1 session         queue string                       due ms u64 | expiry interval s u32
+//! 2 will            queue string                       due ms u64 | message (`message.rs`)
+//! 3 subscription    queue string | filter              options u8 | id u32 | is replaying u8 | next retained topic
+//! 4 received        queue string | packet id u16       empty
+//! 5 retained        topic                              due ms u64 | message
+//! 6 share           filter                             due ms u64
+//! ```
+//! Keys sort by their bytes, so one range holds a session's subscriptions or a tree of retained topics.
+
+use crate::message::Message;
+use crate::subscription::Subscription;
+use crate::wire::decode::Options;
+use crate::wire::{Put, Reader};
+use bytes::{BufMut, Bytes};
+use model::NamespaceId;
+use std::sync::Arc;
+
+pub const SESSION: u8 = 1;
+pub const WILL: u8 = 2;
+pub const SUBSCRIPTION: u8 = 3;
+pub const RECEIVED: u8 = 4;
+pub const RETAINED: u8 = 5;
+pub const SHARE: u8 = 6;
+/// Names the timer of a namespace's `$SYS` topics. No note has this kind.
+pub const SYSTEM: u8 = 255;
+
+/// The due time of a note that a connection keeps alive. The coordinator checks such a note at once after a restart.
+pub const IN_USE: u64 = 0;
+pub const NEVER: u64 = u64::MAX;
+
+const NAME_AT: usize = 9;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key(pub Bytes);
+
+impl Key {
+    pub fn new(kind: u8, namespace: NamespaceId, name: &[u8]) -> Key {
+        Key([&[kind][..], &namespace.0.to_be_bytes(), name].concat().into())
+    }
+
+    pub fn session(namespace: NamespaceId, queue: &str) -> Key {
+        let mut name = Vec::new();
+        name.put_binary(queue.as_bytes());
+        Key::new(SESSION, namespace, &name)
+    }
+
+    /// Derives the key of another note of the same session from the key of a session or a will.
+    pub fn sibling(&self, kind: u8, suffix: &[u8]) -> Key {
+        Key([&[kind], self.0.get(1..).unwrap_or_default(), suffix].concat().into())
+    }
+
+    pub fn kind(&self) -> u8 {
+        self.0.first().copied().unwrap_or(0)
+    }
+
+    pub fn namespace(&self) -> NamespaceId {
+        NamespaceId(Reader(self.0.get(1..).unwrap_or_default()).u64().unwrap_or(0))
+    }
+
+    pub fn name(&self) -> &[u8] {
+        self.0.get(NAME_AT..).unwrap_or_default()
+    }
+
+    /// The queue of the session that the note belongs to.
+    pub fn queue(&self) -> Arc<str> {
+        Reader(self.name()).text().unwrap_or_default().into()
+    }
+
+    /// The filter or the packet id behind the queue.
+    pub fn suffix(&self) -> &[u8] {
+        let mut reader = Reader(self.name());
+        reader.binary().map(|_| reader.rest()).unwrap_or_default()
+    }
+
+    /// The filter of a subscription or a share.
+    pub fn filter(&self) -> &str {
+        str::from_utf8(if self.kind() == SHARE { self.name() } else { self.suffix() }).unwrap_or_default()
+    }
+
+    /// The wall-clock time at which the coordinator must look at the note.
+    pub fn due_ms(&self, value: &[u8]) -> Option<u64> {
+        let is_timed = matches!(self.kind(), SESSION | WILL | RETAINED | SHARE);
+        Reader(value).u64().ok().filter(|due_ms| is_timed && *due_ms != NEVER)
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct SessionNote {
+    pub due_ms: u64,
+    pub expiry_s: u32,
+}
+
+impl SessionNote {
+    pub fn encode(self) -> Vec<u8> {
+        [&self.due_ms.to_be_bytes()[..], &self.expiry_s.to_be_bytes()].concat()
+    }
+
+    pub fn decode(value: &[u8]) -> Option<SessionNote> {
+        let mut reader = Reader(value);
+        Some(SessionNote { due_ms: reader.u64().ok()?, expiry_s: reader.u32().ok()? })
+    }
+}
+
+/// A will or a retained message.
+#[derive(Clone, Copy, Debug)]
+pub struct MessageNote<'a> {
+    pub due_ms: u64,
+    pub message: Message<'a>,
+}
+
+impl MessageNote<'_> {
+    pub fn encode(self) -> Vec<u8> {
+        let mut out = self.due_ms.to_be_bytes().to_vec();
+        self.message.put(&mut out);
+        out
+    }
+
+    pub fn decode(value: &[u8]) -> Option<MessageNote<'_>> {
+        let mut reader = Reader(value);
+        Some(MessageNote { due_ms: reader.u64().ok()?, message: Message::read(&mut reader).ok()? })
+    }
+}
+
+/// `next` is the topic at which the replay of retained messages continues.
+pub fn encode_subscription(subscription: &Subscription, next: Option<&[u8]>) -> Vec<u8> {
+    let mut out = vec![subscription.options.0];
+    out.put_u32(subscription.id);
+    out.put_u8(next.is_some().into());
+    out.put_slice(next.unwrap_or_default());
+    out
+}
+
+pub fn decode_subscription<'a>(key: &Key, value: &'a [u8]) -> Option<(Subscription, &'a [u8])> {
+    let mut reader = Reader(value);
+    let subscription = Subscription::new(key.filter(), Options(reader.u8().ok()?), reader.u32().ok()?);
+    Some((Subscription { is_replaying: reader.flag().ok()?, ..subscription }, reader.rest()))
+}

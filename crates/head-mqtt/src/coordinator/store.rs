@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The coordinator's notes in memory, and the indexes that follow from the notes.
+//!
+//! Owns: two ordered tables, the timers, the members of shares, and the counts.
+//! Must not know: when a note changes.
+//! Invariant: only [`Store::set`] changes a table, so the live path and recovery build the same indexes.
+
+use super::notes::{Key, RETAINED, SESSION, SHARE, SUBSCRIPTION, SYSTEM};
+use crate::topic;
+use bytes::Bytes;
+use model::NamespaceId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The memory of a note beside its bytes: 48 in a tree node that may be half empty, and two allocations.
+pub const NOTE_BYTES: usize = 128;
+
+/// Selects a table. Clean sessions and `$SYS` are volatile, and cost no write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Table {
+    Durable,
+    Volatile,
+}
+
+/// The notes of one namespace, by kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    pub sessions: i64,
+    pub subscriptions: i64,
+    pub shared_subscriptions: i64,
+    pub system_subscriptions: i64,
+    pub retained: i64,
+}
+
+#[derive(Debug, Default)]
+pub struct Store {
+    tables: [BTreeMap<Key, Box<[u8]>>; 2],
+    /// The notes to look at, by wall-clock time. A timer may be early or needless, but never missing.
+    timers: BTreeSet<(u64, Key)>,
+    members: BTreeMap<Key, i64>,
+    counts: BTreeMap<NamespaceId, Counts>,
+    bytes: usize,
+    retained_bytes: usize,
+}
+
+impl Store {
+    pub fn table(&self, table: Table) -> &BTreeMap<Key, Box<[u8]>> {
+        &self.tables[table as usize]
+    }
+
+    pub fn get(&self, table: Table, key: &Key) -> Option<&[u8]> {
+        self.table(table).get(key).map(|value| &**value)
+    }
+
+    /// The table that holds a session.
+    pub fn table_of(&self, session: &Key) -> Table {
+        if self.get(Table::Durable, session).is_some() { Table::Durable } else { Table::Volatile }
+    }
+
+    /// A session's notes of one kind.
+    pub fn of_session(&self, session: &Key, kind: u8) -> impl Iterator<Item = (&Key, &[u8])> {
+        let prefix = session.sibling(kind, &[]);
+        let notes = self.table(self.table_of(session)).range(prefix.clone()..);
+        notes.take_while(move |(key, _)| key.0.starts_with(&prefix.0)).map(|(key, value)| (key, &**value))
+    }
+
+    pub fn has_members(&self, share: &Key) -> bool {
+        self.members.contains_key(share)
+    }
+
+    pub fn counts(&self, namespace: NamespaceId) -> Counts {
+        self.counts.get(&namespace).copied().unwrap_or_default()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn retained_bytes(&self) -> usize {
+        self.retained_bytes
+    }
+
+    /// Replaces or removes a note. The store copies the bytes, because a slice would keep a whole frame in memory.
+    pub fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+        let key = Key(Bytes::copy_from_slice(key));
+        let old = self.tables[table as usize].remove(&key);
+        let weigh = |value: Option<&[u8]>| value.map_or(0, |value| NOTE_BYTES + key.0.len() + value.len());
+        self.bytes = self.bytes + weigh(value) - weigh(old.as_deref());
+        if key.kind() == RETAINED {
+            self.retained_bytes = self.retained_bytes + weigh(value) - weigh(old.as_deref());
+        }
+        if old.is_some() != value.is_some() {
+            self.count(&key, if value.is_some() { 1 } else { -1 });
+        }
+        if let Some(due_ms) = old.and_then(|old| key.due_ms(&old)) {
+            self.timers.remove(&(due_ms, key.clone()));
+        }
+        let Some(value) = value else { return };
+        if let Some(due_ms) = key.due_ms(value).filter(|_| table == Table::Durable) {
+            self.wake_at(due_ms, key.clone());
+        }
+        self.tables[table as usize].insert(key, value.into());
+    }
+
+    /// Sets a timer that is due already.
+    pub fn wake(&mut self, key: Key) {
+        // A changed note cancels the timer of its old due time, which is 0 for a note in use.
+        self.wake_at(1, key);
+    }
+
+    pub fn wake_at(&mut self, due_ms: u64, key: Key) {
+        self.timers.insert((due_ms, key));
+    }
+
+    pub fn next_due_ms(&self) -> Option<u64> {
+        self.timers.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    pub fn pop_due(&mut self, now_ms: u64) -> Option<Key> {
+        self.next_due_ms().filter(|due_ms| *due_ms <= now_ms)?;
+        self.timers.pop_first().map(|(_, key)| key)
+    }
+
+    fn count(&mut self, key: &Key, change: i64) {
+        let counts = self.counts.entry(key.namespace()).or_default();
+        match key.kind() {
+            SESSION => counts.sessions += change,
+            RETAINED => counts.retained += change,
+            SUBSCRIPTION => self.count_subscription(key.namespace(), key.filter(), change),
+            _ => {}
+        }
+    }
+
+    fn count_subscription(&mut self, namespace: NamespaceId, filter: &str, change: i64) {
+        let shared = topic::shared(filter);
+        let counts = self.counts.entry(namespace).or_default();
+        *(if shared.is_some() { &mut counts.shared_subscriptions } else { &mut counts.subscriptions }) += change;
+        if topic::is_system(shared.unwrap_or(filter).as_bytes()) {
+            counts.system_subscriptions += change;
+            if counts.system_subscriptions == change {
+                self.wake(Key::new(SYSTEM, namespace, &[]));
+            }
+        }
+        if shared.is_some() {
+            let share = Key::new(SHARE, namespace, filter.as_bytes());
+            let members = self.members.entry(share.clone()).or_default();
+            *members += change;
+            if *members == 0 {
+                self.members.remove(&share);
+                self.wake(share);
+            }
+        }
+    }
+}

@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Turns subscriptions into bindings, and keeps one queue for each shared subscription.
+//!
+//! A filter is bound to its exchange. If the first level names a topic of another protocol, the rest of the filter is
+//! bound to that topic too. A surplus binding is harmless, because the session matches every delivery again.
+//!
+//! Source: MQTT 5.0, sections 3.8.4, 3.10.4 and 4.8.2.
+
+use super::notes::{IN_USE, Key, SHARE, SUBSCRIPTION};
+use super::replay::Cursor;
+use super::store::{NOTE_BYTES, Table};
+use super::{Request, Sequel, Sessions, first_failure};
+use crate::subscription::Subscription;
+use crate::topic;
+use crate::wire::Reason;
+use kernel::auth::{Action, Resource};
+use kernel::coordinator::Acted;
+use kernel::queue::{Bind, BindTo};
+use kernel::routing::Arguments;
+use kernel::{Command, Ctx};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A subscription whose acts are under way.
+#[derive(Debug)]
+pub(super) struct Binding {
+    subscription: Subscription,
+    is_new: bool,
+    /// The acts that must succeed. `None` if the node's budget refused the subscription.
+    acts: Option<Range<usize>>,
+}
+
+impl Sessions {
+    pub(super) fn subscribe(&mut self, request: Request, session: Key, subscriptions: Vec<Subscription>) {
+        if subscriptions.iter().any(|subscription| topic::is_system(subscription.filter.as_bytes())) {
+            self.prepare_system_topics(session.namespace());
+        }
+        let table = self.store.table_of(&session);
+        let mut bindings = Vec::with_capacity(subscriptions.len());
+        for subscription in subscriptions {
+            let key = session.sibling(SUBSCRIPTION, subscription.filter.as_bytes());
+            let is_new = self.store.get(table, &key).is_none();
+            let has_room = !is_new || self.reserve(NOTE_BYTES + key.0.len());
+            let acts = has_room.then(|| self.bind(&request.ctx, &session, &subscription));
+            bindings.push(Binding { subscription, is_new, acts });
+        }
+        if self.decision.acts.is_empty() {
+            return self.bound(request, session, bindings, &[]);
+        }
+        self.sequels.push(Sequel::Bound { request, session, bindings });
+    }
+
+    fn bind(&mut self, ctx: &Ctx, session: &Key, subscription: &Subscription) -> Range<usize> {
+        let namespace = ctx.namespace;
+        let queue = if subscription.is_shared() { self.open_share(ctx, &subscription.filter) } else { session.queue() };
+        let first = self.decision.acts.len();
+        if subscription.is_shared() {
+            self.declare_queue(namespace, queue.clone(), Table::Durable);
+        }
+        let (own, foreign) = binds(queue, subscription.pattern());
+        let owner = Ctx { principal: ctx.principal.clone().unchecked(), ..*ctx };
+        let last = self.act_as(owner.clone(), Command::Bind(own));
+        if let Some(bind) = foreign
+            && ctx.may(Resource::SomeKey { namespace, topic: &bind.source, filter: &bind.key }, Action::Read)
+        {
+            // Most first levels name no topic, so this act may fail.
+            self.act_as(owner, Command::Bind(bind));
+        }
+        first..last + 1
+    }
+
+    /// The note precedes the queue, and its timer removes a share that gets no member.
+    fn open_share(&mut self, ctx: &Ctx, filter: &str) -> Arc<str> {
+        let (share, queue) = (Key::new(SHARE, ctx.namespace, filter.as_bytes()), topic::share_queue(filter));
+        if !self.store.has_members(&share) {
+            self.delete_queue(ctx.namespace, queue.clone());
+            self.put(Table::Durable, share, IN_USE.to_be_bytes().to_vec());
+        }
+        queue
+    }
+
+    pub(super) fn bound(&mut self, request: Request, session: Key, bindings: Vec<Binding>, results: &[Acted]) {
+        if results.iter().any(|acted| crate::errors::of_reply(&acted.reply) == Reason::SERVER_BUSY) {
+            return self.answer(&request, Reason::SERVER_BUSY, &[]);
+        }
+        let cursors = bindings.into_iter().map(|Binding { subscription, is_new, acts }| {
+            if let Some(reason) = acts.map_or(Some(Reason::QUOTA_EXCEEDED), |acts| first_failure(&results[acts])) {
+                return Err(reason);
+            }
+            let replays = subscription.options.wants_retained(is_new) && !subscription.is_shared();
+            let unfinished = || self.cursor(&session, &subscription.filter)?.from;
+            Ok(Cursor { from: replays.then(Vec::new).or_else(unfinished), next: None, subscription })
+        });
+        let cursors = cursors.collect();
+        self.send_page(request, session, cursors, true);
+    }
+
+    pub(super) fn unsubscribe(&mut self, request: &Request, session: &Key, subscriptions: &[Subscription]) {
+        let table = self.store.table_of(session);
+        for subscription in subscriptions {
+            self.remove(table, session.sibling(SUBSCRIPTION, subscription.filter.as_bytes()));
+            if !subscription.is_shared() {
+                let (own, foreign) = binds(session.queue(), &subscription.filter);
+                for bind in [own].into_iter().chain(foreign) {
+                    self.act(session.namespace(), Command::Unbind(bind));
+                }
+            }
+        }
+        self.answer(request, Reason::SUCCESS, &[]);
+    }
+
+    pub(super) fn end_share_if_unused(&mut self, share: Key) {
+        if !self.store.has_members(&share) && self.store.get(Table::Durable, &share).is_some() {
+            self.delete_queue(share.namespace(), topic::share_queue(share.filter()));
+            self.remove(Table::Durable, share);
+        }
+    }
+}
+
+/// The binding to the filter's exchange, and the binding to the topic that the first level may name.
+fn binds(queue: Arc<str>, filter: &str) -> (Bind, Option<Bind>) {
+    let bind = |source: &str, key: Vec<u8>, reader| Bind {
+        source: source.into(),
+        destination: BindTo::Queue(queue.clone()),
+        key: key.into(),
+        arguments: Arguments { reader, ..Arguments::default() },
+    };
+    let own = bind(topic::exchange(filter.as_bytes()), topic::key(filter), None);
+    (own, topic::foreign(filter).map(|(source, key)| bind(source, key, Some(crate::ORIGIN))))
+}

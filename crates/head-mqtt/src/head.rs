@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Plugs MQTT into a node.
+
+use crate::coordinator::Sessions;
+use crate::{Connection, Settings};
+use contract::memory::Budget;
+use contract::settings::Values;
+use contract::{Head, NodeInfo, Peer, Protocol};
+use kernel::coordinator::Coordinator;
+use std::sync::Arc;
+
+/// The configured MQTT head.
+#[derive(Clone, Debug, Default)]
+pub struct Mqtt {
+    pub settings: Arc<Settings>,
+    pub memory: Budget,
+}
+
+impl Mqtt {
+    /// Makes the coordinator of one shard, for a driver that has no [`Values`].
+    pub fn coordinator(&self) -> Box<dyn Coordinator> {
+        Box::new(Sessions::new(&self.settings))
+    }
+}
+
+impl Head for Mqtt {
+    const PROTOCOL: &'static Protocol = &Protocol {
+        name: "mqtt",
+        title: "MQTT",
+        origin: crate::ORIGIN,
+        settings: Settings::LIST,
+        is_example: false,
+        start_note: "MQTT 3.1, 3.1.1 and 5, also over WebSocket",
+        try_it: &[
+            "mosquitto_pub -L mqtt://{address}/hello -r -m 'it works'",
+            "mosquitto_sub -L mqtt://{address}/hello -C 1",
+        ],
+    };
+    type Stream = Connection;
+
+    fn new(values: &Values, node: &NodeInfo) -> Mqtt {
+        Mqtt { settings: Arc::new(Settings::from_values(values)), memory: node.memory.clone() }
+    }
+
+    fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
+        vec![Box::new(Sessions::new(&Settings::from_values(values)))]
+    }
+
+    fn open(&self, peer: &Peer) -> Connection {
+        Connection::new(self.settings.clone(), self.memory.charge(), peer)
+    }
+}

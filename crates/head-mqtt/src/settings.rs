@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The `mqtt.*` settings.
+
+use contract::settings::{DAY, KIB, Kind, MIB, SECOND, TIB, Values};
+use core::net::SocketAddr;
+
+/// Unreleased QoS 2 publishes of one client. The bound keeps the end of a session within one decision.
+pub(crate) const RECEIVED_MAX: u64 = 16_384;
+
+contract::declare_settings! {
+    pub struct Settings;
+
+    bind: Option<SocketAddr> = "mqtt.bind", Kind::AddressOrOff, "127.0.0.1:1883", Some(("mqtt", "ADDR")),
+        "Address of the first MQTT listener, or off. Every MQTT listener also accepts WebSocket. If unset and the \
+         default port is taken, the node starts without MQTT.";
+    packet_bytes_max: u64 = "mqtt.packet_bytes_max", Kind::Size { min: KIB, max: 7 * MIB }, "2MiB", None,
+        "Largest packet that a client may send.";
+    receive_max: u64 = "mqtt.receive_max", Kind::Count { min: 1, max: RECEIVED_MAX }, "1024", None,
+        "QoS 1 and 2 publishes that a client may have in flight: the server's Receive Maximum.";
+    inflight_max: u64 = "mqtt.inflight_max", Kind::Count { min: 1, max: 16_384 }, "1024", None,
+        "Unacknowledged messages on the way to one client. An MQTT 5 client can ask for fewer.";
+    keep_alive_ms_max: u64 = "mqtt.keep_alive_ms_max", Kind::Time { min_ms: SECOND, max_ms: 65_535 * SECOND }, "1m",
+        None, "An MQTT 5 client that asks for a longer keep alive gets this one. Older clients keep their own.";
+    session_expiry_ms_max: u64 = "mqtt.session_expiry_ms_max", Kind::Time { min_ms: 0, max_ms: 36_500 * DAY }, "0",
+        None, "Longest time that a session outlives its connection. 0 = no limit.";
+    queue_messages_max: u64 = "mqtt.queue_messages_max", Kind::Count { min: 1_000, max: 1 << 40 }, "100000", None,
+        "Messages that wait for one session or shared subscription. A full queue drops its oldest message.";
+    queue_bytes_max: u64 = "mqtt.queue_bytes_max", Kind::Size { min: 16 * MIB, max: TIB }, "64MiB", None,
+        "Size of the messages that wait for one session or shared subscription.";
+    queue_qos0: bool = "mqtt.queue_qos0", Kind::Switch, "true", None,
+        "A returning client also gets the QoS 0 messages that the client missed.";
+    retained_bytes_max: u64 = "mqtt.retained_bytes_max", Kind::Size { min: 0, max: TIB }, "256MiB", None,
+        "Memory for retained messages. At the limit the broker refuses retained publishes that need more.";
+    sys_interval_ms: u64 = "mqtt.sys_interval_ms", Kind::Time { min_ms: SECOND, max_ms: DAY }, "10s", None,
+        "Time between updates of the $SYS topics.";
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        let defaults = Settings::LIST
+            .iter()
+            .map(|setting| (setting.name, setting.kind.read(setting.default).expect("a declared default is valid")));
+        Settings::from_values(&Values(defaults.collect()))
+    }
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Topic names and topic filters, and their names in the kernel.
+//!
+//! Owns: validity, matching, and the mapping to routed topics, routing keys and queues.
+//! Invariant: a filter matches a name exactly if both share an exchange and the kernel matches their keys.
+//! Source: MQTT 5.0, sections 4.7 and 4.8.2.
+
+use kernel::Ctx;
+use kernel::auth::{Action, Resource};
+use sha2::{Digest, Sha256};
+use std::sync::Arc;
+
+/// The routed topic of ordinary topic names. RabbitMQ's MQTT plugin uses the same exchange.
+pub const EXCHANGE: &str = "amq.topic";
+/// The routed topic of names that begin with `$`. A leading wildcard therefore never sees these names.
+pub const DOLLAR_EXCHANGE: &str = "mqtt.$";
+/// The name under which log clients read and write all ordinary MQTT topics.
+pub const LOG: &str = "mqtt";
+
+/// Separators in one name or filter, as in Mosquitto. Each level costs a routing step and a node of memory.
+const SEPARATORS_MAX: usize = 200;
+/// A longer client identifier or share gets a digest as its queue name, because queue names have 255 bytes.
+const READABLE_BYTES_MAX: usize = 200;
+
+/// Turns a name or filter into a routing key, or back: `/` swaps with `.`, and `+` with `*`.
+pub fn swapped(bytes: &[u8]) -> impl Iterator<Item = u8> {
+    bytes.iter().map(|byte| match byte {
+        b'/' => b'.',
+        b'.' => b'/',
+        b'+' => b'*',
+        b'*' => b'+',
+        other => *other,
+    })
+}
+
+/// The routing key of a name, or the binding key of a filter.
+pub fn key(topic: &str) -> Vec<u8> {
+    swapped(topic.as_bytes()).collect()
+}
+
+/// The routed topic of a name, a filter or a key.
+pub fn exchange(topic: &[u8]) -> &'static str {
+    if topic.starts_with(b"$") { DOLLAR_EXCHANGE } else { EXCHANGE }
+}
+
+pub fn is_name(name: &[u8]) -> bool {
+    !name.is_empty() && !name.iter().any(|byte| matches!(byte, b'+' | b'#')) && is_shallow(name)
+}
+
+pub fn is_filter(filter: &str) -> bool {
+    let is_level = |level: &str| level == "+" || !level.contains(['+', '#']);
+    let mut levels = filter.rsplit('/');
+    let ends_well = levels.next().is_some_and(|last| last == "#" || is_level(last));
+    !filter.is_empty() && ends_well && levels.all(is_level) && is_shallow(filter.as_bytes())
+}
+
+fn is_shallow(topic: &[u8]) -> bool {
+    topic.len() <= SEPARATORS_MAX || levels(topic).count() <= SEPARATORS_MAX + 1
+}
+
+pub(crate) fn levels(topic: &[u8]) -> impl Iterator<Item = &[u8]> {
+    topic.split(|byte| *byte == b'/')
+}
+
+/// Whether a valid filter matches a name.
+pub fn matches(filter: &[u8], name: &[u8]) -> bool {
+    if name.starts_with(b"$") != filter.starts_with(b"$") {
+        return false;
+    }
+    let mut names = levels(name);
+    for wanted in levels(filter) {
+        if wanted == b"#" {
+            return true;
+        }
+        if !names.next().is_some_and(|level| wanted == b"+" || wanted == level) {
+            return false;
+        }
+    }
+    names.next().is_none()
+}
+
+/// Whether a name or filter lies in the tree that only the broker writes.
+pub(crate) fn is_system(topic: &[u8]) -> bool {
+    topic == b"$SYS" || topic.starts_with(b"$SYS/")
+}
+
+/// Returns the filter inside a shared subscription. A bad share name yields an empty filter, which is invalid.
+///
+/// `$queue/FILTER` is EMQX's form without a share name.
+pub(crate) fn shared(filter: &str) -> Option<&str> {
+    let Some(rest) = filter.strip_prefix("$share/") else { return filter.strip_prefix("$queue/") };
+    let parts = rest.split_once('/').filter(|(share, _)| is_name(share.as_bytes()));
+    Some(parts.map_or("", |(_, filter)| filter))
+}
+
+/// Splits a filter into the topic of another protocol that the first level may name, and a binding key.
+pub(crate) fn foreign(filter: &str) -> Option<(&str, Vec<u8>)> {
+    let (first, rest) = match filter.split_once('/') {
+        // `T` stands for the records without a key, so `T/` matches no record of that topic.
+        Some((_, "")) => return None,
+        parts => parts.unwrap_or((filter, "")),
+    };
+    is_foreign(first).then(|| (first, key(rest)))
+}
+
+/// Whether the records of this kernel topic appear under the topic's name as their first level.
+pub(crate) fn is_foreign(name: &str) -> bool {
+    is_name(name.as_bytes()) && !name.starts_with('$') && ![EXCHANGE, DOLLAR_EXCHANGE, LOG].contains(&name)
+}
+
+/// Whether the user may read or write a topic name.
+pub(crate) fn may(ctx: &Ctx, name: &str, action: Action) -> bool {
+    let resource = Resource::Key { namespace: ctx.namespace, topic: exchange(name.as_bytes()), key: &key(name) };
+    ctx.may(resource, action)
+}
+
+/// The queue of a client's session.
+pub fn session_queue(client_id: &str) -> Arc<str> {
+    queue("mqtt", client_id)
+}
+
+/// The queue of a shared subscription, by its whole filter.
+pub fn share_queue(filter: &str) -> Arc<str> {
+    queue("mqtt-share", filter)
+}
+
+/// A log mirrors the queue of its own name. No log's name contains `/`, so a client identifier cannot select a log.
+fn queue(kind: &str, name: &str) -> Arc<str> {
+    if name.len() <= READABLE_BYTES_MAX {
+        return format!("{kind}/{name}").into();
+    }
+    format!("{kind}-digest/{}", model::ids::base64_url(&Sha256::digest(name))).into()
+}
+
+/// Identifies a publisher for the No Local option, in eight bytes.
+pub(crate) fn publisher(client_id: &str) -> u64 {
+    Sha256::digest(client_id).iter().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
+}

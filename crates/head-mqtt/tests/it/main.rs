@@ -1,0 +1,9 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tests the head against a real kernel shard, in process and on a virtual clock.
+
+mod across;
+mod any_bytes;
+mod lines;
+mod rig;
+mod scale;
+mod scripts;

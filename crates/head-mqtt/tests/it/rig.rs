@@ -1,0 +1,282 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Drives named connections and one real shard, with a WAL in memory that can stall and lose its unwritten frames.
+//!
+//! The password `wrong` and the SASL response `wrong` fail. A user has all rights unless `users` lists the user.
+
+use super::lines;
+use bytes::{Bytes, BytesMut};
+use contract::login::{self, Proof, Question, Refusal, Secret, Verdict};
+use contract::{Event, Head, Peer, Session, Stream};
+use head_mqtt::{Connection, Mqtt, Settings};
+use kernel::auth::Principal;
+use kernel::shard::{Loaded, ShardConfig};
+use kernel::{Catalog, Command, Ctx, Effect, Reply, Shard};
+use model::media::{BlobDone, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
+use model::{HolderId, Lsn, NamespaceId, Now, ShardEpoch, Ticket};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+const OPERATOR: Ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(0) };
+
+pub struct Client {
+    pub connection: Connection,
+    /// False leaves the output in the connection, like a client that does not read.
+    pub reads: bool,
+    level: u8,
+    user: Arc<str>,
+    input: BytesMut,
+    output: Vec<u8>,
+}
+
+pub struct Rig {
+    /// The protocol level of new connections.
+    pub level: u8,
+    pub users: BTreeMap<Arc<str>, Principal>,
+    /// True keeps new frames from becoming durable.
+    pub is_stalled: bool,
+    /// The lines that each client has received. `closed` is the end of a connection.
+    pub heard: BTreeMap<String, VecDeque<String>>,
+    pub head: Mqtt,
+    pub shard: Shard,
+    now: Now,
+    catalog: Catalog,
+    frames: Vec<(Lsn, Bytes)>,
+    durable_count: usize,
+    holders: BTreeMap<String, HolderId>,
+    clients: BTreeMap<HolderId, (String, Client)>,
+    last_holder: u64,
+    runnable: BTreeSet<HolderId>,
+    operator_reply: Option<Reply>,
+}
+
+/// The tests stay within the memory tail, so a start finds no files.
+struct NoBlobs(Option<BlobTag>);
+
+impl Blobs for NoBlobs {
+    fn submit(&mut self, tag: BlobTag, _list: BlobOp) {
+        self.0 = Some(tag);
+    }
+
+    fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
+        Some((self.0.take()?, BlobDone::Listed(Ok(Vec::new()))))
+    }
+
+    fn wait_done(&mut self) -> (BlobTag, BlobDone) {
+        self.poll_done().unwrap()
+    }
+}
+
+fn open_shard(head: &Mqtt, frames: &[(Lsn, Bytes)], epoch: ShardEpoch, now: Now) -> Shard {
+    let config = ShardConfig { retention_check_ms: 1 << 40, ..ShardConfig::default() };
+    let loaded = Loaded::load(&config, &mut NoBlobs(None)).unwrap();
+    let next = Lsn(frames.len() as u64 + 1);
+    let wal = WalOpened { epoch, frames: frames.to_vec(), next, copied_forward: 0, torn_at: None };
+    let mut shard = Shard::open(config, loaded, wal, vec![head.coordinator()], now).unwrap();
+    shard.hello(now, Arc::new([epoch]));
+    shard
+}
+
+impl Rig {
+    pub fn new(level: u8, settings: Settings) -> Rig {
+        let head = Mqtt { settings: Arc::new(settings), ..Mqtt::default() };
+        let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
+        Rig {
+            level,
+            users: BTreeMap::new(),
+            is_stalled: false,
+            heard: BTreeMap::new(),
+            shard: open_shard(&head, &[], ShardEpoch(1), now),
+            head,
+            now,
+            catalog: Catalog::new(Arc::new([ShardEpoch(1)])),
+            frames: Vec::new(),
+            durable_count: 0,
+            holders: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            last_holder: 0,
+            runnable: BTreeSet::new(),
+            operator_reply: None,
+        }
+    }
+
+    pub fn is_connected(&self, name: &str) -> bool {
+        self.holders.contains_key(name)
+    }
+
+    /// Finds a client, or opens its socket.
+    pub fn client(&mut self, name: &str) -> &mut Client {
+        let holder = *self.holders.entry(name.to_owned()).or_insert(HolderId(self.last_holder + 1));
+        self.last_holder = self.last_holder.max(holder.0);
+        self.runnable.insert(holder);
+        let open = || {
+            let connection = self.head.open(&Peer::local(holder, holder.0, self.now));
+            let (input, output) = Default::default();
+            (name.to_owned(), Client { connection, reads: true, level: self.level, user: "".into(), input, output })
+        };
+        &mut self.clients.entry(holder).or_insert_with(open).1
+    }
+
+    pub fn send(&mut self, name: &str, line: &str) {
+        let level = self.client(name).level;
+        self.send_bytes(name, &lines::encode(line, level));
+    }
+
+    pub fn send_bytes(&mut self, name: &str, bytes: &[u8]) {
+        self.client(name).input.extend_from_slice(bytes);
+        self.run();
+    }
+
+    /// Sends a line, and takes all that the client has received.
+    pub fn ask(&mut self, name: &str, line: &str) -> Vec<String> {
+        self.send(name, line);
+        self.take(name)
+    }
+
+    pub fn take(&mut self, name: &str) -> Vec<String> {
+        self.heard.remove(name).unwrap_or_default().into()
+    }
+
+    pub fn event(&mut self, name: &str, event: Event) {
+        self.deliver(self.holders[name], event);
+        self.run();
+    }
+
+    /// Cuts a client's socket. The shard's effects wait for the next run.
+    pub fn cut(&mut self, name: &str) {
+        if let Some((_, client)) = self.holders.remove(name).and_then(|holder| self.clients.remove(&holder)) {
+            self.shard.submit(self.now, client.connection.ctx(), Ticket(0), Command::Gone);
+        }
+    }
+
+    /// Runs a command of an operator or of another head.
+    pub fn operate(&mut self, command: Command) -> Reply {
+        self.shard.submit(self.now, &OPERATOR, Ticket(0), command);
+        self.run();
+        self.operator_reply.take().expect("a reply")
+    }
+
+    /// Loses every connection and every frame that is not durable, and recovers.
+    pub fn crash(&mut self) {
+        self.frames.truncate(self.durable_count);
+        self.shard = open_shard(&self.head, &self.frames, ShardEpoch(self.shard.epoch().0 + 1), self.now);
+        (self.holders, self.clients, self.is_stalled) = Default::default();
+        self.run();
+    }
+
+    pub fn wait(&mut self, ms: u64) {
+        let end_us = self.now.mono_us_after_ms(ms);
+        while self.now.mono_us < end_us {
+            let timeouts = self.clients.values().filter_map(|(_, client)| client.connection.poll_timeout());
+            let next_us = timeouts.chain(self.shard.poll_timeout()).fold(end_us, u64::min);
+            let step_ms = next_us.saturating_sub(self.now.mono_us).div_ceil(1000).max(1);
+            self.now = Now { mono_us: self.now.mono_us_after_ms(step_ms), wall_ms: self.now.wall_ms + step_ms };
+            self.runnable.extend(self.clients.keys());
+            self.run();
+        }
+    }
+
+    /// Runs until nothing moves.
+    pub fn run(&mut self) {
+        while self.run_shard() || !self.runnable.is_empty() {
+            while let Some(holder) = self.runnable.pop_first() {
+                self.run_client(holder);
+            }
+        }
+    }
+
+    /// Runs one drain. Returns true if another drain may have work.
+    fn run_shard(&mut self) -> bool {
+        let is_due = |rig: &Rig| rig.shard.poll_timeout().is_some_and(|due_us| due_us <= rig.now.mono_us);
+        if is_due(self) {
+            self.shard.handle_timeout(self.now);
+        }
+        self.shard.finish(self.now);
+        while let Some(effect) = self.shard.poll_effect() {
+            match effect {
+                Effect::Reply { holder: HolderId(0), reply, .. } => self.operator_reply = Some(reply),
+                Effect::Reply { holder, ticket, reply } => self.deliver(holder, Event::Reply(ticket, reply)),
+                Effect::Deliver { holder, deliveries } => self.deliver(holder, Event::Records(deliveries)),
+                Effect::Notice { holder, notice } => self.deliver(holder, Event::Notice(notice)),
+                Effect::Catalog(part) => self.catalog = self.catalog.merged(&part),
+                Effect::Wal(WalOp::Append { lsn, body }) => self.frames.push((lsn, body)),
+                // A checkpoint that never finishes keeps the whole history in the WAL.
+                _ => {}
+            }
+        }
+        let writes = !self.is_stalled && self.durable_count < self.frames.len();
+        if writes {
+            self.durable_count = self.frames.len();
+            self.shard.handle_wal(self.now, WalDone::Durable { through: Lsn(self.durable_count as u64) });
+        }
+        writes || is_due(self)
+    }
+
+    fn deliver(&mut self, holder: HolderId, event: Event) {
+        if let Some((_, client)) = self.clients.get_mut(&holder) {
+            client.connection.handle_event(self.now, &self.catalog, event);
+            self.runnable.insert(holder);
+        }
+    }
+
+    fn run_client(&mut self, holder: HolderId) {
+        let Rig { now, ref catalog, .. } = *self;
+        let Some((name, client)) = self.clients.get_mut(&holder) else { return };
+        if client.connection.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us) {
+            client.connection.handle_timeout(now, catalog);
+        }
+        if client.connection.wants_input() && !client.input.is_empty() {
+            client.connection.handle_input(now, catalog, &mut client.input);
+        }
+        let was_held = !client.connection.wants_input();
+        while let Some(question) = client.connection.poll_question() {
+            let verdict = client.judge(&question, &self.users, catalog);
+            client.connection.handle_event(now, catalog, Event::Verdict(verdict));
+        }
+        let heard = self.heard.entry(name.clone()).or_default();
+        client.read(now, heard);
+        while let Some(submission) = client.connection.poll_command() {
+            assert!(!login::is_nobody(&submission.ctx), "a command precedes the login");
+            self.shard.submit(now, &submission.ctx, submission.ticket, submission.command);
+        }
+        while client.connection.poll_served().is_some() {}
+        if client.connection.poll_close().is_some() && client.reads {
+            heard.push_back("closed".to_owned());
+            let name = name.clone();
+            self.cut(&name);
+        } else if was_held && client.connection.wants_input() {
+            self.runnable.insert(holder);
+        }
+    }
+}
+
+impl Client {
+    fn judge(&mut self, question: &Question, users: &BTreeMap<Arc<str>, Principal>, catalog: &Catalog) -> Verdict {
+        match question {
+            Question::Login(Proof::Password { password: secret, .. }) | Question::Respond(secret)
+                if secret.0 == "wrong" =>
+            {
+                return Verdict::Refused(Refusal::Credentials);
+            }
+            Question::Login(Proof::Sasl { .. }) => return Verdict::Challenge(Secret("challenge".into())),
+            Question::Respond(_) => return Verdict::LoggedIn { message: Secret("proof".into()), expires_at_ms: None },
+            Question::Login(Proof::Password { user, .. }) => self.user = user.clone(),
+            _ => {}
+        }
+        let principal = users.get(&self.user).cloned().unwrap_or(Principal::Anonymous);
+        login::trust(question, &Ctx { principal, ..**self.connection.ctx() }, catalog)
+    }
+
+    fn read(&mut self, now: Now, heard: &mut VecDeque<String>) {
+        while let Some(piece) = self.reads.then(|| self.connection.poll_output(now)).flatten() {
+            self.output.extend_from_slice(&piece);
+        }
+        // A connection answers in the version that it understood, which bad input can change.
+        let level = self.connection.view().tuned("protocol_level").unwrap() as u8;
+        let mut used = 0;
+        while let Some((line, bytes)) = lines::decode(&self.output[used..], level) {
+            heard.push_back(line);
+            used += bytes;
+        }
+        self.output.drain(..used);
+    }
+}

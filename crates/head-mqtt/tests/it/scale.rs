@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Large numbers and hostile clients: memory stays bounded, and other clients are unharmed.
+
+use crate::rig::Rig;
+use contract::Session;
+use contract::memory::Budget;
+use head_mqtt::{Connection, Settings};
+use kernel::queue::DeclareQueue;
+use kernel::{Command, Reply};
+
+fn rig(clients: &[&str]) -> Rig {
+    let mut rig = Rig::new(5, Settings::default());
+    for options in clients {
+        assert!(rig.ask(&options[..1], &format!("connect id={options}"))[0].starts_with("connack 00"));
+    }
+    rig
+}
+
+fn many(count: usize, line: impl Fn(usize) -> String) -> String {
+    (0..count).map(line).collect::<Vec<_>>().join(";")
+}
+
+fn backlog(rig: &mut Rig, client: &str) -> u64 {
+    let look = DeclareQueue { name: head_mqtt::topic::session_queue(client), settings: None, by_policy: false };
+    let Reply::Queue(Ok(queue)) = rig.operate(Command::DeclareQueue(look)) else { panic!("no queue") };
+    queue.ready
+}
+
+/// Acknowledges up to `rounds` windows of QoS 1 messages, and returns their topics.
+fn drain(rig: &mut Rig, client: &str, rounds: usize) -> Vec<String> {
+    let mut topics = Vec::new();
+    for _ in 0..rounds {
+        rig.wait(1);
+        let mut acks = vec!["pingreq".to_owned()];
+        for line in rig.take(client) {
+            if let ["publish", topic, _, _, id, ..] = line.split(' ').collect::<Vec<_>>()[..] {
+                topics.push(topic.to_owned());
+                acks.push(format!("puback {}", &id[3..]));
+            }
+        }
+        rig.send(client, &acks.join(";"));
+        assert!(backlog(rig, client) < 1_000, "the queue holds about one page");
+    }
+    topics
+}
+
+#[test]
+fn a_connection_is_small() {
+    assert!(size_of::<Connection>() <= 720, "{} bytes", size_of::<Connection>());
+}
+
+#[test]
+fn retained_messages_come_at_the_subscribers_pace_and_continue_after_a_crash() {
+    let mut rig = rig(&["p", "s durable receive-max=100"]);
+    rig.ask("p", &many(3_000, |number| format!("publish t/{number:04} x retain qos=1 id={}", number + 1)));
+    rig.send("s", "subscribe 1 #:1");
+    let mut topics = drain(&mut rig, "s", 12);
+    assert!((1..3_000).contains(&topics.len()));
+    rig.crash();
+    rig.take("s");
+    rig.send("s", "connect id=s durable receive-max=100");
+    topics.extend(drain(&mut rig, "s", 40));
+    assert_eq!(topics, (0..3_000).map(|number| format!("t/{number:04}")).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_subscriber_that_never_reads_loses_its_oldest_messages_and_harms_nobody() {
+    let mut rig = Rig::new(5, Settings { queue_messages_max: 1_000, ..Settings::default() });
+    for name in ["slow", "fast"] {
+        rig.ask(name, &format!("connect id={name}; subscribe 1 t:0"));
+    }
+    rig.client("slow").reads = false;
+    for _ in 0..30 {
+        assert_eq!(rig.ask("fast", &many(100, |_| "publish t x^1000".to_owned())).len(), 100);
+    }
+    assert!(rig.client("slow").connection.held_bytes() < 400_000);
+    assert_eq!(backlog(&mut rig, "slow"), 1_000);
+    assert!(rig.ask("next", "connect id=slow")[0].starts_with("connack 00"), "a take-over needs no reader");
+}
+
+#[test]
+fn a_client_that_never_reads_its_answers_is_not_read() {
+    let mut rig = rig(&["a"]);
+    rig.client("a").reads = false;
+    rig.send_bytes("a", &[0xc0, 0].repeat(100_000));
+    assert!(rig.client("a").connection.held_bytes() < 140_000);
+    rig.client("a").reads = true;
+    assert_eq!(rig.ask("a", "pingreq").len(), 100_001);
+}
+
+#[test]
+fn a_storm_of_wills_reaches_the_subscriber_once_each() {
+    let mut rig = rig(&["s durable"]);
+    rig.ask("s", "subscribe 1 gone/+:0");
+    let names: Vec<String> = (0..10_000).map(|number| format!("{number:05}")).collect();
+    names.iter().for_each(|name| rig.send(name, &format!("connect id={name} will=gone/{name}:x")));
+    names[..5_000].iter().for_each(|name| rig.cut(name));
+    rig.run();
+    rig.crash();
+    let mut heard = rig.ask("s", "connect id=s durable");
+    assert!(heard.remove(5_000).starts_with("connack present"));
+    assert_eq!(heard, names.iter().map(|name| format!("publish gone/{name} x")).collect::<Vec<_>>());
+}
+
+#[test]
+fn thousands_of_wildcard_filters_do_not_stop_a_publisher_or_another_users_filters() {
+    let mut rig = rig(&["p"]);
+    for name in ["h", "s"] {
+        rig.users.insert(name.into(), crate::scripts::user(name, &["read:#"]));
+        rig.ask(name, &format!("connect id={name} name={name}"));
+    }
+    let filter = |bits: usize| (0..12).map(|bit| ["+/", "a/"][(bits >> bit) & 1]).collect::<String>() + "#:0";
+    let suback = rig.ask("h", &format!("subscribe 1 {}", (0..4_096).map(filter).collect::<Vec<_>>().join(" ")));
+    assert!(suback[0].contains(" 00 ") && suback[0].contains(" 97 "));
+    assert_eq!(rig.ask("s", "subscribe 1 +/a/+/#:0"), ["suback 1 00"]);
+    assert_eq!(rig.ask("p", "publish a/^20 x qos=1 id=1"), ["puback 1"]);
+    assert_eq!((rig.take("h").len(), rig.take("s").len()), (1, 1));
+}
+
+#[test]
+fn a_message_waits_while_an_older_message_has_its_packet_id() {
+    let mut rig = rig(&["p", "s"]);
+    rig.ask("s", "subscribe 1 t:1");
+    rig.send("p", "publish t old qos=1 id=1");
+    rig.send_bytes("p", &crate::lines::encode("publish t x", 5).repeat(49_150));
+    rig.send("p", "publish t new qos=1 id=1");
+    assert_eq!(rig.take("s").len(), 49_151);
+    assert_eq!(rig.ask("s", "puback 1"), ["publish t new qos=1 id=1"]);
+}
+
+#[test]
+fn subscriptions_and_aliases_stay_within_the_nodes_budget() {
+    let mut rig = rig(&[]);
+    rig.head.memory = Budget::new(50_000);
+    rig.ask("a", "connect id=a");
+    assert_eq!(rig.ask("a", "subscribe 1 a^30000:0 b^30000:0 c:0"), ["suback 1 explained 00 97 00"]);
+    assert_eq!(rig.ask("a", "publish d^30000 x alias=1"), ["disconnect 97 explained", "closed"]);
+    assert_eq!(rig.head.memory.used_bytes(), 0);
+}
+
+#[test]
+fn a_throttled_client_is_not_silent() {
+    let mut rig = rig(&["a alive=2"]);
+    // The rig's clock starts at one second.
+    rig.client("a").connection.handle_throttle(11_000_000);
+    rig.wait(12_999);
+    assert!(rig.is_connected("a"));
+    rig.wait(1);
+    assert_eq!(rig.take("a"), ["disconnect 8d explained", "closed"]);
+}
