@@ -30,6 +30,7 @@ pub mod record_meta;
 pub mod reply;
 pub mod routing;
 pub mod shard;
+mod small_map;
 pub mod spill;
 pub mod spread_poll;
 pub mod state;

@@ -29,6 +29,8 @@ pub struct LiveQueue {
     pub timer_us: u64,
     /// The queue is scheduled for a turn.
     pub has_turn: bool,
+    /// The queue waits behind thousands of others for a turn.
+    pub is_postponed: bool,
     /// Traffic counters, allocated on first use.
     pub flow: Option<Box<Flow>>,
     /// This queue's current contribution to the shard-wide totals.
@@ -59,6 +61,7 @@ impl LiveQueue {
             used_us: 0,
             timer_us: 0,
             has_turn: false,
+            is_postponed: false,
             flow: None,
             counted: Counted::default(),
         }

@@ -77,6 +77,10 @@ impl Coordinator for Recalls {
         Decision { replies: vec![(ctx.holder, ticket, Bytes::new())], ..Decision::default() }
     }
 
+    fn held_bytes(&self) -> u64 {
+        self.bytes as u64
+    }
+
     fn apply(&mut self, note: &Note) {
         // A replayed note is a slice that would keep its whole frame in memory.
         let key = Bytes::copy_from_slice(&note.key);

@@ -107,6 +107,24 @@ impl Shard {
     /// Accepts a command. The reply arrives as an effect, now or later, unless the command has no reply or the WAL
     /// fails.
     pub fn submit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
+        match self.queues.fanouts.blocks(ctx.holder) {
+            true => self.queues.fanouts.defer(ctx, ticket, command),
+            false => self.admit(now, ctx, ticket, command),
+        }
+        while self.queues.fanouts.is_over_bound(self.journal.config().tail_bytes_max) {
+            self.continue_fanout(now);
+        }
+    }
+
+    /// Appends one slice of a wide publish. After the last slice, admits the commands that waited behind the publish.
+    fn continue_fanout(&mut self, now: Now) {
+        let Some(holder) = self.queues().continue_fanout(now) else { return };
+        while let Some((ctx, ticket, command)) = self.queues.fanouts.resume(holder) {
+            self.admit(now, &ctx, ticket, command);
+        }
+    }
+
+    fn admit(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, command: Command) {
         if !self.peers().owns(ctx, &command)
             && let Some(reply) = Reply::not_owner(&command)
         {
@@ -131,7 +149,7 @@ impl Shard {
             }
             Command::PublishIf { condition: Condition::Keyed, publish } => {
                 if let Some(publish) = self.producers().check_keys(ctx, ticket, *publish) {
-                    self.submit(now, ctx, ticket, Command::Publish(publish));
+                    self.admit(now, ctx, ticket, Command::Publish(publish));
                 }
             }
             Command::InitProducer => self.producers().init_producer(ctx, ticket),
@@ -162,9 +180,12 @@ impl Shard {
         self.journal.reply_now(ctx.holder, ticket, refusal.reply(command));
     }
 
-    /// Dispatches or refuses the parked commands whose wait is over.
+    /// Dispatches or refuses the parked commands whose wait is over. A wide publish ends first, because its slices
+    /// still need the room.
     fn unpark(&mut self, now: Now) {
-        while let Some((Parked { ctx, ticket, command, .. }, refusal)) = self.gate.unpark(now, &mut self.journal) {
+        while self.queues.fanouts.is_empty()
+            && let Some((Parked { ctx, ticket, command, .. }, refusal)) = self.gate.unpark(now, &mut self.journal)
+        {
             match refusal {
                 None => self.dispatch(now, &ctx, ticket, command),
                 Some(refusal) => self.refuse(&ctx, ticket, &command, refusal),
@@ -199,6 +220,9 @@ impl Shard {
     pub fn handle_wal(&mut self, now: Now, done: WalDone) {
         self.journal.handle_wal(done);
         if self.journal.has_failed() {
+            while !self.queues.fanouts.is_empty() {
+                self.continue_fanout(now);
+            }
             self.unpark(now);
             self.peers().fail_peers();
             self.leases(now).serve();
@@ -261,6 +285,7 @@ impl Shard {
             self.journal.spill_step();
             self.journal.tend_outbox(now);
             self.inbox.take(now, &mut self.journal, &mut self.queues, &self.peers);
+            self.continue_fanout(now);
             if !planted(Bug::ParkedForgotten) {
                 self.unpark(now);
             }
@@ -302,8 +327,11 @@ impl Shard {
 
     /// True if all frames are durable and no spill or reply is pending, or if the WAL has failed.
     pub fn idle(&self) -> bool {
-        let at_rest =
-            self.journal.is_idle() && self.gate.is_empty() && self.producers.is_idle() && self.peers.is_idle();
+        let at_rest = self.journal.is_idle()
+            && self.gate.is_empty()
+            && self.queues.fanouts.is_empty()
+            && self.producers.is_idle()
+            && self.peers.is_idle();
         self.journal.has_failed() || at_rest
     }
 

@@ -29,6 +29,7 @@ mod facet;
 mod hash;
 mod headers;
 mod members;
+mod patch;
 mod readers;
 mod shapes;
 #[cfg(test)]
@@ -46,6 +47,7 @@ use model::{NamespaceId, PartitionId, TopicId};
 use readers::Readers;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -64,6 +66,9 @@ const ORDINARY_WORDS_MAX: usize = 32;
 /// Step budget of a message with more words. A step visits a pattern node or a topic, and takes tens of nanoseconds.
 /// A message over budget is rejected, never partially routed.
 pub const STEPS_MAX: usize = 32_768;
+
+/// Maximum binding changes that a cached route can catch up on. After more changes, a new route is cheaper.
+const REBOUND_MAX: usize = 128;
 
 /// The target of a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -192,6 +197,8 @@ pub struct Routed {
     pub queues: Vec<PartitionId>,
     /// At this version the result depends only on the keys, so it can be cached.
     pub by_key_alone: bool,
+    /// The topics that the message visited.
+    pub topics: Vec<TopicId>,
 }
 
 /// The routing tables of all topics in a shard.
@@ -205,6 +212,9 @@ pub struct Router {
     bindings: usize,
     number_next: u64,
     version: u64,
+    /// The queue whose bindings changed in each of the versions that lead up to `rebound_version`.
+    rebound: VecDeque<PartitionId>,
+    rebound_version: u64,
 }
 
 impl Default for Router {
@@ -217,6 +227,8 @@ impl Default for Router {
             bindings: 0,
             number_next: 0,
             version: 0,
+            rebound: VecDeque::new(),
+            rebound_version: 0,
         }
     }
 }
@@ -319,7 +331,7 @@ impl Router {
     pub fn remove_destination(&mut self, destination: Destination) -> Vec<Arc<Binding>> {
         let mut gone = Vec::new();
         for source in self.sources(destination) {
-            self.version += 1;
+            self.binding_changed(destination);
             let Some(mut facet) = self.take(source) else { continue };
             let inner = Arc::make_mut(&mut facet);
             for binding in inner.leading_to(destination) {
@@ -330,6 +342,19 @@ impl Router {
             self.topics.insert_mut(source, facet);
         }
         gone
+    }
+
+    /// Starts a new version, and remembers a queue's change for `patch.rs`.
+    fn binding_changed(&mut self, destination: Destination) {
+        self.version += 1;
+        let Destination::Queue(queue) = destination else { return };
+        if self.rebound_version + 1 != self.version {
+            self.rebound.clear();
+        } else if self.rebound.len() == REBOUND_MAX {
+            self.rebound.pop_front();
+        }
+        self.rebound.push_back(queue);
+        self.rebound_version = self.version;
     }
 
     /// Removes a facet for editing, so that it is copied only if a snapshot shares it.
@@ -415,7 +440,7 @@ impl Router {
             return false;
         }
         let Some(mut facet) = self.take(*source) else { return false };
-        self.version += 1;
+        self.binding_changed(*destination);
         self.number_next = self.number_next.max(*number);
         Arc::make_mut(&mut facet).add(&binding);
         self.topics.insert_mut(*source, facet);
@@ -447,7 +472,7 @@ impl Router {
     ) -> bool {
         let Some(binding) = self.find(source, destination, key, arguments).cloned() else { return false };
         let Some(mut facet) = self.take(source) else { return false };
-        self.version += 1;
+        self.binding_changed(destination);
         Arc::make_mut(&mut facet).remove(&binding);
         self.topics.insert_mut(source, facet);
         self.forget(&binding);
@@ -458,7 +483,7 @@ impl Router {
     pub fn route(&self, topic: TopicId, message: &Message<'_>) -> Result<Routed, RouteError> {
         let is_ordinary = message.keys.iter().flat_map(|key| trie::words(key)).nth(ORDINARY_WORDS_MAX).is_none();
         let mut steps_left = if is_ordinary { usize::MAX } else { STEPS_MAX };
-        let mut routed = Routed { queues: Vec::new(), by_key_alone: true };
+        let mut routed = Routed { by_key_alone: true, ..Routed::default() };
         let mut queues = Vec::new();
         // Most routes visit one topic, and few visit ten.
         let mut seen = vec![topic];
@@ -501,7 +526,7 @@ impl Router {
         }
         queues.sort_unstable();
         queues.dedup();
-        routed.queues = queues;
+        (routed.queues, routed.topics) = (queues, seen);
         Ok(routed)
     }
 }

@@ -11,10 +11,10 @@
 //! priority. If the queue allows takeover, a higher-priority consumer pauses the active one and takes over once that
 //! holds no leases.
 
+use crate::small_map::SmallMap;
 use model::HolderId;
 use model::planted::{Bug, planted};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 /// Maximum consumers per ledger. Further consumers are rejected.
 pub const CONSUMERS_MAX: usize = 100_000;
@@ -82,8 +82,8 @@ impl Consumer {
 /// A ledger's consumers and their rotation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Consumers {
-    by_id: BTreeMap<ConsumerId, Consumer>,
-    row: BTreeMap<(Reverse<i32>, u64), ConsumerId>,
+    by_id: SmallMap<ConsumerId, Consumer>,
+    row: SmallMap<(Reverse<i32>, u64), ConsumerId>,
     next: u64,
     active: Option<ConsumerId>,
 }

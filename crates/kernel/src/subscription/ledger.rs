@@ -28,6 +28,7 @@
 //! | `WAITING_MAX` | delayed retries | further retries are ready immediately |
 //! | `LEAVING_MAX` | pending dead letters | limits and TTLs pause until one completes |
 
+use crate::small_map::SmallMap;
 use crate::subscription::consumers::{Attach, AttachError, ConsumerId, Consumers};
 use crate::subscription::lane::{Lane, Lease, LeaseOwner};
 use crate::subscription::outcome::{Outcome, SettleReason, push_settled};
@@ -195,7 +196,7 @@ pub struct Depth {
 struct ActiveState {
     consumers: Consumers,
     /// Number of leases per holder.
-    holders: BTreeMap<HolderId, u32>,
+    holders: SmallMap<HolderId, u32>,
     /// Grant time and handle of each lease, oldest first. May include ended leases.
     by_age: VecDeque<(u64, Handle)>,
     leaving: VecDeque<(Handle, SettleReason)>,
@@ -336,6 +337,14 @@ impl Ledger {
         }
     }
 
+    /// Frees the tables of settled records, which an attached consumer would otherwise keep while it is idle.
+    pub fn shrink(&mut self) {
+        self.lanes.iter_mut().for_each(|(_, lane)| lane.shrink_if_idle());
+        if let Some(busy) = self.busy.as_mut().filter(|busy| busy.leases == 0) {
+            busy.by_age = VecDeque::new();
+        }
+    }
+
     // Durable state.
 
     /// Applies an outcome. Never fails.
@@ -455,6 +464,12 @@ impl Ledger {
             return false;
         }
         depth.ready > 0 || self.turn().is_none()
+    }
+
+    /// True if the ready records exceed a length limit.
+    pub fn exceeds_limit(&self) -> bool {
+        let depth = self.depth();
+        self.is_over(depth.ready, depth.ready_bytes)
     }
 
     fn is_over(&self, ready: u64, ready_bytes: u64) -> bool {
@@ -618,7 +633,10 @@ impl Ledger {
         let busy = self.busy();
         busy.leases += 1;
         if !matches!(by, LeaseOwner::Leaving(_)) {
-            *busy.holders.entry(grant.holder).or_insert(0) += 1;
+            match busy.holders.get_mut(&grant.holder) {
+                Some(count) => *count += 1,
+                None => busy.holders.insert(grant.holder, 1),
+            }
             if ages {
                 busy.by_age.push_back((now.mono_us, grant.handle));
             }
@@ -903,7 +921,7 @@ impl Ledger {
         let Some(busy) = &self.busy else {
             return if leases == 0 { Ok(()) } else { Err(format!("an idle ledger has {leases} leases")) };
         };
-        if (leases, leaving) != (busy.leases, busy.leaving_count) || holders != busy.holders {
+        if (leases, leaving) != (busy.leases, busy.leaving_count) || !busy.holders.iter().eq(&holders) {
             return Err(format!("found {leases} leases and {leaving} dead letters; the counters differ"));
         }
         busy.consumers.check_invariants()

@@ -27,3 +27,4 @@ mod route_script;
 mod script;
 mod start_reads;
 pub(crate) mod system;
+mod wide;

@@ -225,7 +225,7 @@ pub struct Member {
     pub shard: Shard,
     pub wal: TestWal,
     pub blobs: TestBlobs,
-    reads: BTreeMap<BlobTag, BlockRead>,
+    pub reads: BTreeMap<BlobTag, BlockRead>,
     work: VecDeque<Work>,
     config: ShardConfig,
 }

@@ -67,6 +67,7 @@ impl QueueOps<'_> {
         }
         let (routed, lsn) = self.execute_plan(now, &plan);
         self.received(&route.batch, routed);
+        self.count_publish(ctx.namespace, route, routed);
         Ok((routed, lsn.max(self.journal.state().queue_names.last_lsn)))
     }
 

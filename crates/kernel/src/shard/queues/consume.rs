@@ -137,7 +137,7 @@ impl QueueOps<'_> {
         let found = found.and_then(|id| if is_for_consumers(&id) { Err(QueueError::Unsupported) } else { Ok(id) });
         match found {
             Ok(queue) => {
-                self.queues.consumer_table.holder(ctx.holder).queues.insert(queue);
+                self.queues.consumer_table.holder(ctx.holder).queues.insert(queue, ());
                 self.take_one(now, Taker { queue, holder: ctx.holder, ticket, no_ack });
             }
             Err(error) => self.answer(ctx, ticket, Err(error), Reply::Taken),
@@ -202,10 +202,10 @@ impl QueueOps<'_> {
         let Some(known) = self.queues.consumer_table.gone(holder).filter(|_| !self.journal.has_failed()) else {
             return;
         };
-        for id in known.owned {
+        for id in known.owned.keys().copied() {
             self.remove_queue(id);
         }
-        for id in known.queues {
+        for id in known.queues.keys().copied() {
             let Some(live) = self.queue_with_turn(id) else { continue };
             let consumers = live.ledger.consumer_count();
             if planted(Bug::HeldRecordsDropped) {

@@ -9,6 +9,7 @@
 //! pool are paused.
 
 use crate::queue::{Lease, Pool};
+use crate::small_map::SmallMap;
 use crate::subscription::ConsumerId;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -29,11 +30,11 @@ pub(super) struct ConsumerEntry {
 #[derive(Debug, Default)]
 pub(super) struct Holder {
     /// Maps the holder's consumer ids to shard-wide numbers.
-    pub consumers: BTreeMap<ConsumerId, ConsumerId>,
+    pub consumers: SmallMap<ConsumerId, ConsumerId>,
     /// Queues that the holder has consumed or taken from.
-    pub queues: BTreeSet<PartitionId>,
+    pub queues: SmallMap<PartitionId, ()>,
     /// Exclusive queues, deleted when the holder disconnects.
-    pub owned: BTreeSet<PartitionId>,
+    pub owned: SmallMap<PartitionId, ()>,
     pools: BTreeMap<u64, CreditPool>,
 }
 
@@ -104,7 +105,7 @@ impl ConsumerTable {
         self.by_number.insert(number, consumer_entry);
         let holder = self.holder(consumer_entry.holder);
         holder.consumers.insert(consumer_entry.consumer, number);
-        holder.queues.insert(consumer_entry.queue);
+        holder.queues.insert(consumer_entry.queue, ());
     }
 
     /// Removes a consumer. Its leases still count against its pool.

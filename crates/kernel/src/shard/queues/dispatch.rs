@@ -32,6 +32,9 @@ use std::collections::VecDeque;
 
 const TURN_RECORDS_MAX: usize = 128;
 const DRAIN_RECORDS_MAX: usize = 1_024;
+/// A drain visits every scheduled queue, so queues beyond this number are postponed.
+const TURNS_MAX: usize = 2_048;
+const RESUMED_TURNS_MAX: usize = 512;
 const READ_AGAIN_MS: u64 = 1_000;
 /// Maximum ranges per `Settled` entry. More ranges use several entries.
 const RANGES_AN_ENTRY_MAX: usize = 32 * 1024;
@@ -48,6 +51,7 @@ impl QueueOps<'_> {
             self.set_queue_timer(id, now.mono_us_after_ms(READ_AGAIN_MS));
         }
         self.send_refused(now);
+        self.bound_turns();
         let mut left = DRAIN_RECORDS_MAX;
         let mut can_deliver = self.can_deliver();
         while !self.queues.turns.is_empty() {
@@ -64,6 +68,7 @@ impl QueueOps<'_> {
                     self.queues.turns.push_back(id);
                 } else if let Some(live) = self.queue_uncaptured(id) {
                     live.has_turn = false;
+                    live.ledger.shrink();
                 }
             }
             can_deliver = self.can_deliver();
@@ -74,12 +79,39 @@ impl QueueOps<'_> {
         self.journal.send_deliveries();
     }
 
+    /// Postpones the turns beyond `TURNS_MAX`, and schedules the longest postponed turns.
+    fn bound_turns(&mut self) {
+        let resumed = if self.can_deliver() { self.queues.postponed.len().min(RESUMED_TURNS_MAX) } else { 0 };
+        while self.queues.turns.len() > TURNS_MAX
+            && let Some(id) = self.queues.turns.pop_back()
+        {
+            self.log_decided(id);
+            self.count(id);
+            let Some(live) = self.queue_uncaptured(id) else { continue };
+            live.has_turn = false;
+            if !std::mem::replace(&mut live.is_postponed, true) {
+                self.queues.postponed.push_back(id);
+            }
+        }
+        let scheduled = self.queues.turns.len();
+        for _ in 0..resumed {
+            if let Some(live) = self.queues.postponed.pop_front().and_then(|id| self.queue_with_turn(id)) {
+                live.is_postponed = false;
+            }
+        }
+        // Resumed turns go first, or the next drain would postpone them again.
+        self.queues.turns.rotate_left(scheduled);
+    }
+
     /// Runs a queue's pending turn before a command that counts or removes ready records.
     ///
     /// A record belongs to an idle consumer from its arrival, although deliveries usually wait for the drain to end.
     pub(super) fn serve_consumers_first(&mut self, now: Now, namespace: NamespaceId, name: &str) {
         let Some(id) = self.queue_id(namespace, name) else { return };
-        if !self.can_deliver() || self.queue(id).is_none_or(|live| !live.has_turn || live.ledger.consumer_count() == 0)
+        if !self.can_deliver()
+            || self
+                .queue(id)
+                .is_none_or(|live| !(live.has_turn || live.is_postponed) || live.ledger.consumer_count() == 0)
         {
             return;
         }
@@ -108,7 +140,7 @@ impl QueueOps<'_> {
         let Some(QueueWithRecords { live, queue_records, consumer_table }) = self.queue_with_records(id) else {
             return false;
         };
-        let looks = needs_head(live) && !waits;
+        let mut looks = needs_head(live) && !waits;
         let (mut has_more, mut moved) = (true, Flow::default());
         while granted.len() < records_max {
             let step = match looks {
@@ -116,6 +148,11 @@ impl QueueOps<'_> {
                 false => live.ledger.first_step(now),
             };
             let Some(step) = step else {
+                // Records that have just come due may exceed a length limit.
+                if !looks && !waits && live.ledger.exceeds_limit() {
+                    looks = true;
+                    continue;
+                }
                 has_more = false;
                 break;
             };
@@ -285,10 +322,10 @@ impl QueueOps<'_> {
     fn free_settled(&mut self, id: PartitionId) {
         let Some(queue) = self.queues.volatile.get_mut(&id) else { return };
         let VolatileQueue { live, held } = &mut **queue;
-        let before = held.bytes;
-        let away = held.free_settled(&live.decided, |key| live.ledger.is_done(key));
-        live.decided.clear();
-        self.queues.volatile_bytes -= before - held.bytes;
+        let before = held.row_bytes();
+        let away = held.free_settled(&live.decided, &mut self.queues.payloads, |key| live.ledger.is_done(key));
+        live.decided = Vec::new();
+        self.queues.volatile_bytes -= before - held.row_bytes();
         self.queues.pieces.pass(id, live.ledger.start(u64::MAX));
         if !away.is_empty() {
             self.delete_scratch(away);
@@ -437,11 +474,7 @@ impl QueueOps<'_> {
 /// per idle queue.
 fn needs_head(live: &LiveQueue) -> bool {
     let settings = live.ledger.settings();
-    live.ledger.consumer_count() > 0
-        || settings.ttl_ms.is_some()
-        || live.expires
-        || settings.records_max.is_some()
-        || settings.bytes_max.is_some()
+    live.ledger.consumer_count() > 0 || settings.ttl_ms.is_some() || live.expires || live.ledger.exceeds_limit()
 }
 
 /// Collects a ledger step that is not a delivery.

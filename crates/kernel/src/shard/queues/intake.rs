@@ -14,8 +14,9 @@ use crate::quota::DELAY_MS_MAX;
 use crate::reply::Reply;
 use crate::shard::queues::QueueOps;
 use crate::shard::queues::delays::DelayTarget;
+use crate::shard::queues::fanout::WHOLE_QUEUES_MAX;
 use crate::shard::queues::logs::ChosenPartition;
-use crate::shard::queues::records::VolatileRecords as HeldRecords;
+use crate::shard::queues::records::{HELD_OVERHEAD_BYTES, VolatileRecords as HeldRecords};
 use crate::shard::queues::routes::Publisher;
 use crate::subscription::Overflow;
 use crate::survey::Flow;
@@ -53,6 +54,11 @@ pub(super) struct Plan<'a> {
 }
 
 impl Plan<'_> {
+    fn into_owned(self) -> Plan<'static> {
+        let Plan { queues, batch, origin, priority, chosen, held } = self;
+        Plan { queues, batch: Cow::Owned(batch.into_owned()), origin, priority, chosen, held }
+    }
+
     pub(super) fn load(&self) -> QueueBatch<'_> {
         QueueBatch { batch: &self.batch, origin: self.origin, priority: self.priority, chosen: self.chosen }
     }
@@ -79,6 +85,9 @@ pub(super) fn alone(record: &Record<'_>, origin: Origin) -> Batch {
 impl QueueOps<'_> {
     pub(super) fn route(&mut self, now: Now, ctx: &Ctx, ticket: Ticket, route: &Route) {
         match self.plan(now, ctx, route) {
+            Ok(plan) if plan.queues.len() > WHOLE_QUEUES_MAX => {
+                self.begin_fanout(ctx, ticket, route, plan.into_owned())
+            }
             Ok(plan) => {
                 let (routed, lsn) = match plan.held {
                     Some(_) => {
@@ -220,8 +229,8 @@ impl QueueOps<'_> {
         let Some(live) = self.queue(id) else { return self.append_to_log(now, id, load) };
         let lane = priority.min(live.queue.settings.priority_max);
         if id.0 >= VOLATILE_FROM {
-            let need = HeldRecords::need(batch);
-            if self.queues.volatile_bytes + need > self.journal.config().volatile_bytes_max {
+            let need = self.queues.payloads.need(batch.bytes()) + HELD_OVERHEAD_BYTES;
+            if self.queues.volatile_memory_bytes() + need > self.journal.config().volatile_bytes_max {
                 return None;
             }
             let queue = self.queues.volatile.get_mut(&id)?;
@@ -229,8 +238,9 @@ impl QueueOps<'_> {
             queue.live.ledger.apply(&appended);
             queue.live.expires |= expires;
             let held_bytes = queue.held.bytes;
-            self.queues.volatile_bytes += need;
-            self.evict_to_scratch(now, id, (held_bytes, need));
+            self.queues.volatile_bytes += HELD_OVERHEAD_BYTES;
+            self.queues.payloads.hold(batch.bytes());
+            self.evict_to_scratch(now, id, (held_bytes, HeldRecords::need(batch)));
             self.queue_with_turn(id);
             self.count_flow(id, published(batch));
             return Some(Lsn(0));

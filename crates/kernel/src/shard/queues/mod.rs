@@ -22,11 +22,13 @@ mod consumer_table;
 mod dead_letters;
 mod delays;
 mod dispatch;
+mod fanout;
 mod feeds;
 mod figures;
 mod intake;
 mod leased;
 mod logs;
+mod payloads;
 mod records;
 mod rights;
 mod routes;
@@ -53,11 +55,13 @@ use consume::Taker;
 use consumer_table::ConsumerTable;
 use dead_letters::DeadLetterBacklog;
 use delays::Buckets;
+use fanout::Fanouts;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::batch::Batch;
 use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, Now, PartitionId, Ticket};
+use payloads::Payloads;
 use records::{ColdRecordCache, FoundRecord, QueueRecords, VolatileRecords};
 use scratch::Scratch;
 use std::collections::{BTreeSet, VecDeque};
@@ -81,11 +85,16 @@ pub(super) struct Queues {
     volatile: HashMap<PartitionId, Box<VolatileQueue>, FixedState>,
     volatile_names: HashMap<NamespaceId, HashMap<Arc<str>, PartitionId, FixedState>, FixedState>,
     volatile_next: u64,
+    /// The memory of volatile queues beside `payloads`: their rows, and scratch files that are being written.
     volatile_bytes: u64,
+    payloads: Payloads,
+    pub(super) fanouts: Fanouts,
     scratch: Scratch,
     consumer_table: ConsumerTable,
     /// Queues scheduled for a dispatch turn.
     turns: VecDeque<PartitionId>,
+    /// Queues that get their turn in a later drain. Their outcomes are logged.
+    postponed: VecDeque<PartitionId>,
     totals: figures::Totals,
     /// The existing delay buckets (`delays.rs`).
     buckets: Buckets,
@@ -129,9 +138,14 @@ impl Queues {
         self.consumer_table.of(holder, consumer).is_some()
     }
 
-    /// A queue has a turn that it can take now.
+    /// A queue has a turn that it can take now, or a wide publish has another slice.
     pub(super) fn wants_turns(&self, journal: &Journal) -> bool {
-        !self.turns.is_empty() && can_deliver(journal)
+        (self.turns.len() + self.postponed.len() > 0 && can_deliver(journal)) || !self.fanouts.is_empty()
+    }
+
+    /// The memory that counts against `ShardConfig::volatile_bytes_max`.
+    fn volatile_memory_bytes(&self) -> u64 {
+        self.volatile_bytes + self.payloads.bytes()
     }
 
     fn count(&self, state: &State) -> usize {
@@ -386,7 +400,7 @@ impl QueueOps<'_> {
             let id = PartitionId(VOLATILE_FROM + queues.volatile_next);
             queues.volatile_next += 1;
             if let Lifetime::Holder(holder) = settings.life {
-                queues.consumer_table.holder(holder).owned.insert(id);
+                queues.consumer_table.holder(holder).owned.insert(id, ());
             }
             queues.volatile_names.entry(namespace).or_default().insert(name.clone(), id);
             let queue = Arc::new(Queue { id, name, settings });
@@ -462,7 +476,8 @@ impl QueueOps<'_> {
         let lsn = if id.0 >= VOLATILE_FROM {
             self.journal.queue_tally().remove(namespace, Footprint::of_queue(&queue.name, &queue.settings));
             if let Some(queue) = self.queues.volatile.remove(&id) {
-                self.queues.volatile_bytes -= queue.held.bytes;
+                self.queues.volatile_bytes -= queue.held.row_bytes();
+                queue.held.in_memory().for_each(|batch| self.queues.payloads.release(batch));
                 self.queues.scratch.is_large(id, false);
                 self.delete_scratch(queue.held.scratch_files());
             }

@@ -19,6 +19,7 @@ use crate::log::read::Walk;
 use crate::log::tail::{Tail, TailEntry};
 use crate::origin::Origin;
 use crate::record_meta::Times;
+use crate::shard::queues::payloads::Payloads;
 use crate::subscription::{Meta, Outcome, RecordLookup, Records};
 use bytes::Bytes;
 use model::batch::{self, Header};
@@ -312,7 +313,7 @@ impl ColdRecordCache {
 pub(super) struct VolatileRecords {
     batches: VecDeque<VolatileBatch>,
     next: u64,
-    /// Memory used by the batches.
+    /// Size of the rows and batches in memory, although other queues may share the batches.
     pub bytes: u64,
 }
 
@@ -337,12 +338,22 @@ enum BatchStorage {
 }
 
 /// Bytes charged per batch in addition to its contents.
-const HELD_OVERHEAD_BYTES: u64 = size_of::<VolatileBatch>() as u64;
+pub(super) const HELD_OVERHEAD_BYTES: u64 = size_of::<VolatileBatch>() as u64;
 
 impl VolatileRecords {
     /// The memory that storing this batch takes.
     pub(super) fn need(batch: &batch::Batch) -> u64 {
         batch.bytes().len() as u64 + HELD_OVERHEAD_BYTES
+    }
+
+    pub(super) fn row_bytes(&self) -> u64 {
+        self.batches.len() as u64 * HELD_OVERHEAD_BYTES
+    }
+
+    pub(super) fn in_memory(&self) -> impl Iterator<Item = &Bytes> {
+        self.batches
+            .iter()
+            .filter_map(|batch| if let BatchStorage::Here(bytes) = &batch.rest { Some(bytes) } else { None })
     }
 
     /// Appends a batch. Returns the outcome for the ledger, and whether any record has its own TTL.
@@ -394,6 +405,7 @@ impl VolatileRecords {
         queue: PartitionId,
         number: u64,
         bytes_min: u64,
+        payloads: &mut Payloads,
     ) -> Option<(ScratchFile, Bytes)> {
         let (mut first, mut bytes) = (self.batches.len(), 0);
         while bytes < bytes_min {
@@ -408,6 +420,7 @@ impl VolatileRecords {
         let taken = self.batches.split_off(first);
         for batch in &taken {
             if let BatchStorage::Here(bytes) = &batch.rest {
+                payloads.release(bytes);
                 let at = out.len();
                 out.extend_from_slice(bytes);
                 batch::patch(&mut out[at..], Offset(batch.base), LeaderEpoch(0));
@@ -424,7 +437,12 @@ impl VolatileRecords {
     }
 
     /// Frees every fully settled batch, even behind unsettled ones. Returns the scratch files to delete.
-    pub(super) fn free_settled(&mut self, decided: &[Outcome], is_settled: impl Fn(u64) -> bool) -> Vec<ScratchFile> {
+    pub(super) fn free_settled(
+        &mut self,
+        decided: &[Outcome],
+        payloads: &mut Payloads,
+        is_settled: impl Fn(u64) -> bool,
+    ) -> Vec<ScratchFile> {
         let before = self.bytes;
         let mut gone = Vec::new();
         for outcome in decided {
@@ -440,7 +458,10 @@ impl VolatileRecords {
                         continue;
                     }
                     match std::mem::replace(&mut batch.rest, BatchStorage::Settled) {
-                        BatchStorage::Here(bytes) => self.bytes -= bytes.len() as u64,
+                        BatchStorage::Here(bytes) => {
+                            self.bytes -= bytes.len() as u64;
+                            payloads.release(&bytes);
+                        }
                         BatchStorage::Away(away) => gone.push(away),
                         BatchStorage::Settled => {}
                     }
@@ -452,7 +473,7 @@ impl VolatileRecords {
             self.bytes -= HELD_OVERHEAD_BYTES;
         }
         debug_assert!(self.bytes <= before);
-        if self.batches.is_empty() && self.batches.capacity() > 64 {
+        if self.batches.is_empty() {
             self.batches = VecDeque::new();
         }
         gone

@@ -89,7 +89,7 @@ impl QueueOps<'_> {
             self.queues.scratch.is_large(queue, true);
         }
         let half_bytes = self.journal.config().volatile_bytes_max / 2;
-        if self.queues.volatile_bytes <= half_bytes || now.mono_us < self.queues.scratch.again_us {
+        if self.queues.volatile_memory_bytes() <= half_bytes || now.mono_us < self.queues.scratch.again_us {
             return;
         }
         // Retry failed writes.
@@ -99,7 +99,7 @@ impl QueueOps<'_> {
         let Scratch { going, bytes, .. } = &self.queues.scratch;
         let going_bytes: u64 = going.values().map(|going| u64::from(going.away.bytes)).sum();
         let has_room = bytes + going_bytes + file_bytes <= self.journal.config().scratch_bytes_max;
-        if self.queues.volatile_bytes - going_bytes <= half_bytes || !has_room || going.len() >= PUTS_MAX {
+        if self.queues.volatile_memory_bytes() - going_bytes <= half_bytes || !has_room || going.len() >= PUTS_MAX {
             return;
         }
         let held_bytes = |id: &PartitionId| self.queues.volatile.get(id).map_or(0, |queue| queue.held.bytes);
@@ -113,10 +113,12 @@ impl QueueOps<'_> {
             }
             let number = self.queues.scratch.number_next;
             let Some(queue) = self.queues.volatile.get_mut(&id) else { continue };
-            let before = queue.held.bytes;
-            let Some((away, bytes)) = queue.held.evict_newest(id, number, file_bytes) else { continue };
+            let before = queue.held.row_bytes();
+            let Some((away, bytes)) = queue.held.evict_newest(id, number, file_bytes, &mut self.queues.payloads) else {
+                continue;
+            };
             // The records count as memory until the write completes.
-            self.queues.volatile_bytes -= before - queue.held.bytes;
+            self.queues.volatile_bytes -= before - queue.held.row_bytes();
             self.queues.volatile_bytes += u64::from(away.bytes);
             let scratch = &mut self.queues.scratch;
             scratch.number_next += 1;
