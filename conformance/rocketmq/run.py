@@ -6,13 +6,13 @@ import os
 import shutil
 import threading
 
-import remoting_clients
+import grpc_clients
 from broker import Broker, Served
 from brokers import Apache, Polylog
 from case import Skip, run_all
 
 # Each module lists its cases with `cases(shared)`. A case's name is `rocketmq/CLIENT/FEATURE`.
-MODULES = [remoting_clients]
+MODULES = [grpc_clients]
 # The cases mostly wait for timers.
 LANES_MAX = 3
 

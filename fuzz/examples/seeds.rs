@@ -60,6 +60,8 @@ fn main() -> std::io::Result<()> {
         put("mqtt_packet", &format!("level-{level}"), &mqtt_lines::encode(MQTT_TALK, level))?;
         put("mqtt_session", &format!("level-{level}"), &steps.collect::<Vec<u8>>())?;
     }
+    put("rocketmq_filter", "numbers", b"(a BETWEEN 1 AND 2.5 OR NOT a >= 7L) AND b IS NOT NULL\na=2\nb=x")?;
+    put("rocketmq_filter", "texts", b"TAGS IN ('a', 'b''c') AND b STARTSWITH 'x' OR c = TRUE\nTAGS=a\nb=x")?;
     put("wal_frame", "slot", &slot(&plain))?;
     put("wal_frame", "body", &[plain.as_ref(), &[0; 8]].concat())?;
     let (base, delta) = (checkpoint_file(true), checkpoint_file(false));

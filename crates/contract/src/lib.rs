@@ -10,6 +10,7 @@
 //!
 //! Must not know: any head, and any socket, clock, thread or random source.
 
+pub mod grpc;
 mod head;
 pub mod login;
 pub mod memory;

@@ -43,6 +43,11 @@ pub trait Session: Send + 'static {
     /// Arrives before input while the client has quotas, and once after the last quota is removed.
     fn handle_limits(&mut self, _limits: Limits) {}
 
+    /// The client is gone. Returns the last commands, which precede [`Command::Gone`] and whose replies are dropped.
+    fn handle_end(&mut self) -> Vec<Submission> {
+        Vec::new()
+    }
+
     /// The next login question. The driver answers questions in order, each with one [`Event::Verdict`].
     fn poll_question(&mut self) -> Option<Question> {
         None

@@ -75,6 +75,8 @@ pub enum Push {
     Check { topic: String, queue: u32, id: String, number: u64, stored_ms: u64 },
     /// The attached message answers a request of this client.
     Reply { topic: String, producer_group: String },
+    /// The client `by` has subscribed to a lite topic of an exclusive group.
+    LiteClaimed { by: String, name: String },
     /// An operator waits for [`Broker::answer`] with this number.
     Call { number: u64, group: String, inquiry: Inquiry },
 }

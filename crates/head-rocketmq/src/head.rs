@@ -2,10 +2,11 @@
 //! Plugs RocketMQ into a node.
 
 use crate::coordinator::Registry;
+use crate::grpc;
 use crate::remoting::Session;
 use crate::settings::{Declared, Settings};
 use contract::settings::Values;
-use contract::{Head, NodeInfo, Peer, Protocol};
+use contract::{Head, MachineHead, NodeInfo, Peer, Protocol};
 use kernel::coordinator::Coordinator;
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ impl Head for RocketMq {
         origin: crate::ORIGIN,
         settings: Declared::LIST,
         is_example: false,
-        start_note: "name server and broker",
+        start_note: "name server, broker and gRPC proxy",
         try_it: &[],
     };
     type Stream = Session;
@@ -39,5 +40,13 @@ impl Head for RocketMq {
 
     fn open(&self, peer: &Peer) -> Session {
         Session::new(self.0.clone(), peer)
+    }
+}
+
+impl MachineHead for RocketMq {
+    type Machine = grpc::Session;
+
+    fn open_machine(&self, peer: &Peer) -> grpc::Session {
+        grpc::Session::new(self.0.clone(), peer)
     }
 }

@@ -10,8 +10,10 @@ pub mod coordinator;
 mod error;
 pub mod filter;
 pub mod groups;
+pub mod grpc;
 mod head;
 pub mod ids;
+pub mod lease;
 pub mod message;
 pub mod progress;
 pub mod properties;
@@ -20,6 +22,8 @@ pub mod remoting;
 pub mod send;
 mod settings;
 pub mod tasks;
+#[cfg(test)]
+mod test_shards;
 pub mod topics;
 pub mod traffic;
 

@@ -125,6 +125,13 @@ impl Broker {
 
     /// Appends checked messages as one batch, whatever their timing. Returns the first offset.
     pub async fn append(&self, topic: &Topic, queue: u32, messages: &[Message]) -> Result<u64, Error> {
+        if topic.message_type() == "LITE" {
+            Box::pin(self.copy_to_lite(topic, messages)).await?;
+        }
+        self.append_batch(topic, queue, messages).await.inspect(|_| self.count_sent(messages.len()))
+    }
+
+    pub(crate) async fn append_batch(&self, topic: &Topic, queue: u32, messages: &[Message]) -> Result<u64, Error> {
         if messages.is_empty() {
             return Err(Error::IllegalMessage("the batch is empty".to_owned()));
         }
@@ -134,7 +141,7 @@ impl Broker {
             has_keys &= writer.push(&mut builder, message, store_ms);
         }
         let reply = self.acting_as(topic.ctx.clone()).ask(at.shard, publish(at.partition, builder, has_keys)).await;
-        first_offset(reply).inspect(|_| self.count_sent(messages.len()))
+        first_offset(reply)
     }
 
     /// Cancels a delayed message. Returns the message's id.

@@ -12,6 +12,10 @@ contract::declare_settings! {
 
     bind: Option<SocketAddr> = "rocketmq.bind", Kind::AddressOrOff, "127.0.0.1:9876", Some(("rocketmq", "ADDR")),
         "Address of the first RocketMQ listener, which is name server and broker at once.";
+    grpc_bind: Option<SocketAddr> = "rocketmq.grpc_bind", Kind::AddressOrOff, "127.0.0.1:8081",
+        Some(("rocketmq-grpc", "ADDR")),
+        "Second address of the first listener; both take gRPC and Remoting. By default, port 8081 opens beside port \
+         9876, on the same host.";
     advertise: String = "rocketmq.advertise", Kind::Host, "", None,
         "Host or host:port in the first listener's routes. Empty = the bound address or, for a wildcard, the address \
          that the client connected to.";
@@ -33,6 +37,8 @@ contract::declare_settings! {
         "Checks before a half message moves to TRANS_CHECK_MAX_TIME_TOPIC (transactionCheckMax).";
     half_bytes_max: u64 = "rocketmq.half_bytes_max", Kind::Size { min: 16 * KIB, max: 16 * GIB }, "256MiB", None,
         "Maximum size of all undecided half messages. At the limit, new transactions are rejected.";
+    invisible_ms_min: u64 = "rocketmq.invisible_ms_min", Kind::Time { min_ms: 1, max_ms: 3_600_000 }, "10s", None,
+        "Shortest invisible time that a gRPC consumer may ask for (minInvisibleTimeMillsForRecv).";
     polls_max: u64 = "rocketmq.polls_max", Kind::Count { min: 1, max: 1_000_000 }, "8192", None,
         "Maximum open long polls per connection. Further polls are rejected.";
     idle_ms_max: u64 = "rocketmq.idle_ms_max", Kind::Time { min_ms: 10, max_ms: DAY }, "2m", None,

@@ -145,9 +145,7 @@ impl<T> Tasks<T> {
     }
 
     pub fn handle_wake(&mut self, number: u64) {
-        let exchange = &mut *self.exchange.lock();
-        let fired = exchange.watches.extract_if((number, TaskId(0))..=(number, TaskId(u64::MAX)), |_| true);
-        exchange.ready.extend(fired.map(|(_, task)| task));
+        self.exchange.lock().wake(number);
     }
 
     /// Answers a question from [`Tasks::poll_question`].
@@ -242,7 +240,7 @@ impl Broker {
         let mut exchange = self.exchange.lock();
         let ticket = Ticket(TICKET_MIN + exchange.next_number());
         exchange.asks.insert(ticket, (self.task, None));
-        let is_read = matches!(command, Command::Read(_) | Command::Find(_));
+        let is_read = command.fetch_bytes_max().is_some() || matches!(command, Command::Find(_));
         let line = if is_read { &mut exchange.waiting_reads } else { &mut exchange.commands };
         line.push_back(Submission { shard, ctx: self.ctx.clone(), ticket, command });
         Asked { ticket, exchange: self.exchange.clone() }
@@ -257,6 +255,16 @@ impl Broker {
     pub fn watch(&self, number: u64) -> Watch {
         self.exchange.lock().watches.insert((number, self.task));
         Watch { key: (number, self.task), exchange: self.exchange.clone() }
+    }
+
+    /// Fires the watches that this session's tasks have on `number`.
+    pub fn wake(&self, number: u64) {
+        self.exchange.lock().wake(number);
+    }
+
+    /// A number that this session has not used before.
+    pub fn unique_number(&self) -> u64 {
+        self.exchange.lock().next_number()
     }
 
     pub fn sleep_until(&self, due_us: u64) -> Sleep {
@@ -308,6 +316,11 @@ impl Exchange {
     fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
+    }
+
+    fn wake(&mut self, number: u64) {
+        let fired = self.watches.extract_if((number, TaskId(0))..=(number, TaskId(u64::MAX)), |_| true);
+        self.ready.extend(fired.map(|(_, task)| task));
     }
 
     fn end_ask(&mut self, ticket: Ticket) -> Option<Reply> {

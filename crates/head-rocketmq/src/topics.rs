@@ -213,13 +213,14 @@ impl Broker {
             Err(Error::NoTopic(_)) => return Ok(()),
             found => found?,
         };
+        self.delete_lite_topics(&topic).await?;
         match self.acting_as(topic.ctx).ask(self.cell(), Command::DeleteTopic { topic: topic.stored.id }).await {
             Reply::Deleted(deleted) => Ok(deleted?),
             _ => Err(Error::unexpected()),
         }
     }
 
-    async fn declare(&self, name: &str, partition_count: u32, settings: TopicSettings) -> Result<(), Error> {
+    pub(crate) async fn declare(&self, name: &str, partition_count: u32, settings: TopicSettings) -> Result<(), Error> {
         let topic = TopicId::from_random(self.random());
         let declare = DeclareTopic { topic, name: name.into(), partition_count, settings, validate_only: false };
         match self.ask(self.cell(), Command::DeclareTopic(declare)).await {

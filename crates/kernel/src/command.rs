@@ -191,6 +191,15 @@ impl Command {
         }
     }
 
+    /// The size limit of the records that the command fetches, if any.
+    pub fn fetch_bytes_max(&self) -> Option<usize> {
+        match self {
+            Command::Read(read) => Some(read.bytes_max as usize),
+            Command::Acquire(acquire) if acquire.records_max > 0 => Some(acquire.bytes_max as usize),
+            _ => None,
+        }
+    }
+
     /// True if the command gets a reply.
     pub fn is_answered(&self) -> bool {
         !matches!(self, Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_))

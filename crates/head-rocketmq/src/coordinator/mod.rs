@@ -111,6 +111,11 @@ impl Registry {
             Verb::Subscription { group, topic } => now(self.members.subscription(by, &group, &topic)),
             Verb::Lock { group, client_id, queues } => now(self.lock(by, &group, &client_id, queues)),
             Verb::Unlock { group, client_id, queues } => now(self.members.unlock(by, &group, &client_id, queues)),
+            Verb::ClaimLite { group, client_id, name } => {
+                by.needs_group(&group, Action::Read)?;
+                self.tell_group(by.ctx.namespace, &group, &Push::LiteClaimed { by: client_id, name });
+                now(Ok(()))
+            }
             Verb::Listen => {
                 self.listen(by);
                 Ok(None)

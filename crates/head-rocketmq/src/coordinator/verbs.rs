@@ -90,6 +90,12 @@ pub enum Verb {
         client_id: String,
         queues: Vec<(String, u32)>,
     },
+    /// Tells the group's other members to give up a lite topic.
+    ClaimLite {
+        group: String,
+        client_id: String,
+        name: String,
+    },
     Unlock {
         group: String,
         client_id: String,

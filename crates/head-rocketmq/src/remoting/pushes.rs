@@ -20,7 +20,7 @@ const PUSH_REPLY_MESSAGE_TO_CLIENT: i32 = 326;
 /// `None` for a reset, which the client learns from its next pull.
 pub(super) fn request(now: Now, settings: &Settings, pushed: &Pushed) -> Option<Frame> {
     let frame = match &pushed.push {
-        Push::Reset { .. } => return None,
+        Push::Reset { .. } | Push::LiteClaimed { .. } => return None,
         Push::Call { number, group, inquiry } => {
             return Some(Frame { opaque: *number as i32, ..call(settings, pushed, group, inquiry)? });
         }

@@ -228,7 +228,7 @@ impl Session {
                 self.calls.truncate(CALLS_MAX - 1);
                 self.calls.push_front((number, broker.ctx.clone()));
             }
-            Push::Rebalance { .. } | Push::Check { .. } | Push::Reply { .. } => {}
+            Push::Rebalance { .. } | Push::Check { .. } | Push::Reply { .. } | Push::LiteClaimed { .. } => {}
         }
     }
 

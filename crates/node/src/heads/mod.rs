@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub static HEADS: &[Row] = &[
     Row::of::<head_kafka::Kafka>(),
     Row::of::<head_amqp::Amqp>(),
-    Row::of::<head_rocketmq::RocketMq>(),
+    Row::of::<crate::net::grpc::WithGrpc<head_rocketmq::RocketMq>>(),
     Row::of::<head_mqtt::Mqtt>(),
     #[cfg(debug_assertions)]
     Row { serve: crate::net::calls::serve::<head_line::Line>, ..Row::of::<head_line::Line>() },

@@ -14,13 +14,12 @@ use crate::net::fetch_memory::FetchMemory;
 use crate::net::listener::{Advertiser, Bound, Endpoint};
 use crate::net::log_limit::LogLimit;
 use crate::net::request_memory::RequestMemory;
-use crate::net::tls::Tls;
+use crate::net::tls::{Offer, Tls};
 use crate::node::Node;
 use crate::process::random;
 use contract::memory::Charge;
 use contract::{Head, NodeInfo, Peer, Session, Stream};
 use ops::metrics::CloseReason;
-use rustls::ServerConfig;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -179,11 +178,7 @@ fn reserve<S: Session>(shared: &Shared, endpoint: &Endpoint) -> Option<Charge> {
     Some(charge)
 }
 
-fn start<S: Stream>(
-    Accepted { stream, driver, counted }: Accepted<S>,
-    tls: Option<&Arc<ServerConfig>>,
-    bounds: Bounds,
-) {
+fn start<S: Stream>(Accepted { stream, driver, counted }: Accepted<S>, tls: Option<&Offer>, bounds: Bounds) {
     let tls = match tls.map(Tls::new) {
         None => None,
         Some(Some(tls)) => Some(Box::new(tls)),

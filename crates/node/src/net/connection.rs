@@ -27,8 +27,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use contract::memory::Charge;
 use contract::{Close, Stream, Submission};
 use kernel::{Command, Reply};
-use model::Now;
 use model::limits::PAGE_BYTES;
+use model::{Now, Ticket};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
@@ -148,6 +148,8 @@ struct FetchUsage {
     /// One wave of reads that waits for memory.
     waiting: Vec<Submission>,
     waiting_bytes: usize,
+    /// The reads that take leases. A probe has the same kind of reply, but reserves no memory.
+    leasing: Vec<Ticket>,
     /// Reads in flight. The next two fields hold their reserved bytes and start time.
     in_flight: usize,
     in_flight_bytes: usize,
@@ -168,6 +170,7 @@ impl FetchUsage {
             share,
             waiting: Vec::new(),
             waiting_bytes: 0,
+            leasing: Vec::new(),
             in_flight: 0,
             in_flight_bytes: 0,
             since_us: 0,
@@ -175,6 +178,18 @@ impl FetchUsage {
             held_bytes: 0,
             leaving_bytes: 0,
             leaving_us: 0,
+        }
+    }
+
+    /// If the reply ends a read, returns whether the reply has records.
+    fn ended_by(&mut self, ticket: Ticket, reply: &Reply) -> Option<bool> {
+        match reply {
+            Reply::Read(outcome) => Some(outcome.as_ref().is_ok_and(|read| read.bytes > 0)),
+            Reply::Acquired(outcome) => {
+                self.leasing.extract_if(.., |leasing| *leasing == ticket).next()?;
+                Some(outcome.as_ref().is_ok_and(|acquired| !acquired.records.is_empty()))
+            }
+            _ => None,
         }
     }
 
@@ -324,10 +339,10 @@ impl<S: Stream> Connection<S> {
             let catalog = self.node.catalog.load();
             for delivery in deliveries.drain(..) {
                 match &delivery {
-                    Delivery::Reply(_, reply) => {
+                    Delivery::Reply(ticket, reply) => {
                         self.unanswered = self.unanswered.saturating_sub(1);
-                        if let Reply::Read(outcome) = reply {
-                            self.note_records(now, outcome.as_ref().map_or(0, |read| read.bytes));
+                        if let Some(has_records) = self.fetch.ended_by(*ticket, reply) {
+                            self.note_records(now, has_records);
                         }
                     }
                     Delivery::Records(_) => self.fetch.came = true,
@@ -394,9 +409,12 @@ impl<S: Stream> Connection<S> {
     fn send_commands(&mut self, now: Now) {
         while let Some(submission) = self.driver.poll_command(now) {
             self.unanswered += usize::from(submission.command.is_answered());
-            if let Command::Read(read) = &submission.command {
+            if let Some(bytes_max) = submission.command.fetch_bytes_max() {
+                self.fetch
+                    .leasing
+                    .extend(matches!(submission.command, Command::Acquire(_)).then_some(submission.ticket));
                 // The reads of one wave together fit into one answer.
-                self.fetch.waiting_bytes += read.bytes_max as usize;
+                self.fetch.waiting_bytes += bytes_max;
                 self.fetch.waiting.push(submission);
             } else {
                 self.driver.submit(submission);
@@ -414,9 +432,9 @@ impl<S: Stream> Connection<S> {
     }
 
     /// Accounts for a completed read.
-    fn note_records(&mut self, now: Now, bytes: usize) {
+    fn note_records(&mut self, now: Now, has_records: bool) {
         let fetch = &mut self.fetch;
-        fetch.came |= bytes > 0;
+        fetch.came |= has_records;
         fetch.in_flight = fetch.in_flight.saturating_sub(1);
         if fetch.in_flight == 0 {
             fetch.in_flight_bytes = 0;
@@ -507,6 +525,10 @@ impl<S: Stream> Connection<S> {
 
     fn open_sealed(&mut self) {
         let Some(tls) = &mut self.tls else { return };
+        if tls.is_declined(&self.sealed) {
+            (self.tls, self.driver.is_tls) = (None, false);
+            return std::mem::swap(&mut self.sealed, &mut self.input);
+        }
         let was_established = tls.is_established();
         let opened = tls.open(&mut self.sealed, &mut self.input);
         if !was_established

@@ -39,6 +39,7 @@ pub struct Driver<S: Session> {
     pub session: S,
     pub outbox: Arc<Outbox>,
     pub metrics: Arc<ProtocolMetrics>,
+    pub is_tls: bool,
     node: Arc<Node>,
     meter: Meter,
     /// The end of the throttle that the session last heard of.
@@ -66,6 +67,7 @@ impl<S: Session> Driver<S> {
             session,
             outbox,
             metrics,
+            is_tls: arrival.endpoint.tls.is_some(),
             node,
             meter: Meter::default(),
             throttled_until_us: 0,
@@ -271,7 +273,7 @@ impl<S: Session> Driver<S> {
             listener: endpoint.name.clone(),
             peer,
             local,
-            is_tls: endpoint.tls.is_some(),
+            is_tls: self.is_tls,
             since_ms,
             user: self.gate.user().cloned(),
             namespace: self.session.ctx().namespace,
@@ -291,6 +293,8 @@ impl<S: Session> Drop for Driver<S> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.node.metrics.connection_panics.add(1);
+        } else {
+            self.session.handle_end().into_iter().for_each(|submission| self.submit(submission));
         }
         if let Some(check) = &self.check {
             check.abort();

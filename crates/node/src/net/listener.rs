@@ -6,7 +6,6 @@
 use crate::net::{accept, tls};
 use crate::settings::{Listener, ListenerLogin};
 use contract::{Head, Protocol};
-use rustls::ServerConfig;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -27,7 +26,7 @@ pub struct Endpoint {
     pub protocol: &'static Protocol,
     pub name: Arc<str>,
     pub address: SocketAddr,
-    pub tls: Option<Arc<ServerConfig>>,
+    pub tls: Option<tls::Offer>,
     pub login: ListenerLogin,
     /// `None` advertises the address that each client connected to.
     advertised_host: Option<String>,
@@ -53,7 +52,7 @@ impl Bound {
             protocol,
             name: listener.name.as_str().into(),
             address,
-            tls: listener.tls.as_ref().map(tls::config).transpose()?,
+            tls: tls::Offer::new(listener.tls.as_ref(), protocol.setting("grpc_bind").is_some())?,
             login: listener.login.clone(),
             advertised_host: host.or_else(|| (!is_wildcard).then(|| address.ip().to_string())),
             advertised_port: port.flatten().unwrap_or(address.port()),

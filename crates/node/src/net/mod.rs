@@ -10,6 +10,7 @@ pub mod calls;
 pub mod connection;
 pub mod driver;
 pub mod fetch_memory;
+pub mod grpc;
 pub mod holders;
 pub mod listener;
 pub mod log_limit;

@@ -17,17 +17,51 @@ use std::io::{BufRead, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+/// The first byte of a TLS connection: the type of a handshake record (RFC 8446, section 5.1).
+const HANDSHAKE: u8 = 0x16;
+
+/// The TLS of one listener.
+#[derive(Clone)]
+pub struct Offer {
+    config: Arc<ServerConfig>,
+    allows_plaintext: bool,
+}
+
+impl Offer {
+    /// `None` means plaintext only. A listener for gRPC always offers TLS, because most gRPC clients start with TLS.
+    ///
+    /// # Errors
+    /// A file is unreadable or invalid. The message names the file.
+    pub fn new(files: Option<&TlsFiles>, serves_grpc: bool) -> Result<Option<Offer>, String> {
+        let mut config = match files {
+            Some(files) => load(files)?,
+            None if serves_grpc => self_signed().map_err(|error| format!("cannot make a certificate: {error}"))?,
+            None => return Ok(None),
+        };
+        config.alpn_protocols.extend(serves_grpc.then(|| b"h2".to_vec()));
+        Ok(Some(Offer { config: Arc::new(config), allows_plaintext: files.is_none_or(|files| files.allows_plaintext) }))
+    }
+}
+
+/// The key lives in memory until the node stops. The certificate encrypts the traffic, but proves no identity.
+fn self_signed() -> Result<ServerConfig, Box<dyn std::error::Error>> {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+    let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+    Ok(builder.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key)?)
+}
+
+#[expect(deprecated, reason = "the other provider has post-quantum keys, and takes three times as long to build")]
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 /// Loads a listener's certificate, key and optional client CA.
-///
-/// # Errors
-/// A file is unreadable or invalid. The message names the file.
-pub fn config(files: &TlsFiles) -> Result<Arc<ServerConfig>, String> {
-    #[expect(deprecated, reason = "the other provider has post-quantum keys, and takes three times as long to build")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+fn load(files: &TlsFiles) -> Result<ServerConfig, String> {
     let chain = certificates(&files.certificate)?;
     let key = PrivateKeyDer::from_pem_file(&files.key)
         .map_err(|error| format!("{}: cannot read a private key: {error}", files.key.display()))?;
-    let builder = ServerConfig::builder_with_provider(provider.clone())
+    let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
     let builder = match &files.client_ca {
@@ -38,12 +72,12 @@ pub fn config(files: &TlsFiles) -> Result<Arc<ServerConfig>, String> {
             for certificate in certificates(file)? {
                 roots.add(certificate).map_err(|error| wrong(&error))?;
             }
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
             builder.with_client_cert_verifier(verifier.build().map_err(|error| wrong(&error))?)
         }
     };
     let config = builder.with_single_cert(chain, key);
-    config.map(Arc::new).map_err(|error| format!("{}: {error}", files.certificate.display()))
+    config.map_err(|error| format!("{}: {error}", files.certificate.display()))
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -54,15 +88,24 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// The TLS state of one connection.
-pub struct Tls(ServerConnection);
+pub struct Tls {
+    connection: ServerConnection,
+    /// The client may still choose plaintext.
+    is_optional: bool,
+}
 
 impl Tls {
     /// Returns `None` if rustls rejects the configuration.
-    pub fn new(config: &Arc<ServerConfig>) -> Option<Tls> {
-        let mut connection = ServerConnection::new(config.clone()).ok()?;
+    pub fn new(offer: &Offer) -> Option<Tls> {
+        let mut connection = ServerConnection::new(offer.config.clone()).ok()?;
         // The caller drains the output after each write, so no limit is needed.
         connection.set_buffer_limit(None);
-        Some(Tls(connection))
+        Some(Tls { connection, is_optional: offer.allows_plaintext })
+    }
+
+    /// True if `received` are the first bytes of a client that may do without TLS and does so.
+    pub fn is_declined(&mut self, received: &[u8]) -> bool {
+        std::mem::take(&mut self.is_optional) && received.first() != Some(&HANDSHAKE)
     }
 
     /// Decrypts `sealed` and appends the plaintext to `input`. Output may be pending afterwards, even after an error.
@@ -73,13 +116,13 @@ impl Tls {
         let mut rest = &sealed[..];
         let mut outcome = Ok(());
         while !rest.is_empty() && outcome.is_ok() {
-            outcome = match self.0.read_tls(&mut rest) {
+            outcome = match self.connection.read_tls(&mut rest) {
                 // rustls consumes nothing after `close_notify`, so another attempt would loop forever.
                 Ok(0) => Err("data after close_notify".to_owned()),
-                Ok(_) => self.0.process_new_packets().map(drop).map_err(|error| error.to_string()),
+                Ok(_) => self.connection.process_new_packets().map(drop).map_err(|error| error.to_string()),
                 Err(error) => Err(error.to_string()),
             };
-            let mut reader = self.0.reader();
+            let mut reader = self.connection.reader();
             while let Ok(opened) = reader.fill_buf()
                 && !opened.is_empty()
             {
@@ -94,31 +137,31 @@ impl Tls {
 
     pub fn seal(&mut self, piece: &[u8]) {
         // Writing to an unlimited buffer cannot fail.
-        let _ = self.0.writer().write_all(piece);
+        let _ = self.connection.writer().write_all(piece);
     }
 
     /// Whether the handshake is complete.
     pub fn is_established(&self) -> bool {
-        !self.0.is_handshaking()
+        !self.connection.is_handshaking()
     }
 
     /// The common name in the client's certificate.
     pub fn client_name(&self) -> Option<String> {
-        common_name(self.0.peer_certificates()?.first()?)
+        common_name(self.connection.peer_certificates()?.first()?)
     }
 
     /// Queues `close_notify`.
     pub fn send_close_notify(&mut self) {
-        self.0.send_close_notify();
+        self.connection.send_close_notify();
     }
 
     /// Takes the encrypted bytes to send.
     pub fn take(&mut self) -> Option<Bytes> {
-        if !self.0.wants_write() {
+        if !self.connection.wants_write() {
             return None;
         }
         let mut sealed = Vec::new();
-        while self.0.wants_write() && self.0.write_tls(&mut sealed).is_ok() {}
+        while self.connection.wants_write() && self.connection.write_tls(&mut sealed).is_ok() {}
         Some(sealed.into())
     }
 }

@@ -139,8 +139,9 @@ impl Meter {
         }
         let Some(limited) = &mut self.limited else { return Some(submission) };
         let paid_at_us = limited.of(Measure::BytesOut).map(|account| account.bucket.paid_at_us()).max().unwrap_or(0);
+        let fetches = submission.command.fetch_bytes_max().is_some();
         match &submission.command {
-            Command::Read(_) | Command::Credit(Credit::Room { .. }) if paid_at_us > now_us => {
+            command if (fetches || matches!(command, Command::Credit(Credit::Room { .. }))) && paid_at_us > now_us => {
                 if limited.deferred.is_empty() {
                     limited.output_at_us = paid_at_us;
                 }
@@ -148,9 +149,7 @@ impl Meter {
                 return None;
             }
             // These commands must keep their place among the client's other commands, so the next request waits.
-            Command::Take { .. } | Command::Consume(_) | Command::Acquire(_) | Command::Find(_) => {
-                self.pause_input(now_us, paid_at_us)
-            }
+            Command::Take { .. } | Command::Consume(_) | Command::Find(_) => self.pause_input(now_us, paid_at_us),
             command => self.charge_input(now_us, Measure::Declarations, declared_count(command).into()),
         }
         Some(submission)

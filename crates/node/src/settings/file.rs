@@ -38,8 +38,8 @@ pub struct File {
     pub listeners: Vec<ListenerTable>,
 }
 
-const LISTENER_KEYS: [&str; 7] =
-    ["name", "bind", "namespace", "require_login", "tls_certificate", "tls_key", "tls_client_ca"];
+const LISTENER_KEYS: [&str; 8] =
+    ["name", "bind", "namespace", "require_login", "tls_certificate", "tls_key", "tls_client_ca", "allow_plaintext"];
 
 /// Parses the file's text. `path` appears only in errors.
 ///
@@ -111,7 +111,7 @@ impl Reader<'_> {
                 let names = keys().map(|known| format!("{name}.{known}"));
                 return Err(self.unknown(line, "setting", &format!("{name}.{}", key.get_ref()), names));
             };
-            let kind = if known == "require_login" { Kind::Switch } else { Kind::Text };
+            let kind = if matches!(known, "require_login" | "allow_plaintext") { Kind::Switch } else { Kind::Text };
             let text = self.scalar(line, &format!("{name}.{known}"), kind, value.get_ref())?;
             found.entries.push((known, text, line));
         }

@@ -104,6 +104,8 @@ pub struct TlsFiles {
     pub key: PathBuf,
     /// If set, clients need a certificate signed by one of these CAs.
     pub client_ca: Option<PathBuf>,
+    /// The listener also serves clients without TLS.
+    pub allows_plaintext: bool,
 }
 
 /// The configuration after all sources are merged.
@@ -203,6 +205,8 @@ impl Loaded {
         let is_given = |setting: &Declaration| self.sources[setting.name] != Source::Default;
         let setting = protocol.setting("bind").expect("a test checks that every protocol declares `bind`");
         let bind: Option<SocketAddr> = self.values.get(setting.name);
+        let is_usual =
+            listeners.is_empty() && bind.is_some_and(|bind| setting.default.ends_with(&format!(":{}", bind.port())));
         match (listeners.first_mut(), bind) {
             (Some(_), _) if !is_given(setting) => {}
             (_, None) => return,
@@ -220,7 +224,18 @@ impl Loaded {
         if let Some(advertise) = protocol.setting("advertise").filter(|setting| is_given(setting)) {
             listeners[0].advertise = read_host(&self.values.get::<String>(advertise.name)).ok();
         }
+        listeners.extend(self.grpc_listener(protocol, &listeners[0], is_usual));
         self.listeners.append(&mut listeners);
+    }
+
+    /// Repeats the first listener at `grpc_bind`. By default, gRPC's usual port accompanies only the usual first port.
+    fn grpc_listener(&self, protocol: &Protocol, first: &Listener, is_usual: bool) -> Option<Listener> {
+        let setting = protocol.setting("grpc_bind")?;
+        let stated: SocketAddr = self.values.get::<Option<SocketAddr>>(setting.name)?;
+        let is_wanted = self.sources[setting.name] != Source::Default;
+        let bind =
+            if is_wanted { stated } else { is_usual.then(|| SocketAddr::new(first.bind.ip(), stated.port()))? };
+        Some(Listener { name: "grpc".to_owned(), bind, is_wanted, ..first.clone() })
     }
 
     pub fn listeners_of(&self, protocol: &str) -> impl Iterator<Item = &Listener> {
@@ -251,7 +266,7 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
         let place = |line: usize| format!("{}:{line}", path.unwrap_or_else(|| Path::new("")).display());
         let (mut name, mut bind, mut advertise) = (None, None, None);
         let (mut certificate, mut key_file, mut client_ca) = (None, None, None);
-        let mut login = ListenerLogin::default();
+        let (mut login, mut allows_plaintext) = (ListenerLogin::default(), false);
         for (key, text, line) in &table.entries {
             let wrong =
                 |why: String| SettingsError { place: place(*line), why: format!("{section}.listener.{key} {why}") };
@@ -265,6 +280,7 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
                 }
                 "namespace" => login.namespace = Some(text.clone()),
                 "require_login" => login.is_required = Kind::Switch.read(text).map_err(wrong)? == Value::Switch(true),
+                "allow_plaintext" => allows_plaintext = Kind::Switch.read(text).map_err(wrong)? == Value::Switch(true),
                 "tls_certificate" => certificate = Some(PathBuf::from(text)),
                 "tls_key" => key_file = Some(PathBuf::from(text)),
                 "tls_client_ca" => client_ca = Some(PathBuf::from(text)),
@@ -284,8 +300,12 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
             let why = format!("two listeners are called {name:?}");
             return Err(SettingsError { place: place(table.line), why });
         }
+        if allows_plaintext && client_ca.is_some() {
+            let why = "allow_plaintext would let clients bypass tls_client_ca".to_owned();
+            return Err(SettingsError { place: place(table.line), why });
+        }
         let tls = match (certificate, key_file) {
-            (Some(certificate), Some(key)) => Some(TlsFiles { certificate, key, client_ca }),
+            (Some(certificate), Some(key)) => Some(TlsFiles { certificate, key, client_ca, allows_plaintext }),
             (None, Some(_)) => return Err(missing("tls_certificate")),
             (Some(_), None) => return Err(missing("tls_key")),
             (None, None) if client_ca.is_some() => return Err(missing("tls_certificate")),
@@ -381,6 +401,18 @@ mod tests {
         let flags = vec![("storage", "tape".to_owned())];
         let error = load(&Sources { flags, ..Sources::default() }).unwrap_err();
         assert_eq!(error.to_string(), "--storage: storage must be local or memory, not \"tape\"");
+    }
+
+    #[test]
+    fn the_usual_grpc_port_follows_the_usual_first_listener() {
+        let binds = |text: &str| {
+            let loaded = load_file(&format!("[rocketmq]\n{text}")).unwrap();
+            loaded.listeners_of("rocketmq").map(|listener| listener.bind.to_string()).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(binds("bind = '0.0.0.0:9876'"), "0.0.0.0:9876 0.0.0.0:8081");
+        assert_eq!(binds("bind = '127.0.0.1:1'"), "127.0.0.1:1");
+        assert_eq!(binds("bind = '127.0.0.1:1'\ngrpc_bind = '0.0.0.0:2'"), "127.0.0.1:1 0.0.0.0:2");
+        assert_eq!([binds("grpc_bind = 'off'"), binds("bind = 'off'")], ["127.0.0.1:9876", ""]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod client;
 mod formats;
 mod golden;
 mod groups;
+mod grpc;
 mod http;
 mod life;
 mod line;

@@ -4,6 +4,7 @@
 //! A new protocol adds rows to the table, and a module whose test passes an [`Attempt`] to [`check`].
 
 mod amqp;
+mod grpc;
 mod http;
 mod kafka;
 mod views;

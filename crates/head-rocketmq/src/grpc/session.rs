@@ -1,0 +1,395 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The calls of one gRPC connection. Each request message runs as a task, and the task's outcome becomes an answer.
+//!
+//! Owns: the open calls, their bounds and their memory, the queue of answers, the connection's timers.
+//! Must not know: HTTP/2, or the meaning of a method.
+//!
+//! Invariants:
+//! - A request stays charged to the node's budget until its task ends, even if the client cancels the call.
+//! - No task runs while `ANSWER_BYTES_MAX` of answers wait, so a client that does not read leases no more messages.
+
+use super::call::{Metadata, Method};
+use super::codec::{self, Response};
+use super::members::{self, Members};
+use super::messages::Status;
+use super::methods::{self, Caller};
+use super::status::Code;
+use crate::settings::Settings;
+use crate::tasks::{Shared, TaskId, Tasks};
+use bytes::Bytes;
+use contract::grpc::{self, Answer, Framed, Request, Service};
+use contract::login::{Question, Verdict};
+use contract::memory::Charge;
+use contract::view::ClientView;
+use contract::{CallId, Close, Event, Machine, Part, Peer, Served, Submission};
+use core::net::SocketAddr;
+use kernel::{Catalog, Ctx};
+use model::{Now, ShardId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// Further polls are rejected, which leaves HTTP/2 streams free for acknowledgements and heartbeats.
+pub(super) const POLLS_MAX: usize = 2048;
+/// Input pauses at this size of running requests other than polls.
+const WORKING_BYTES_MAX: usize = 16 * 1024 * 1024;
+const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// A task's state machine and its commands.
+const TASK_BYTES: usize = 4096;
+/// An open call with its metadata.
+const CALL_BYTES: usize = 1024;
+
+pub struct Session {
+    settings: Arc<Settings>,
+    /// The identity of the first accepted call. Every call is authorized by its own signature.
+    ctx: Arc<Ctx>,
+    has_entered: bool,
+    address: SocketAddr,
+    /// The first client's id, which selects the connection's quotas.
+    client_id: Arc<str>,
+    members: Shared<Members>,
+    tasks: Tasks<Done>,
+    calls: BTreeMap<CallId, Call>,
+    running: BTreeMap<TaskId, Running>,
+    poll_count: usize,
+    working_bytes: usize,
+    charge: Charge,
+    /// The cells at which a task waits for pushes.
+    listening: BTreeSet<ShardId>,
+    /// The tasks that wait for a verdict, and whether each task's question is `Enter`.
+    asking: VecDeque<(TaskId, bool)>,
+    answers: VecDeque<Part<Answer>>,
+    answer_bytes: usize,
+    /// Tasks may be ready, but had to wait for the client to read.
+    is_paused: bool,
+    served: VecDeque<Served>,
+    heard_us: u64,
+    is_stopping: bool,
+    close: Option<Close>,
+}
+
+struct Call {
+    metadata: Metadata,
+    tasks: BTreeSet<TaskId>,
+    /// No further message of the client counts.
+    is_complete: bool,
+}
+
+struct Running {
+    call: CallId,
+    method: Method,
+    began_us: u64,
+    bytes: usize,
+}
+
+enum Done {
+    Request(Result<Response, Status>),
+    /// A command for a telemetry stream. After a failure, the next heartbeat listens again.
+    Listen(ShardId, Arc<Ctx>, Result<(CallId, Response), Status>),
+    Upkeep,
+}
+
+impl Service for Session {
+    type Metadata = Metadata;
+
+    fn metadata<'a>(path: &str, header: impl Fn(&str) -> Option<&'a str>) -> Result<Metadata, grpc::Status> {
+        Metadata::read(path, header)
+    }
+}
+
+impl Machine for Session {
+    type Request = Request<Metadata>;
+    type Answer = Answer;
+
+    fn handle_request(&mut self, now: Now, catalog: &Catalog, id: CallId, request: Request<Metadata>) {
+        self.heard_us = self.heard_us.max(now.mono_us);
+        match request {
+            Request::Open(metadata) => self.open(id, metadata),
+            Request::Message(message) => {
+                self.tasks.observe(now, catalog);
+                self.start(now, id, message);
+                self.run(now, catalog);
+            }
+            Request::End => self.complete(now, id),
+        }
+    }
+
+    fn handle_cancel(&mut self, now: Now, id: CallId) {
+        self.remove_call(now, id);
+        self.answers.retain(|part| part.call != id);
+        self.answer_bytes = self.answers.iter().map(part_bytes).sum();
+    }
+
+    fn poll_answer(&mut self) -> Option<Part<Answer>> {
+        self.answers.pop_front().inspect(|part| self.answer_bytes -= part_bytes(part))
+    }
+}
+
+impl contract::Session for Session {
+    fn ctx(&self) -> &Arc<Ctx> {
+        &self.ctx
+    }
+
+    fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
+        self.tasks.observe(now, catalog);
+        match event {
+            Event::Reply(ticket, reply) => self.tasks.handle_reply(ticket, reply),
+            Event::Wake(number) => self.tasks.handle_wake(number),
+            Event::Verdict(verdict) => self.handle_verdict(verdict),
+            Event::Access(Ok(ctx)) => self.ctx = ctx,
+            Event::Access(Err(_)) => self.close = Some(Close::Fault("the user has lost access".to_owned())),
+            Event::Disconnect(reason) => self.close = Some(Close::Fault(reason.to_string())),
+            Event::Records(_) | Event::Notice(_) | Event::Certificate(_) | Event::MemoryPressure => {}
+        }
+        self.run(now, catalog);
+    }
+
+    fn handle_timeout(&mut self, now: Now, catalog: &Catalog) {
+        self.tasks.observe(now, catalog);
+        if self.idle_end_us().is_some_and(|end_us| end_us <= now.mono_us) {
+            self.close = Some(Close::Done);
+        }
+        if self.members.lock().upkeep_us.take_if(|due_us| *due_us <= now.mono_us).is_some() {
+            let members = self.members.clone();
+            self.tasks.spawn(self.ctx.clone(), async |broker| {
+                members::upkeep(broker, members).await;
+                Done::Upkeep
+            });
+        }
+        self.run(now, catalog);
+    }
+
+    fn handle_throttle(&mut self, until_us: u64) {
+        self.heard_us = self.heard_us.max(until_us);
+    }
+
+    fn handle_stop(&mut self, _now: Now) -> bool {
+        self.is_stopping = true;
+        false
+    }
+
+    /// Consumers outlive a restart of the node, so a stop keeps their leases.
+    fn handle_end(&mut self) -> Vec<Submission> {
+        if self.is_stopping { Vec::new() } else { self.members.lock().parting_commands() }
+    }
+
+    fn poll_question(&mut self) -> Option<Question> {
+        let (task, question) = self.tasks.poll_question()?;
+        self.asking.push_back((task, matches!(question, Question::Enter { .. })));
+        Some(question)
+    }
+
+    fn poll_command(&mut self) -> Option<Submission> {
+        self.tasks.poll_command()
+    }
+
+    fn poll_served(&mut self) -> Option<Served> {
+        self.served.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        let resumption_us = (self.is_paused && self.answer_bytes < ANSWER_BYTES_MAX).then_some(0);
+        let deadlines = [resumption_us, self.tasks.poll_timeout(), self.members.lock().upkeep_us, self.idle_end_us()];
+        deadlines.into_iter().flatten().min().filter(|_| self.close.is_none())
+    }
+
+    fn poll_close(&self) -> Option<Close> {
+        self.close.clone()
+    }
+
+    fn wants_input(&self) -> bool {
+        // Paused tasks need the client's flow-control credit. Meanwhile the node's budget bounds the requests.
+        self.close.is_none() && self.asking.is_empty() && (self.working_bytes < WORKING_BYTES_MAX || self.is_paused)
+    }
+
+    fn is_established(&self) -> bool {
+        self.has_entered
+    }
+
+    fn view(&self) -> ClientView {
+        let properties = [("transport".to_owned(), "gRPC".into())].into_iter().collect();
+        ClientView { name: self.client_id.to_string(), properties, ..ClientView::default() }
+    }
+
+    fn client_id(&self) -> &str {
+        &self.client_id
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.answer_bytes + self.tasks.held_bytes()
+    }
+
+    fn waits_for_others(&self) -> bool {
+        self.working_bytes == 0 || self.is_paused
+    }
+}
+
+impl Session {
+    pub fn new(settings: Arc<Settings>, peer: &Peer) -> Session {
+        Session {
+            tasks: Tasks::new(settings.clone(), peer.seed, peer.now),
+            charge: settings.node.memory.charge(),
+            settings,
+            ctx: Arc::new(peer.anonymous()),
+            has_entered: false,
+            address: SocketAddr::new(peer.address.to_canonical(), 0),
+            client_id: Arc::default(),
+            members: Shared::default(),
+            calls: BTreeMap::new(),
+            running: BTreeMap::new(),
+            poll_count: 0,
+            working_bytes: 0,
+            listening: BTreeSet::new(),
+            asking: VecDeque::new(),
+            answers: VecDeque::new(),
+            answer_bytes: 0,
+            is_paused: false,
+            served: VecDeque::new(),
+            heard_us: peer.now.mono_us,
+            is_stopping: false,
+            close: None,
+        }
+    }
+
+    fn open(&mut self, id: CallId, metadata: Metadata) {
+        if self.client_id.is_empty() {
+            self.client_id = metadata.client_id.clone();
+        }
+        if self.charge.try_grow(CALL_BYTES).is_err() {
+            return self.push(id, Err(grpc::Code::ResourceExhausted.because("the broker has no memory")), true);
+        }
+        self.calls.insert(id, Call { metadata, tasks: BTreeSet::new(), is_complete: false });
+    }
+
+    fn start(&mut self, now: Now, id: CallId, message: Bytes) {
+        let Some(call) = self.calls.get_mut(&id).filter(|call| !call.is_complete) else { return };
+        let method = call.metadata.method;
+        call.is_complete = method != Method::Telemetry;
+        let bytes = TASK_BYTES + codec::decoded_bytes_max(method, message.len());
+        let running = Running { call: id, method, began_us: now.mono_us, bytes };
+        let polls_max = POLLS_MAX.min(self.settings.declared.polls_max as usize);
+        if (method.is_poll() && self.poll_count >= polls_max) || self.charge.try_grow(bytes).is_err() {
+            return self.answer(now, &running, Err(Code::TooManyRequests.because("flow limit")));
+        }
+        let (metadata, members) = (call.metadata.clone(), self.members.clone());
+        let (address, must_enter) = (self.address, !self.has_entered);
+        let task = self.tasks.spawn(self.ctx.clone(), async move |broker| {
+            Done::Request(Caller { broker, metadata, call: id, address, members }.serve(must_enter, message).await)
+        });
+        call.tasks.insert(task);
+        self.running.insert(task, running);
+        if method.is_poll() { self.poll_count += 1 } else { self.working_bytes += bytes }
+    }
+
+    fn complete(&mut self, now: Now, id: CallId) {
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        call.is_complete = true;
+        if call.tasks.is_empty() {
+            let answer = match call.metadata.method {
+                Method::Telemetry => Ok(Framed::default()),
+                _ => Err(grpc::Code::Internal.because("the call has no request")),
+            };
+            self.push(id, answer, true);
+            self.remove_call(now, id);
+        }
+    }
+
+    fn handle_verdict(&mut self, verdict: Verdict) {
+        let Some((task, is_enter)) = self.asking.pop_front() else { return };
+        if let (Verdict::Granted(ctx), true) = (&verdict, is_enter) {
+            (self.ctx, self.has_entered) = (ctx.clone(), true);
+        }
+        self.tasks.handle_verdict(task, verdict);
+    }
+
+    fn run(&mut self, now: Now, catalog: &Catalog) {
+        while self.answer_bytes < ANSWER_BYTES_MAX
+            && let Some((task, done)) = self.tasks.poll_done()
+        {
+            match done {
+                Done::Request(outcome) => self.finish(now, catalog, task, outcome),
+                Done::Listen(cell, ctx, Ok((stream, command))) => {
+                    self.push(stream, Ok(command.framed), false);
+                    self.listen(cell, ctx);
+                }
+                Done::Listen(cell, _, Err(_)) => _ = self.listening.remove(&cell),
+                Done::Upkeep => {}
+            }
+        }
+        self.is_paused = self.answer_bytes >= ANSWER_BYTES_MAX;
+    }
+
+    fn finish(&mut self, now: Now, catalog: &Catalog, task: TaskId, outcome: Result<Response, Status>) {
+        let Some(running) = self.release(task) else { return };
+        let Some(call) = self.calls.get_mut(&running.call) else { return };
+        call.tasks.remove(&task);
+        if matches!(running.method, Method::Telemetry | Method::Heartbeat) {
+            let ctx = self.members.lock().by_id.get(&call.metadata.client_id).map(|member| member.ctx.clone());
+            if let Some(ctx) = ctx.filter(|ctx| self.listening.insert(catalog.cell(ctx.namespace))) {
+                self.listen(catalog.cell(ctx.namespace), ctx);
+            }
+        }
+        self.answer(now, &running, outcome);
+    }
+
+    fn answer(&mut self, now: Now, running: &Running, outcome: Result<Response, Status>) {
+        let code = outcome.as_ref().map_or_else(|status| status.code, |response| response.code);
+        let error_code = if code == Code::Ok as i32 { 0 } else { code };
+        let took_us = now.mono_us.saturating_sub(running.began_us);
+        self.served.push_back(Served { api: running.method.name(), error_code, count: 1, took_us });
+        let answer = outcome.or_else(|status| methods::refusal(running.method, now, status));
+        let is_done = self.calls.get(&running.call).is_some_and(|call| call.is_complete && call.tasks.is_empty());
+        let is_last = is_done || answer.is_err();
+        self.push(running.call, answer.map(|response| response.framed), is_last);
+        self.heard_us = self.heard_us.max(now.mono_us);
+        if is_last {
+            self.remove_call(now, running.call);
+        }
+    }
+
+    fn listen(&mut self, cell: ShardId, ctx: Arc<Ctx>) {
+        let members = self.members.clone();
+        self.tasks.spawn(ctx.clone(), async move |broker| {
+            Done::Listen(cell, ctx, methods::next_command(broker, members).await)
+        });
+    }
+
+    fn push(&mut self, call: CallId, answer: Answer, is_last: bool) {
+        let part = Part { call, answer, is_last };
+        self.answer_bytes += part_bytes(&part);
+        self.answers.push_back(part);
+    }
+
+    /// Polls and telemetry end with their call. Other tasks go on, because their commands are under way.
+    fn remove_call(&mut self, now: Now, id: CallId) {
+        let Some(Call { metadata, tasks, .. }) = self.calls.remove(&id) else { return };
+        self.charge.shrink(CALL_BYTES);
+        if metadata.method == Method::Telemetry {
+            self.members.lock().end_stream(now, &metadata.client_id, id);
+        } else if !metadata.method.is_poll() {
+            return;
+        }
+        for task in tasks {
+            self.tasks.cancel(task);
+            self.release(task);
+        }
+    }
+
+    fn release(&mut self, task: TaskId) -> Option<Running> {
+        let running = self.running.remove(&task)?;
+        self.charge.shrink(running.bytes);
+        if running.method.is_poll() {
+            self.poll_count -= 1
+        } else {
+            self.working_bytes -= running.bytes
+        }
+        Some(running)
+    }
+
+    fn idle_end_us(&self) -> Option<u64> {
+        self.running.is_empty().then(|| self.heard_us.saturating_add(self.settings.declared.idle_ms_max * 1000))
+    }
+}
+
+fn part_bytes(part: &Part<Answer>) -> usize {
+    size_of::<Part<Answer>>() + part.answer.as_ref().map_or(0, |framed| framed.0.len())
+}

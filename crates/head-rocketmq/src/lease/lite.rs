@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Lite topics: ordered channels inside a parent topic, which appear on first use and expire when idle.
+//!
+//! A lite topic is a topic of one partition, named `%LMQ%$parent$name` as in Apache. A message stands in both topics.
+//! The rights on the parent cover its lite topics.
+//!
+//! The parent's attribute `lite.topic.expiration` becomes the retention of each new lite topic. Each creation also
+//! examines a few other lite topics and deletes the expired ones, so idle lite topics cannot pile up.
+//! Invariant: a lite topic is deleted only while sealed against writes and empty, so expiry never loses a message.
+
+use crate::error::Error;
+use crate::message::Message;
+use crate::properties::LITE_TOPIC;
+use crate::tasks::Broker;
+use crate::topics::Topic;
+use kernel::auth::Action;
+use kernel::catalog::{self, Placement};
+use kernel::command::{AlterTopic, LocateBy, TopicSettings};
+use kernel::lease::{LedgerAction, Start};
+use kernel::{Command, Reply};
+use model::Offset;
+use std::sync::Arc;
+
+pub const NAME_BYTES_MAX: usize = 64;
+/// The number of lite topics that one creation examines.
+const SWEEP_COUNT: usize = 4;
+const CREATED_MS: &str = "rocketmq.lite.created.ms";
+/// No batch fits into this limit.
+const SEALED: u32 = 0;
+
+/// The place in a lite topic at which a new subscription starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Position {
+    Offset(u64),
+    /// A count of messages before the end.
+    Tail(u64),
+    TimeMs(i64),
+}
+
+pub fn is_valid(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
+}
+
+impl Broker {
+    /// Finds a lite topic. The caller has checked the rights on `parent`.
+    pub fn lite_topic(&self, parent: &Topic, name: &str) -> Result<Topic, Error> {
+        self.as_system().topic(&full_name(parent, name), Action::Describe)
+    }
+
+    /// Appends each message that names a lite topic to that lite topic.
+    pub(crate) async fn copy_to_lite(&self, parent: &Topic, messages: &[Message]) -> Result<(), Error> {
+        for run in messages.chunk_by(|left, right| left.properties.get(LITE_TOPIC) == right.properties.get(LITE_TOPIC))
+        {
+            if let Some(name) = run[0].properties.get(LITE_TOPIC) {
+                match self.append_batch(&self.open_lite(parent, name).await?, 0, run).await {
+                    Err(Error::TooLarge { bytes_max: 0 } | Error::NoTopic(_)) => return Err(Error::Busy),
+                    appended => appended?,
+                };
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the partitions of these lite topics, and creates the missing lite topics so that a poll can wait there.
+    pub async fn lite_queues(&self, parent: &Topic, names: &[Arc<str>]) -> Result<Vec<Placement>, Error> {
+        let mut queues = Vec::with_capacity(names.len());
+        for name in names {
+            queues.push(self.open_lite(parent, name).await?.queue(0)?);
+        }
+        Ok(queues)
+    }
+
+    /// Moves a group within a lite topic. The caller has checked the rights on the group and on `parent`.
+    pub async fn seek_lite(&self, group: &str, parent: &Topic, name: &str, to: Position) -> Result<(), Error> {
+        let topic = self.open_lite(parent, name).await?;
+        let offset = match to {
+            Position::Offset(offset) => offset,
+            Position::Tail(count) => self.locate(&topic, 0, LocateBy::End).await?.saturating_sub(count),
+            Position::TimeMs(ms) => self.locate(&topic, 0, LocateBy::Timestamp(ms)).await?,
+        };
+        let reset = LedgerAction::Reset(Start::At(Offset(offset)));
+        self.manage(group, &topic, &topic.stored.partitions, reset).await.map(drop)
+    }
+
+    /// Deletes all lite topics of a parent that the caller may delete.
+    pub(crate) async fn delete_lite_topics(&self, parent: &Topic) -> Result<(), Error> {
+        while let Some(topic) = self.lite_topics_after(parent, "").pop() {
+            self.delete_lite(&topic).await?;
+        }
+        Ok(())
+    }
+
+    async fn open_lite(&self, parent: &Topic, name: &str) -> Result<Topic, Error> {
+        match self.lite_topic(parent, name) {
+            Ok(topic) if topic.stored.settings.batch_bytes_max != SEALED => Ok(topic),
+            // Boxing keeps the rare path out of the size of every send and receive.
+            found => Box::pin(self.create_lite(parent, name, found.ok())).await,
+        }
+    }
+
+    async fn create_lite(&self, parent: &Topic, name: &str, sealed: Option<Topic>) -> Result<Topic, Error> {
+        if !is_valid(name) {
+            return Err(Error::IllegalMessage(format!("a lite topic has 1 to {NAME_BYTES_MAX} of [a-zA-Z0-9_-]")));
+        }
+        if let Some(sealed) = sealed {
+            self.retire(parent, &sealed).await?;
+        }
+        for other in self.lite_topics_after(parent, name) {
+            match self.expire(parent, &other.name).await {
+                // Another client is expiring the same lite topic.
+                Ok(()) | Err(Error::NoTopic(_) | Error::Busy) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let settings = TopicSettings {
+            retention_ms: expiry_ms(parent).or(parent.stored.settings.retention_ms),
+            batch_bytes_max: parent.stored.settings.batch_bytes_max,
+            stored: Arc::from([(CREATED_MS.into(), self.now().wall_ms.to_string().into())]),
+            ..TopicSettings::default()
+        };
+        self.as_system().declare(&full_name(parent, name), 1, settings).await?;
+        self.lite_topic(parent, name)
+    }
+
+    /// The next few lite topics by name. The list wraps around, so that ascending names find the oldest lite topics.
+    fn lite_topics_after(&self, parent: &Topic, name: &str) -> Vec<Arc<catalog::Topic>> {
+        let (catalog, system, prefix) = (self.catalog(), self.ctx.as_system(), full_name(parent, ""));
+        let (middle, is_sibling) =
+            (full_name(parent, name), |topic: &&Arc<catalog::Topic>| topic.name.starts_with(&prefix));
+        let later = catalog.topics_after(&system, &middle).take_while(is_sibling);
+        let earlier = catalog.topics_after(&system, &prefix).take_while(|topic| *topic.name < *middle);
+        later.chain(earlier).take(SWEEP_COUNT).cloned().collect()
+    }
+
+    async fn expire(&self, parent: &Topic, full_name: &str) -> Result<(), Error> {
+        let topic = self.as_system().topic(full_name, Action::Describe)?;
+        let created = topic.stored.settings.stored.iter().find(|(name, _)| &**name == CREATED_MS);
+        let age_ms = created.and_then(|(_, ms)| self.now().wall_ms.checked_sub(ms.parse().ok()?));
+        if age_ms.zip(expiry_ms(parent)).is_some_and(|(age, expiry)| age > expiry) && self.is_drained(&topic).await? {
+            self.retire(parent, &topic).await?;
+        }
+        Ok(())
+    }
+
+    /// Seals and deletes a lite topic, but lifts the seal if a message arrived first.
+    async fn retire(&self, parent: &Topic, topic: &Topic) -> Result<(), Error> {
+        self.limit_batches(&topic.stored, topic.stored.settings.batch_bytes_max, SEALED).await?;
+        if self.is_drained(topic).await? {
+            return self.delete_lite(&topic.stored).await;
+        }
+        self.limit_batches(&topic.stored, SEALED, parent.stored.settings.batch_bytes_max).await
+    }
+
+    async fn is_drained(&self, topic: &Topic) -> Result<bool, Error> {
+        Ok(self.locate(topic, 0, LocateBy::Start).await? == self.locate(topic, 0, LocateBy::End).await?)
+    }
+
+    async fn limit_batches(&self, topic: &catalog::Topic, old_bytes: u32, new_bytes: u32) -> Result<(), Error> {
+        let alter = AlterTopic {
+            topic: topic.id,
+            seen: TopicSettings { batch_bytes_max: old_bytes, ..topic.settings.clone() },
+            seen_partition_count: 1,
+            settings: TopicSettings { batch_bytes_max: new_bytes, ..topic.settings.clone() },
+            partition_count: 1,
+            validate_only: false,
+        };
+        match self.as_system().ask(self.cell(), Command::AlterTopic(alter)).await {
+            Reply::Altered(altered) => Ok(altered.map(drop)?),
+            _ => Err(Error::unexpected()),
+        }
+    }
+
+    async fn delete_lite(&self, topic: &catalog::Topic) -> Result<(), Error> {
+        match self.as_system().ask(self.cell(), Command::DeleteTopic { topic: topic.id }).await {
+            Reply::Deleted(deleted) => Ok(deleted?),
+            _ => Err(Error::unexpected()),
+        }
+    }
+}
+
+fn full_name(parent: &Topic, name: &str) -> String {
+    format!("%LMQ%${}${name}", parent.name())
+}
+
+fn expiry_ms(parent: &Topic) -> Option<u64> {
+    let minutes = parent.attribute("lite.topic.expiration")?.parse::<u32>().ok().filter(|minutes| *minutes > 0)?;
+    Some(u64::from(minutes) * 60_000)
+}

@@ -1,0 +1,233 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Consumption without rebalancing: gRPC's `ReceiveMessage` and Remoting's POP lease messages from the kernel.
+//!
+//! Owns: the translation of a group's settings into the kernel's rules, and the start of a new ledger.
+//! Must not know: either wire protocol.
+//!
+//! Invariant: a waiting poll is a probe and leases nothing. Waiting therefore needs no memory for messages, a cancelled
+//! wait hides no message, and the user's rights are checked again before each lease.
+
+pub mod lite;
+mod poll;
+
+use crate::coordinator::Verb;
+use crate::error::Error;
+use crate::filter::Filter;
+use crate::groups::{Committed, GroupSettings};
+use crate::message::View;
+use crate::properties::DLQ_ORIGIN_TOPIC;
+use crate::tasks::Broker;
+use crate::topics::Topic;
+use bytes::Bytes;
+use kernel::auth::Action;
+use kernel::catalog::Placement;
+use kernel::lease::{
+    self, Acquire, Acquired, DeadLetters, LedgerAction, LedgerFigures, Manage, Order, Receipt, ReceiptError,
+    Resolution, Resolve, Resolved, Start,
+};
+use kernel::{Command, Reply};
+use model::{Offset, ShardId};
+use std::sync::Arc;
+
+pub const COUNT_MAX: u32 = 32;
+pub const INVISIBLE_MS_MAX: u64 = 12 * 3_600_000;
+/// The size of one answer. The first message may be larger.
+const BYTES_MAX: u32 = 1024 * 1024;
+/// Apache starts a new group at offset 0 while that offset is still in memory, and applications rely on this.
+const USUAL_START: Start = Start::FirstIfSmall { bytes_max: 64 * 1024 * 1024 };
+
+/// A request for leases.
+#[derive(Clone, Debug)]
+pub struct Receive<'a> {
+    pub group: &'a str,
+    pub topic: &'a str,
+    /// `None` takes from all queues.
+    pub queue: Option<u32>,
+    pub filter: Filter,
+    /// 0 only asks whether a message is ready: see [`Acquired::probe`].
+    pub count_max: u32,
+    pub invisible_ms: u64,
+    pub wait_ms: u64,
+    /// Keeps the order of each queue. Without this, an orderly group keeps the order of each message group.
+    pub is_ordered: bool,
+    /// A new group starts at the first message, however long the queue is.
+    pub starts_first: bool,
+    /// A repeated attempt gets the same messages again.
+    pub attempt: Option<Bytes>,
+    /// Takes from these lite topics in place of the topic's queues.
+    pub lite: Option<&'a [Arc<str>]>,
+}
+
+impl Broker {
+    /// Leases messages, and waits for a first message if none is ready.
+    pub async fn receive(&self, receive: &Receive<'_>) -> Result<Acquired, Error> {
+        self.receive_unless(receive, std::future::pending()).await
+    }
+
+    /// Like [`Broker::receive`], but `interrupt` ends the wait early.
+    pub async fn receive_unless(
+        &self,
+        receive: &Receive<'_>,
+        mut interrupt: impl Future<Output = ()> + Unpin,
+    ) -> Result<Acquired, Error> {
+        let until_us = self.now().mono_us_after_ms(receive.wait_ms);
+        let topic = self.leased_topic(receive.group, receive.topic)?;
+        let group = self.adopt_offsets(receive.group, &topic).await?;
+        let rules = rules(receive, &group, self.dead_letters(receive.group, &topic).await?);
+        let sources = self.sources(receive, &topic).await?;
+        if sources.is_empty() {
+            self.until(until_us, interrupt).await;
+            return Ok(Acquired::default());
+        }
+        // The rights on a topic cover its lite topics, which only the head knows.
+        let system = self.as_system();
+        loop {
+            self.renewed().ok_or_else(Error::denied)?.leased_topic(receive.group, receive.topic)?;
+            let acquired = poll::run(&system, rules.clone(), &sources, std::future::pending()).await?;
+            let wait_ms = until_us.saturating_sub(self.now().mono_us).div_ceil(1000);
+            if !acquired.records.is_empty() || acquired.probe == Some(true) || wait_ms == 0 {
+                self.settings.traffic.lock().delivered.add(self.now().wall_ms, acquired.records.len() as u64);
+                return Ok(acquired);
+            }
+            let probe = Acquire { records_max: 0, wait_ms, ..rules.clone() };
+            if poll::run(&system, probe, &sources, &mut interrupt).await?.probe != Some(true) {
+                return Ok(acquired);
+            }
+        }
+    }
+
+    /// Creates the group's missing ledgers, so that the group gets every message that is sent from now on.
+    pub async fn subscribe(&self, group: &str, topic: &str) -> Result<(), Error> {
+        let topic = &self.leased_topic(group, topic)?;
+        self.adopt_offsets(group, topic).await?;
+        self.manage(group, topic, &topic.stored.partitions, LedgerAction::Open(USUAL_START)).await.map(drop)
+    }
+
+    /// Finds a topic that the caller may read in this group.
+    pub fn leased_topic(&self, group: &str, topic: &str) -> Result<Topic, Error> {
+        if self.ctx.may_group(group, Action::Read) { self.topic(topic, Action::Read) } else { Err(Error::denied()) }
+    }
+
+    /// Ends or extends leases, with one result for each receipt. A receipt of another topic is stale.
+    pub async fn resolve(
+        &self,
+        group: &str,
+        topic: &Topic,
+        receipts: &[Receipt],
+        how: Resolution,
+    ) -> Result<Resolved, Error> {
+        if !self.ctx.may_group(group, Action::Read) {
+            return Err(Error::denied());
+        }
+        let reader = self.acting_as(topic.ctx.clone());
+        let submit = |run: &[Receipt]| {
+            let resolve = Box::new(Resolve { group: group.into(), receipts: run.to_vec(), how: how.clone() });
+            (run.len(), shard_of(topic, &run[0]).map(|shard| reader.ask(shard, Command::Resolve(resolve))))
+        };
+        let asks: Vec<_> = receipts.chunk_by(|left, right| left.partition == right.partition).map(submit).collect();
+        let mut results = Vec::with_capacity(receipts.len());
+        for (count, asked) in asks {
+            let Some(asked) = asked else {
+                results.resize(results.len() + count, Err(ReceiptError::Stale));
+                continue;
+            };
+            let Reply::Resolved(resolved) = asked.await else { return Err(Error::unexpected()) };
+            results.extend(resolved?);
+        }
+        Ok(results)
+    }
+
+    /// The destination of the group's dead letters from `origin`. The caller has checked the rights on the group.
+    pub async fn dead_letters(&self, group: &str, origin: &Topic) -> Result<DeadLetters, Error> {
+        let Placement { shard, partition, .. } = self.dead_letter_topic(group).await?.queue(0)?;
+        Ok(DeadLetters { shard, partition, headers: vec![(DLQ_ORIGIN_TOPIC.into(), origin.name().to_owned().into())] })
+    }
+
+    /// Applies `action` to the group's ledgers on these queues of `topic`.
+    pub async fn manage(
+        &self,
+        group: &str,
+        topic: &Topic,
+        queues: &[Placement],
+        action: LedgerAction,
+    ) -> Result<Vec<LedgerFigures>, Error> {
+        let reader = self.acting_as(topic.ctx.clone());
+        let submit = |run: &[Placement]| reader.ask(run[0].shard, manage(group, run, action));
+        let asks: Vec<_> = queues.chunk_by(|left, right| left.shard == right.shard).map(submit).collect();
+        let mut figures = Vec::new();
+        for asked in asks {
+            let Reply::Ledgers(ledgers) = asked.await else { return Err(Error::unexpected()) };
+            figures.extend(ledgers?);
+        }
+        Ok(figures)
+    }
+
+    /// Lets a group that has pulled before continue at its committed offsets. Returns the group's settings.
+    async fn adopt_offsets(&self, group: &str, topic: &Topic) -> Result<GroupSettings, Error> {
+        let offsets = Verb::Offsets { group: Some(group.to_owned()), topic_id: Some(topic.stored.id.0) };
+        let offsets = self.coordinate::<Vec<Committed>>(offsets);
+        let settings = self.consuming_group(group, topic).await?;
+        let (reader, mut asks) = (self.acting_as(topic.ctx.clone()), Vec::new());
+        for Committed { queue, offset, .. } in offsets.await? {
+            let at = topic.queue(queue)?;
+            asks.push(reader.ask(at.shard, manage(group, &[at], LedgerAction::Open(Start::At(Offset(offset))))));
+        }
+        for asked in asks {
+            let Reply::Ledgers(opened) = asked.await else { return Err(Error::unexpected()) };
+            opened?;
+        }
+        Ok(settings)
+    }
+
+    /// Lists the partitions in the order in which the poll drains them.
+    async fn sources(&self, receive: &Receive<'_>, topic: &Topic) -> Result<Vec<Placement>, Error> {
+        let mut sources = match (receive.lite, receive.queue) {
+            (Some(names), _) => self.lite_queues(topic, names).await?,
+            (None, Some(queue)) => vec![topic.queue(queue)?],
+            (None, None) => topic.stored.partitions[..topic.shape.read_queues as usize].to_vec(),
+        };
+        if topic.message_type() == "PRIORITY" {
+            sources.reverse();
+        } else if !sources.is_empty() {
+            // A repeated attempt must visit the shards in the same order to find its messages.
+            let first =
+                model::partitioner::place_of(receive.attempt.as_deref().unwrap_or(&self.random()), sources.len());
+            sources.rotate_left(first);
+            let first_shard = sources[0].shard.0;
+            sources.sort_by_key(|at| at.shard.0.wrapping_sub(first_shard));
+        }
+        Ok(sources)
+    }
+}
+
+/// `None` if the receipt belongs to another topic.
+pub fn shard_of(topic: &Topic, receipt: &Receipt) -> Option<ShardId> {
+    topic.stored.partitions.iter().find(|at| at.partition == receipt.partition).map(|at| at.shard)
+}
+
+fn manage(group: &str, queues: &[Placement], action: LedgerAction) -> Command {
+    let partitions = queues.iter().map(|at| at.partition).collect();
+    Command::Ledgers(Box::new(Manage { group: Some(group.into()), partitions, action }))
+}
+
+fn rules(receive: &Receive<'_>, group: &GroupSettings, dead_letters: DeadLetters) -> Acquire {
+    let filter = Some(receive.filter.clone()).filter(|filter| !filter.is_all());
+    let order = match (receive.is_ordered || receive.lite.is_some(), group.consume_message_orderly) {
+        (true, _) => Order::Source,
+        (false, true) => Order::Key,
+        (false, false) => Order::None,
+    };
+    Acquire {
+        start: if receive.starts_first || receive.lite.is_some() { Start::First } else { USUAL_START },
+        records_max: receive.count_max.min(COUNT_MAX),
+        bytes_max: BYTES_MAX,
+        order,
+        filter: filter
+            .map(|filter| lease::Filter::new(move |origin, record| filter.matches(&View::of(*record, origin)))),
+        // Apache honours an attempt id only where a lost answer would block later messages.
+        attempt: receive.attempt.clone().filter(|_| order != Order::None),
+        deliveries_max: Some(group.retry_max_times.saturating_add(1)),
+        dead_letters: Some(dead_letters),
+        ..Acquire::plain(receive.group.into(), Vec::new(), receive.invisible_ms)
+    }
+}
