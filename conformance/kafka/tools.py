@@ -8,6 +8,7 @@ The two verifiable tools exit their JVM directly, so each gets its own. Multi-br
 moves, are not tested.
 """
 
+import contextlib
 import json
 import os
 import re
@@ -170,9 +171,9 @@ def says(ended, *texts):
 ALL = []
 
 
-def tool(title):
+def tool(title, needs_administrator=False):
     def keep(run):
-        ALL.append((title, run))
+        ALL.append((title, run, needs_administrator))
         return run
 
     return keep
@@ -182,15 +183,20 @@ def cases(shared):
     """The cases, for run.py."""
     missing = shared.absent.get("apache-kafka")
     KafkaTools.folder = shared.programs.get("apache-kafka")
-    for title, run in ALL:
+    for title, run, needs_administrator in ALL:
 
-        def one(run=run):
+        def one(run=run, needs_administrator=needs_administrator):
             if missing:
                 raise Skip(missing)
-            broker = shared.broker()
-            with GroupWire(broker.host_port) as wire:
-                run(Fixture(broker, shared.client(KafkaTools), wire, f"tools.{run.__name__}"))
-            expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")
+            with contextlib.ExitStack() as stack:
+                if needs_administrator:
+                    # Clients of the shared broker act as an ordinary user.
+                    broker = stack.enter_context(shared.kind())
+                    tools = stack.enter_context(contextlib.closing(KafkaTools(broker.address)))
+                else:
+                    broker, tools = shared.broker(), shared.client(KafkaTools)
+                run(Fixture(broker, tools, stack.enter_context(GroupWire(broker.host_port)), f"tools.{run.__name__}"))
+                expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")
 
         version = "" if missing else KafkaTools.version
         yield Case(f"kafka/kafka-tools/{run.__name__}", KafkaTools.name, version, title, one)
@@ -593,7 +599,7 @@ def quotas_become(place, entity, wanted):
     until(lambda: shown() == wanted, RUN_S_MAX, f"the quotas of {entity} are {wanted}")
 
 
-@tool("kafka-configs for quotas of users, client ids, both, defaults and addresses: describe, alter, delete")
+@tool("kafka-configs for quotas of users, client ids, both, defaults and addresses: describe, alter, delete", needs_administrator=True)
 def quotas_set(place):
     user, client = ("--user", place.name), ("--client", place.name)
     entities = [
@@ -612,7 +618,7 @@ def quotas_set(place):
         quotas_become(place, entity, {})
 
 
-@tool("kafka-configs for quotas: zero, negative, fractional and infinite byte rates refused")
+@tool("kafka-configs for quotas: zero, negative, fractional and infinite byte rates refused", needs_administrator=True)
 def quotas_refused(place):
     client = ("--client", place.name)
     for value in ("0", "-1", "1.5", "Infinity"):
@@ -621,7 +627,7 @@ def quotas_refused(place):
     quotas_become(place, client, {})
 
 
-@tool("kafka-producer-perf-test under a quota: the record arrives, and the client sees throttle times")
+@tool("kafka-producer-perf-test under a quota: the record arrives, and the client sees throttle times", needs_administrator=True)
 def quotas_throttle(place):
     made(place)
     client = ("--client", place.name)

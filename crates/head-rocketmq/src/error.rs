@@ -18,7 +18,7 @@ pub enum Error {
     NoMessage,
     /// The group or the client has no connection.
     Offline(String),
-    /// The user's rights, a quota, or the permission of a topic or group forbid the request.
+    /// The user's rights, or the permission of a topic or group, forbid the request.
     Denied(String),
     IllegalTopic(String),
     IllegalGroup(String),
@@ -144,7 +144,7 @@ impl From<DeclareError> for Error {
             DeclareError::PartitionCount { max } => Error::Invalid(format!("the topic can have 1 to {max} queues")),
             DeclareError::Setting(why) => Error::Invalid(why.to_owned()),
             DeclareError::Exists | DeclareError::Overloaded { .. } | DeclareError::NotOwner => Error::Busy,
-            DeclareError::Full(full) => Error::Denied(full.to_string()),
+            DeclareError::Full(_) => Error::Busy,
             DeclareError::StorageFull => Error::StorageFull,
             DeclareError::LogFailed => Error::failed(error),
         }
@@ -161,7 +161,7 @@ impl From<AlterError> for Error {
             AlterError::Changed | AlterError::Fewer { .. } | AlterError::Overloaded { .. } | AlterError::NotOwner => {
                 Error::Busy
             }
-            AlterError::Full(full) => Error::Denied(full.to_string()),
+            AlterError::Full(_) => Error::Busy,
             AlterError::StorageFull => Error::StorageFull,
             AlterError::LogFailed => Error::failed(error),
         }
@@ -211,7 +211,7 @@ impl From<QueueError> for Error {
             QueueError::Denied { .. } => Error::denied(),
             QueueError::Overloaded { .. } | QueueError::NotOwner => Error::Busy,
             QueueError::TooLarge { bytes_max } => Error::TooLarge { bytes_max: bytes_max as usize },
-            QueueError::Full(full) => Error::Denied(full.to_string()),
+            QueueError::Full(_) => Error::Busy,
             QueueError::StorageFull => Error::StorageFull,
             QueueError::Locked
             | QueueError::Unsupported

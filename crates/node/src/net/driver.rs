@@ -11,7 +11,7 @@ use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
 use crate::quotas::meter::Meter;
 use crate::shards::shard_cell::Mail;
-use contract::login::{Proof, Question};
+use contract::login::{Proof, Question, Verdict};
 use contract::memory::Budget;
 use contract::view::ConnectionView;
 use contract::{Activity, Event, Session, Submission};
@@ -129,7 +129,14 @@ impl<S: Session> Driver<S> {
             let catalog = self.node.catalog.load();
             let secret_bytes = secret_bytes(&question);
             match self.gate.ask(&self.node, &catalog.access, question) {
-                Step::Done(verdict) => self.session.handle_event(now, &catalog, Event::Verdict(verdict)),
+                Step::Done(verdict) => {
+                    // A head may serve a signed request with the system's context, which names no user.
+                    if let Verdict::Granted(ctx) = &verdict {
+                        self.meter.identify(ctx);
+                    }
+                    self.session.handle_event(now, &catalog, Event::Verdict(verdict));
+                    self.select_quotas(now, &catalog);
+                }
                 Step::Later(work) => {
                     // An ordinary login always gets its memory, so a flood of long passwords cannot block logins.
                     let Ok(mut charge) = self.arrival.memory.try_charge(secret_bytes.saturating_sub(LOGIN_BYTES))
@@ -244,8 +251,7 @@ impl<S: Session> Driver<S> {
     }
 
     fn meter_step(&mut self, began: Now, request_count: u32) {
-        let has_logged_in = !self.meter.has_identity() && self.meter.identify(self.session.ctx());
-        if has_logged_in || self.meter.is_limited() {
+        if self.meter.is_limited() {
             self.select_quotas(began, &self.node.catalog.load());
             let now_us = self.node.clock.mono_us();
             // A step that only ends a pause is free. Charging that step could renew the pause forever.

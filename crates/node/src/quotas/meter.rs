@@ -108,10 +108,6 @@ impl Meter {
         Ok(())
     }
 
-    pub fn has_identity(&self) -> bool {
-        self.identity.is_some()
-    }
-
     /// True if the connection has or had quotas.
     pub fn is_limited(&self) -> bool {
         self.limited.is_some()

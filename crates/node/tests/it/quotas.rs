@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
     AlterClientQuotasRequest, CreateTopicsRequest, DescribeClientQuotasRequest, GroupId, OffsetCommitRequest, TopicName,
 };
 use serde_json::json;
+use std::io::Read;
 use std::time::{Duration, Instant};
 
 const SMALL: &[(&str, &str)] =
@@ -198,4 +199,25 @@ fn rabbitmq_limits_hold_across_connections_and_on_every_shard() {
     quota(&node, "set --vhost new channels_max=2");
     let [mut first, _second] = [(); 2].map(|()| AmqpClient::connect_to(node.amqp(), "new"));
     assert_eq!(close_code(&first.ask(2, ChannelOpen::default())), Some(530));
+}
+
+#[test]
+fn an_ordinary_user_neither_sees_nor_lifts_quotas() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    assert_eq!(management::ask(&node, r#"PUT users/guest {"tags":"management"}"#, GUEST).0, 204);
+    assert_eq!(alter(&node, ("user", "guest"), "producer_byte_rate", 1e9), 31);
+    assert_eq!(Client::connect(node.kafka).call(1, &DescribeClientQuotasRequest::default()).error_code, 31);
+}
+
+#[test]
+fn a_client_id_loses_the_connection_above_its_quota() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    quota(&node, "set --client-id tests connections_max=1");
+    let (mut first, mut second) = (Client::connect(node.kafka), Client::connect(node.kafka));
+    first.make_topic("t");
+    second.send(12, &fetch_request("t", 0));
+    second.stream.read_to_end(&mut Vec::new()).expect("the node closes the connection");
+    assert_eq!(first.produce("t", &[b"x"]), 0);
 }
