@@ -4,7 +4,7 @@
 //! The node's capacity depends on the disk, the processor and the message size, so this file assumes no capacity.
 //! Each round compares every user with that user's usual figures instead:
 //! - A user *suffers* if its rate fell, its latency rose, and it spends a good part of its time waiting for the node.
-//! - While a user suffers, each heavier user who has surged gets a limit, which falls by a factor every round.
+//! - While a user suffers, each heavier user who has surged gets a limit, which falls in proportion to the loss.
 //! - While nobody suffers, limits rise. A limit ends once its user stays well below the limit.
 //!
 //! Must not know: protocols, quotas, or the cause of a slowdown.
@@ -43,7 +43,8 @@ const KEPT_MIN: f64 = 0.88;
 const WAITING_MIN: f64 = 0.25;
 /// A user has surged above this multiple of its usual rate.
 const SURGE: f64 = 1.5;
-const DECREASE: f64 = 0.7;
+/// The factors by which one round changes a limit at most.
+const DECREASE: f64 = 0.4;
 const INCREASE: f64 = 1.08;
 const FLOOR: f64 = 0.03;
 
@@ -177,15 +178,15 @@ impl Trend {
             && KEPT_MIN * self.recent.latency_s() > self.usual.latency_s()
     }
 
-    /// Lowers the limit for the sake of a user with `victim_rate`. Returns false if the limit cannot fall.
-    fn tighten(&mut self, victim_rate: f64) -> bool {
+    /// Scales the limit down for a user with `victim_rate`. Returns false if the limit cannot fall.
+    fn tighten(&mut self, victim_rate: f64, factor: f64) -> bool {
         let rate = self.recent.rate;
         if self.limit.is_none() && rate > SURGE * self.usual.rate.max(victim_rate) {
             self.limit = Some(Limit { rate, floor: FLOOR * rate });
         }
         let Some(limit) = &mut self.limit else { return false };
         let floor = limit.floor.max(victim_rate);
-        limit.rate = floor.max(DECREASE * limit.rate);
+        limit.rate = floor.max(factor * limit.rate);
         limit.rate > floor
     }
 
@@ -198,14 +199,18 @@ impl Trend {
 
 /// Sets the limits for the next round.
 fn steer(users: &mut [&mut Trend]) {
-    let victim_rate = users.iter().filter(|user| user.suffers()).map(|user| user.recent.rate).reduce(f64::max);
+    let victims = || users.iter().filter(|user| user.suffers());
+    let victim_rate = victims().map(|user| user.recent.rate).reduce(f64::max);
+    // A fixed factor would let the noise in a light user's rate drive every limit to its floor.
+    let factor =
+        victims().map(|user| user.recent.rate / (KEPT_MIN * user.usual.rate)).fold(1.0, f64::min).max(DECREASE);
     let heaviest_rate = users.iter().map(|user| user.recent.rate).fold(0.0, f64::max);
     let mut limits_help = victim_rate.is_none();
     for user in users.iter_mut() {
         match victim_rate {
             // A small user is not the cause, however fast that user has grown.
             Some(_) if user.limit.is_none() && user.recent.rate < heaviest_rate / 4.0 => {}
-            Some(rate) => limits_help |= user.tighten(rate),
+            Some(rate) => limits_help |= user.tighten(rate, factor),
             None => user.relax(),
         }
     }
