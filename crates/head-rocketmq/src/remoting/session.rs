@@ -339,6 +339,10 @@ impl contract::Session for Session {
         self.run_tasks(now);
     }
 
+    fn handle_throttle(&mut self, until_us: u64) {
+        self.heard_us = self.heard_us.max(until_us);
+    }
+
     fn poll_question(&mut self) -> Option<Question> {
         if let Some((task, question)) = self.tasks.poll_question() {
             self.login.ask_for(task, question);

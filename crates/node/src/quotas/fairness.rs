@@ -173,7 +173,9 @@ impl Trend {
     }
 
     fn suffers(&self) -> bool {
-        self.waits()
+        // The recent figures of a user who has just left would look like a loss.
+        self.idle_rounds == 0
+            && self.waits()
             && self.recent.rate < KEPT_MIN * self.usual.rate
             && KEPT_MIN * self.recent.latency_s() > self.usual.latency_s()
     }
