@@ -32,6 +32,8 @@ const FACT_BYTES_MAX: usize = 64 * 1024;
 const NAME_BYTES_MAX: usize = 255;
 /// Further rules of one user in one namespace are refused, because each change rebuilds the user's index.
 const RULES_PER_USER_MAX: usize = 10_000;
+/// The estimated memory of a rule beside its texts: 400 bytes for rule, tree node and index entry, and its user's set.
+const RULE_BYTES: u64 = 1024;
 
 /// The new value of one fact. `None` removes the fact.
 pub type Change = (FactKey, Option<Fact>);
@@ -53,6 +55,9 @@ pub enum Changed {
 pub struct Registry {
     access: Arc<Access>,
     facts: usize,
+    /// Ordinary users can get the right to add rules, so rules count as declared memory.
+    rule_bytes: u64,
+    room_bytes: u64,
     shard_count: u32,
 }
 
@@ -124,7 +129,7 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
 impl Registry {
     /// Creates an empty registry that places new namespaces round robin on `shard_count` shards.
     pub fn new(shard_count: u32) -> Registry {
-        Registry { access: Arc::default(), facts: 0, shard_count: shard_count.max(1) }
+        Registry { access: Arc::default(), facts: 0, rule_bytes: 0, room_bytes: u64::MAX, shard_count: shard_count.max(1) }
     }
 
     /// Decides changes in order; each change sees the effects of the earlier ones.
@@ -161,6 +166,9 @@ impl Registry {
             }
             notes.push(after.note_of(key, fact));
         }
+        if after.rule_bytes.saturating_sub(self.rule_bytes) > self.room_bytes {
+            return Err("the node has no memory for more rules".to_owned());
+        }
         match after.facts > FACTS_MAX && after.facts > self.facts {
             true => Err(format!("the limit of {FACTS_MAX} users, namespaces and grants is reached")),
             false => Ok((notes, outcomes)),
@@ -175,7 +183,12 @@ impl Registry {
     }
 
     fn take(&mut self, key: FactKey, fact: Option<Fact>) {
-        self.facts = self.facts + usize::from(fact.is_some()) - usize::from(self.access.fact(&key).is_some());
+        let (existed, exists) = (self.access.fact(&key).is_some(), fact.is_some());
+        self.facts = self.facts + usize::from(exists) - usize::from(existed);
+        if let FactKey::Rule(..) = key {
+            let bytes = RULE_BYTES + key.encode().len() as u64;
+            self.rule_bytes = self.rule_bytes + bytes * u64::from(exists) - bytes * u64::from(existed);
+        }
         Arc::make_mut(&mut self.access).apply(key, fact);
     }
 
@@ -307,6 +320,14 @@ impl Coordinator for Registry {
         let Some(key) = FactKey::decode(&note.key) else { return };
         let fact = note.value.as_ref().and_then(|value| Fact::decode(&key, value));
         self.take(key, fact);
+    }
+
+    fn held_bytes(&self) -> u64 {
+        self.rule_bytes
+    }
+
+    fn set_room(&mut self, bytes: u64) {
+        self.room_bytes = bytes;
     }
 
     fn access(&self) -> Option<Arc<Access>> {
@@ -458,6 +479,17 @@ mod tests {
         }
         change(&mut again, &[(user("ann"), None)]).unwrap();
         assert_eq!(again.access.rules(here).count(), 0);
+    }
+
+    #[test]
+    fn without_memory_a_rule_can_be_removed_but_not_added() {
+        let (mut registry, here) = (Registry::new(1), NamespaceId::DEFAULT);
+        let [first, second] = ["ann", "bob"].map(|user| Rule::allow(user, Action::Read, Kind::Topic, Names::Any));
+        change(&mut registry, &[first.put(here)]).unwrap();
+        registry.set_room(0);
+        assert!(change(&mut registry, &[second.put(here)]).unwrap_err().contains("no memory"));
+        change(&mut registry, &[first.put(here), first.remove(here)]).unwrap();
+        assert_eq!(registry.held_bytes(), 0);
     }
 
     #[test]

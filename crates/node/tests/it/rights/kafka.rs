@@ -37,12 +37,13 @@ pub fn connect(node: &Node, user: &str) -> Client {
 
 fn attempt(case: &Case<'_>) -> Result<bool, String> {
     type Family = fn(&mut Client, &Case<'_>) -> Option<i16>;
-    let families: [(Family, i16); 6] = [
+    let families: [(Family, i16); 7] = [
         (use_records, TOPIC_DENIED),
         (describe_topic, TOPIC_DENIED),
         (change_topic, TOPIC_DENIED),
         (use_group, GROUP_DENIED),
         (use_cluster, CLUSTER_DENIED),
+        (use_node, CLUSTER_DENIED),
         (use_transaction, TRANSACTION_DENIED),
     ];
     let client = &mut connect(case.node, case.user);
@@ -213,6 +214,20 @@ fn use_cluster(client: &mut Client, case: &Case<'_>) -> Option<i16> {
         "DescribeAcls" => describe_acls(client, "x", ANY, None).error_code,
         "CreateAcls" => create_acls(client, vec![reading("x", LITERAL, case.name)])[0],
         "DeleteAcls" => delete_acls(client, "x", ANY).error_code,
+        _ => return None,
+    })
+}
+
+fn use_node(client: &mut Client, case: &Case<'_>) -> Option<i16> {
+    Some(match case.operation {
+        "DescribeClientQuotas" => client.call(1, &DescribeClientQuotasRequest::default()).error_code,
+        "AlterClientQuotas" => {
+            let user = alter_client_quotas_request::EntityData::default().with_entity_type(text("user"));
+            let mut request = AlterClientQuotasRequest::default().with_entries(one());
+            request.entries[0].entity.push(user.with_entity_name(Some(text("x"))));
+            client.call(1, &request).entries[0].error_code
+        }
+        "DescribeUserScramCredentials" => client.call(0, &DescribeUserScramCredentialsRequest::default()).error_code,
         "AlterUserScramCredentials" => {
             let mut request = AlterUserScramCredentialsRequest::default().with_deletions(one());
             (request.deletions[0].name, request.deletions[0].mechanism) = (text("x"), 1);
