@@ -129,7 +129,13 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
 impl Registry {
     /// Creates an empty registry that places new namespaces round robin on `shard_count` shards.
     pub fn new(shard_count: u32) -> Registry {
-        Registry { access: Arc::default(), facts: 0, rule_bytes: 0, room_bytes: u64::MAX, shard_count: shard_count.max(1) }
+        Registry {
+            access: Arc::default(),
+            facts: 0,
+            rule_bytes: 0,
+            room_bytes: u64::MAX,
+            shard_count: shard_count.max(1),
+        }
     }
 
     /// Decides changes in order; each change sees the effects of the earlier ones.
