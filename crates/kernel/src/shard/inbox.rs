@@ -107,5 +107,5 @@ fn carry_out(now: Now, journal: &mut Journal, queues: &mut Queues, parcel: Parce
     let place = (log.next, log.leader_epoch(journal.epoch()));
     let feeds_queues = namespace.is_some();
     let publish = Publish { partition, leader_epoch: None, batch, has_keys: false, origin, feeds_queues };
-    queues.with(journal).append_and_feed_with(now, &publish, place, mark);
+    queues.with(journal).append_and_feed_with(now, &publish, place, NOTE_BYTES, mark);
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Timed leases through whole shards: polls, receipts, dead letters, restarts and bounds.
 
-use super::client::{ask, ask_as, declare, publish, replies, spill};
+use super::client::{self, ask, ask_as, declare, publish, replies, spill};
 use super::system::{System, ctx};
 use crate::auth::{Action, Kind, Names, Principal, Rule};
 use crate::catalog::Placement;
@@ -155,7 +155,7 @@ fn an_acknowledgement_wakes_the_poll_that_waits_for_the_same_key() {
 
 #[test]
 fn rejected_and_exhausted_records_become_one_dead_letter_each() {
-    for shard_count in 1..2 {
+    for shard_count in [1, 4] {
         let (mut system, mut places) = with_topic(shard_count, shard_count);
         places.retain(|place| place.shard == ShardId::META);
         let dead = declare(&mut system, "dead", shard_count, TopicSettings::default());
@@ -178,6 +178,23 @@ fn rejected_and_exhausted_records_become_one_dead_letter_each() {
         assert_eq!((show(&letters).as_str(), letters[0].origin), ("b1 a1", ORIGIN));
         assert!(Record::of(&letters[0].record, 0).unwrap().headers().eq([(&b"from"[..], Some(&b"topic"[..]))]));
     }
+}
+
+#[test]
+fn a_dead_letter_may_fill_more_than_one_frame_together_with_its_copy_in_a_bound_queue() {
+    let mut system = System::new(1, 1 << 27);
+    let settings = TopicSettings { batch_bytes_max: 10 << 20, retention_ms: None, ..TopicSettings::default() };
+    let places = declare(&mut system, "topic", 1, settings);
+    let dead = declare(&mut system, "dead", 1, TopicSettings::default())[0];
+    let bind = Command::Bind(client::binding("dead", "q"));
+    system.call_all([client::routed_topic("dead"), client::queue("q", Default::default()), bind]);
+    let mut large = Builder::default();
+    large.push(0, Some(b"a"), Some(&vec![0; 9 << 20]), (0, &[]));
+    publish(&mut system, places[0], large.finish(ORIGIN.numbering()));
+    let leased = lease(&mut system, &poll(&places));
+    let to = DeadLetters { shard: dead.shard, partition: dead.partition, headers: Vec::new() };
+    assert_eq!(resolve(&mut system, &leased, Resolution::Reject(Some(to))), [Ok(())]);
+    assert_eq!((show(&lease(&mut system, &poll(&[dead]))).as_str(), system.take_all("q").len()), ("a1", 1));
 }
 
 #[test]

@@ -9,10 +9,9 @@ use super::LeaseOps;
 use super::reader::Stall;
 use crate::command::Publish;
 use crate::find::StoredRecord;
-use crate::format::v1::entry::entry_bytes;
 use crate::lease::DeadLetters;
 use crate::origin::Origin;
-use crate::outbox::{Link, Parcel, Stage};
+use crate::outbox::{Link, NOTE_BYTES, Parcel, Stage};
 use model::batch::{self, Batch, Builder, Record};
 use model::limits::BATCH_BYTES_MAX;
 use model::planted::{Bug, planted};
@@ -44,8 +43,7 @@ impl LeaseOps<'_> {
             return Ok(false);
         };
         self.log_changes(id, group);
-        self.journal.begin_group(entry_bytes(batch.bytes().len()) + SETTLE_BYTES);
-        self.send(namespace, to, batch);
+        self.send_and_begin_group(namespace, to, batch);
         if planted(Bug::LeaseDeadLetterTwice) {
             self.journal.close_frame();
         }
@@ -76,14 +74,17 @@ impl LeaseOps<'_> {
             })
     }
 
-    fn send(&mut self, namespace: NamespaceId, to: &DeadLetters, batch: Batch) {
-        if to.shard != self.journal.config().shard {
+    /// Logs an accepted dead letter and keeps its frame open, with `SETTLE_BYTES` of room, until `end_group`.
+    fn send_and_begin_group(&mut self, namespace: NamespaceId, to: &DeadLetters, batch: Batch) {
+        let Some(partition) = self.partition(to.partition).filter(|_| to.shard == self.journal.config().shard) else {
+            self.journal.begin_group(batch.bytes().len() + NOTE_BYTES + SETTLE_BYTES);
             self.journal.send_parcel(to.shard, &Parcel::Publish { namespace, partition: to.partition, batch });
             return;
-        }
-        let Some(partition) = self.partition(to.partition) else { return };
+        };
         let place = (partition.next, partition.leader_epoch(self.journal.epoch()));
-        self.queues.with(self.journal).append_and_feed(self.now, &publish(to, batch), place);
+        // Copies for bound queues may need frames of their own, so the group begins only after those copies.
+        let (publish, mut queues) = (publish(to, batch), self.queues.with(self.journal));
+        queues.append_and_feed_with(self.now, &publish, place, SETTLE_BYTES, |journal| journal.begin_group(0));
     }
 }
 

@@ -10,8 +10,10 @@
 
 use crate::lease::{Acquire, Resolve, Resolved};
 use crate::shard::leases::reader::Stall;
+use bytes::Bytes;
 use model::{HolderId, PartitionId, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -46,11 +48,11 @@ pub(super) enum Task {
 
 impl Job {
     fn bytes(&self) -> usize {
-        let items = match &self.task {
-            Task::Acquire(_, partitions) => partitions.len(),
-            Task::Resolve(resolve, _) => resolve.receipts.len(),
+        let (items, attempt) = match &self.task {
+            Task::Acquire(acquire, partitions) => (partitions.len(), acquire.attempt.as_ref()),
+            Task::Resolve(resolve, _) => (resolve.receipts.len(), None),
         };
-        JOB_BYTES + items * ITEM_BYTES
+        JOB_BYTES + items * ITEM_BYTES + attempt.map_or(0, Bytes::len)
     }
 
     pub(super) fn overdue_us(&self) -> u64 {
@@ -94,6 +96,8 @@ pub(super) struct Waiting {
     deadlines: BTreeSet<(u64, u64)>,
     lines: BTreeMap<LedgerKey, BTreeSet<u64>>,
     woken: BTreeSet<LedgerKey>,
+    /// Woken ledgers take turns in a circle, which continues after this ledger.
+    served: Option<LedgerKey>,
     /// The commands that wait for each disk read in flight.
     reads: BTreeMap<(PartitionId, u64), BTreeSet<u64>>,
     yielded: BTreeSet<u64>,
@@ -192,7 +196,10 @@ impl Waiting {
 
     /// The oldest poll of a woken ledger.
     pub(super) fn pop_woken(&mut self) -> Option<u64> {
-        self.lines.get(&self.woken.pop_first()?)?.first().copied()
+        let after = self.served.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        let key = self.woken.range((after, Bound::Unbounded)).next().or(self.woken.first())?.clone();
+        self.woken.remove(&key);
+        self.lines.get(self.served.insert(key))?.first().copied()
     }
 
     pub(super) fn first_yielded(&self) -> Option<u64> {

@@ -99,17 +99,18 @@ impl QueueOps<'_> {
         self.log_feed(now, &feed, entry_bytes(batch.bytes().len()), append)
     }
 
-    /// Like `append_and_feed`, and lets `mark` log one note of the outbox in the batch's frame.
+    /// Like `append_and_feed`, and lets `mark` log up to `mark_bytes` in the batch's frame.
     pub(in crate::shard) fn append_and_feed_with(
         &mut self,
         now: Now,
         publish: &Publish,
         place: (Offset, LeaderEpoch),
+        mark_bytes: usize,
         mark: impl FnOnce(&mut Journal),
     ) {
         let Publish { partition, origin, batch, .. } = publish;
         let feed = self.feed_of(now, publish).unwrap_or(Feed::Copies(Vec::new()));
-        self.log_feed(now, &feed, entry_bytes(batch.bytes().len()) + NOTE_BYTES, |journal| {
+        self.log_feed(now, &feed, entry_bytes(batch.bytes().len()) + mark_bytes, |journal| {
             journal.log_append(now, *partition, (*origin, 0), batch, place);
             mark(journal);
         });
