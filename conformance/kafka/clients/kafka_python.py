@@ -2,6 +2,8 @@
 """kafka-python: a pure Python client with its own fetch sessions and batch encoder."""
 
 import contextlib
+import io
+import logging
 import re
 import time
 
@@ -12,10 +14,10 @@ from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssi
 from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
 from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
-from kafka.errors import InvalidConfigurationError, KafkaError
+from kafka.errors import InvalidConfigurationError, KafkaError, KafkaTimeoutError
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
-from case import Refused
+from case import Refused, until
 from clients.adapter import HEARTBEAT_MS, Client, Producer, Reader
 from clients.line_program import LineMember, member_command
 from records import Record
@@ -50,14 +52,28 @@ class KafkaPython(Client):
             settings = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": login.mechanism}
             settings |= {"sasl_plain_username": login.user, "sasl_plain_password": login.secret}
             settings |= {"sasl_oauth_token_provider": Token()}
+        settings |= {"bootstrap_servers": login.address, "bootstrap_timeout_ms": 2000, "retries": 0, "enable_idempotence": False}
+        log = logging.StreamHandler(io.StringIO())
+
+        def connect():
+            """The library retries a refused login until its timeout, and only logs the cause."""
+            try:
+                return KafkaProducer(**settings)
+            except KafkaTimeoutError:
+                if "SaslAuthenticationFailed" in log.stream.getvalue():
+                    raise Refused(58, log.stream.getvalue()) from None
+                return None
+
+        logging.getLogger("kafka").addHandler(log)
         try:
-            producer = KafkaProducer(bootstrap_servers=login.address, retries=0, enable_idempotence=False, **settings)
-            with contextlib.closing(producer):
+            with contextlib.closing(until(connect, 30, log.stream.getvalue)) as producer:
                 for wait_ms in (0, login.wait_ms):
                     time.sleep(wait_ms / 1000)
                     producer.send(login.topic, b"value", partition=0).get(60)
         except KafkaError as error:
             raise Refused(getattr(error, "errno", -1), repr(error)) from None
+        finally:
+            logging.getLogger("kafka").removeHandler(log)
 
     def producer(self, **settings):
         return KafkaPythonProducer(self.address, **settings)

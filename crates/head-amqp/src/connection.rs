@@ -200,7 +200,7 @@ impl Connection {
         match request {
             Request::Login(Credentials { user, password }) => {
                 let proof = password
-                    .map_or(Proof::Certificate, |password| Proof::Password { user: user.to_string().into(), password });
+                    .map_or(Proof::Absent, |password| Proof::Password { user: user.to_string().into(), password });
                 self.questions.push_back(Question::Login(proof));
             }
             Request::Open { virtual_host } => {

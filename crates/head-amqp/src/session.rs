@@ -350,6 +350,11 @@ impl Session {
         }
     }
 
+    /// Replaces the login name with the user that the driver found.
+    pub fn set_user(&mut self, user: ShortString) {
+        self.user = user;
+    }
+
     /// Allows or forbids publishes whose `user-id` names another user.
     pub fn set_may_impersonate(&mut self, may_impersonate: bool) {
         self.may_impersonate = may_impersonate;

@@ -225,6 +225,9 @@ impl Connection {
         let account = if let Principal::User(user) = &ctx.principal { catalog.access.user(&user.name) } else { None };
         let mut tags = account.into_iter().flat_map(|account| account.tags.iter());
         self.session.set_may_impersonate(tags.any(|tag| &**tag == "impersonator"));
+        if let Principal::User(user) = &ctx.principal {
+            self.session.set_user((&*user.name).into());
+        }
         self.ctx = ctx;
         if let Some(vhost) = catalog.access.namespace(&self.session.virtual_host().to_string()) {
             self.tracer.is_on = vhost.settings.get("tracing").is_some_and(|value| &**value == "true");

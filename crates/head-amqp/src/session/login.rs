@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Parses SASL responses: PLAIN, AMQPLAIN, and EXTERNAL for clients with a TLS certificate. No mechanism has a
-//! challenge, so `connection.secure` is never sent. The driver checks the credentials.
+//! Parses SASL responses: PLAIN, AMQPLAIN, ANONYMOUS, and EXTERNAL for clients with a TLS certificate. No mechanism
+//! has a challenge, so `connection.secure` is never sent. The driver checks the credentials.
 //!
 //! PLAIN is `0 | user | 0 | password`. AMQPLAIN, a legacy mechanism and still OpenStack's default, is a field table
 //! without its length, holding `LOGIN` and `PASSWORD`.
@@ -11,15 +11,15 @@ use bytes::Bytes;
 use contract::login::Secret;
 
 /// The mechanisms offered, in order.
-pub const MECHANISMS: &str = "PLAIN AMQPLAIN";
+pub const MECHANISMS: &str = "PLAIN AMQPLAIN ANONYMOUS";
 /// The mechanisms offered to a client with a TLS certificate.
-pub const MECHANISMS_WHEN_VOUCHED: &str = "PLAIN AMQPLAIN EXTERNAL";
+pub const MECHANISMS_WHEN_VOUCHED: &str = "PLAIN AMQPLAIN ANONYMOUS EXTERNAL";
 
 /// The identity that a client claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
     pub user: ShortString,
-    /// `None` for EXTERNAL: the certificate proves the identity.
+    /// `None` for EXTERNAL and ANONYMOUS: the driver decides by certificate and address.
     pub password: Option<Secret>,
 }
 
@@ -38,6 +38,7 @@ pub fn credentials(
     let (mechanism, credentials) = match mechanism.as_bytes() {
         b"PLAIN" => ("PLAIN", plain(response)),
         b"AMQPLAIN" => ("AMQPLAIN", amqplain(response)),
+        b"ANONYMOUS" => return Ok(Credentials { user: ShortString::default(), password: None }),
         _ => return Err(Refusal::UnknownMechanism { mechanism: mechanism.clone() }),
     };
     credentials.ok_or(Refusal::LoginResponse { mechanism })
@@ -95,7 +96,7 @@ mod tests {
         assert_eq!(read("AMQPLAIN", fields.as_bytes()), None);
         let fields = TableWriter::new().string("LOGIN", "guest").field("PASSWORD", &Value::I32(5)).table();
         assert_eq!(read("AMQPLAIN", fields.as_bytes()), None);
-        for mechanism in ["", "plain", "EXTERNAL", "ANONYMOUS", "SCRAM-SHA-256"] {
+        for mechanism in ["", "plain", "EXTERNAL", "SCRAM-SHA-256"] {
             assert_eq!(read(mechanism, b"\0guest\0secret"), None, "{mechanism}");
         }
     }

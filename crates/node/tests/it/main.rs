@@ -20,6 +20,7 @@ mod grpc;
 mod http;
 mod life;
 mod line;
+mod logins;
 mod management;
 mod mqtt;
 mod mqtt_client;

@@ -109,18 +109,22 @@ impl Node {
     }
 
     pub fn from(mut command: Command) -> Node {
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        Node::attach(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+    }
+
+    /// Waits for the ready line on the child's standard output.
+    pub fn attach(mut child: Child) -> Node {
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
         if line.is_empty() {
             let output = child.wait_with_output().unwrap();
             panic!("the node did not become ready: {:?}", refused(&output));
         }
-        let mut stderr = child.stderr.take().unwrap();
+        let stderr = child.stderr.take();
         // Drain the pipe, so the node never blocks on it. A failing test shows the output.
         std::thread::spawn(move || {
             let mut text = String::new();
-            let _ = stderr.read_to_string(&mut text);
+            let _ = stderr.map(|mut pipe| pipe.read_to_string(&mut text));
             eprint!("{text}");
         });
         let ready: serde_json::Value = serde_json::from_str(&line).unwrap();

@@ -6,7 +6,8 @@ use crate::process::{LONG, Node, TestDir, polylog, serve};
 use bytes::BytesMut;
 use head_amqp::wire::methods::ConnectionStartOk;
 use head_amqp::wire::{Method, frame as amqp};
-use kafka_protocol::messages::ApiVersionsRequest;
+use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -20,16 +21,25 @@ pub fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/testdata/tls").join(name)
 }
 
+type Identity = (CertificateDer<'static>, PrivateKeyDer<'static>);
+
 pub fn connect(address: SocketAddr, with_certificate: bool) -> StreamOwned<ClientConnection, TcpStream> {
+    let certificate = CertificateDer::from_pem_file(file("client.pem")).unwrap();
+    connect_as(
+        address,
+        with_certificate.then(|| (certificate, PrivateKeyDer::from_pem_file(file("client.key")).unwrap())),
+    )
+}
+
+fn connect_as(address: SocketAddr, identity: Option<Identity>) -> StreamOwned<ClientConnection, TcpStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(file("ca.pem")).unwrap()).unwrap();
     #[expect(deprecated, reason = "as in the broker")]
     let provider = rustls::crypto::ring::default_provider();
     let config = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots);
-    let config = if with_certificate {
-        let chain = vec![CertificateDer::from_pem_file(file("client.pem")).unwrap()];
-        config.with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(file("client.key")).unwrap()).unwrap()
+    let config = if let Some((certificate, key)) = identity {
+        config.with_client_auth_cert(vec![certificate], key).unwrap()
     } else {
         config.with_no_client_auth()
     };
@@ -39,7 +49,7 @@ pub fn connect(address: SocketAddr, with_certificate: bool) -> StreamOwned<Clien
     StreamOwned::new(ClientConnection::new(Arc::new(config), name).unwrap(), stream)
 }
 
-fn hear(client: &mut impl Read) -> Method {
+pub fn hear(client: &mut impl Read) -> Method {
     let mut input = BytesMut::new();
     loop {
         if let Some(frame) = amqp::next(&mut input, 0).unwrap() {
@@ -139,4 +149,34 @@ fn bytes_after_close_notify_close_the_connection() {
     if let Err(error) = sock.read_to_end(&mut bytes) {
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "the broker must close the connection");
     }
+}
+
+#[test]
+fn an_expired_or_foreign_certificate_or_one_without_a_user_gets_no_answer() {
+    let [trusted, foreign] = [(); 2].map(|()| {
+        let mut authority = CertificateParams::default();
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap()
+    });
+    let dir = TestDir::new();
+    let (settings, ca) = (dir.path().join("polylog.toml"), dir.path().join("ca.pem"));
+    fs::write(&ca, trusted.pem()).unwrap();
+    let keys = format!("tls_certificate = {:?}\ntls_key = {:?}\n", file("server.pem"), file("server.key"));
+    let text = format!("[[kafka.listener]]\nname = \"k\"\nbind = \"127.0.0.1:0\"\n{keys}tls_client_ca = {ca:?}");
+    fs::write(&settings, text).unwrap();
+    let node = Node::start_with(&dir.data(), &[("POLYLOG_CONFIG", settings.to_str().unwrap())]);
+    let is_served = |issuer: &CertifiedIssuer<'_, KeyPair>, user: &str, last_year| {
+        let (mut own, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        own.distinguished_name.push(DnType::CommonName, user);
+        own.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let identity = (own.signed_by(&key, issuer).unwrap().der().clone(), key.serialize_der().try_into().unwrap());
+        let mut client = connect_as(node.kafka, Some(identity));
+        client
+            .write_all(&frame(9, 1, &MetadataRequest::default()))
+            .and_then(|()| client.read_exact(&mut [0; 8]))
+            .is_ok()
+    };
+    assert!(is_served(&trusted, "guest", 3000));
+    assert!(!is_served(&trusted, "guest", 2000) && !is_served(&foreign, "guest", 3000));
+    assert!(!is_served(&trusted, "nobody", 3000), "an unknown name must not fall back to guest");
 }
