@@ -15,7 +15,7 @@ The login cases run with five of the clients.
 The value after the slash is the result against Apache Kafka 4.3.1, or `?` if the case did not run there.
 `cargo xtask conformance kafka --peer` records those results in `apache-kafka.jsonl`.
 
-`conformance/kafka/features/` defines each row. Transactions, share groups, KIP-848 groups, ACLs and SASL are neither
+`conformance/kafka/features/` defines each row. Transactions, share groups, KIP-848 groups and Kerberos are neither
 supported nor announced.
 """
 # Programs with their own cases instead of the shared features.

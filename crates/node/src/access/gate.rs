@@ -215,10 +215,11 @@ impl Gate {
         }
         self.checking = Some(Box::new((identity, purpose)));
         Some(Step::Later(Box::pin(async move {
-            // A full queue delays its refusal too, or a flood could try access keys at full speed.
             match logins::check(&node, peer, &user, &password.0).await {
                 Ok(true) => Checked::RightPassword,
-                Ok(false) | Err(_) => refuse_at(refusal_time).await,
+                Ok(false) => refuse_at(refusal_time).await,
+                // An overloaded node sheds the connection at once.
+                Err(_) => Checked::Refused,
             }
         })))
     }

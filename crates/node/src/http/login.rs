@@ -23,7 +23,6 @@ pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Resu
     let Some(header) = head.headers.get(header::AUTHORIZATION) else {
         return Err(AdminError::new(ErrorKind::Unauthenticated, "this request needs a user and a password"));
     };
-    let refusal_time = node.logins.refusal_time();
     let (scheme, secret) = header.to_str().ok().and_then(|header| header.split_once(' ')).unwrap_or_default();
     let user = match (scheme.to_ascii_lowercase().as_str(), secret.trim()) {
         ("bearer", token) if passwords::is_same(token.as_bytes(), node.logins.operator_token.as_bytes()) => {
@@ -33,13 +32,11 @@ pub async fn log_in(node: &Arc<Node>, host: Arc<dyn Host>, head: &Parts) -> Resu
         ("basic", encoded) => basic(node, peer(head), encoded).await,
         _ => Ok(None),
     };
-    let error = match user {
-        Ok(Some(user)) => return Ok(Admin::new(host, user, peer(head))),
-        Ok(None) => AdminError::new(ErrorKind::Unauthenticated, "Login failed"),
-        Err(Overloaded) => AdminError::unavailable("too many logins are waiting; try again later"),
-    };
-    tokio::time::sleep_until(refusal_time).await;
-    Err(error)
+    match user {
+        Ok(Some(user)) => Ok(Admin::new(host, user, peer(head))),
+        Ok(None) => Err(AdminError::new(ErrorKind::Unauthenticated, "Login failed")),
+        Err(Overloaded) => Err(AdminError::unavailable("too many logins are waiting; try again later")),
+    }
 }
 
 /// The client's address. An unknown address counts as remote.

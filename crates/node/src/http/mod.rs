@@ -175,6 +175,8 @@ async fn admit(
     request: Request,
     next: Next,
 ) -> Response {
+    let has_credentials = request.headers().contains_key(header::AUTHORIZATION);
+    let refusal_time = pages.node.get().filter(|_| has_credentials).map(|node| node.logins.refusal_time());
     let permit = pages.requests.try_acquire();
     let is_admitted = permit.is_ok() || matches!(request.uri().path(), "/healthz" | "/readyz");
     // The answer to a change may carry settled messages, and operators need the metrics most when memory is full.
@@ -186,6 +188,11 @@ async fn admit(
     };
     if client.pay_for_buffer(response.body().size_hint().lower() as usize, may_refuse_answer).is_err() {
         response = Refused::new(StatusCode::SERVICE_UNAVAILABLE, body::NO_MEMORY).into_response();
+    }
+    // A failed login waits without its permit, so that wrong tokens cannot crowd out other requests.
+    drop(permit);
+    if let Some(time) = refusal_time.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+        tokio::time::sleep_until(time).await;
     }
     if client.is_listener_full() {
         // A client that keeps sending requests is never idle long enough for eviction.

@@ -7,7 +7,9 @@ use crate::process::{LONG, Node, TestDir, polylog, refused, serve};
 use crate::tls::hear;
 use head_amqp::wire::methods::ConnectionStartOk;
 use head_amqp::wire::{Method, frame};
-use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use kafka_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest, MetadataRequest, SaslAuthenticateRequest,
     SaslAuthenticateResponse, SaslHandshakeRequest,
@@ -251,6 +253,10 @@ fn a_scram_credential_replaces_the_password_and_only_an_administrator_sets_one()
     let admitted = || [&old, "new"].map(|password| plain(node.kafka, "ann", password).is_some());
     assert_eq!(admitted(), [true, false]);
     assert_eq!(alter(&mut guest, vec![good()]), 0);
+    assert_eq!(admitted(), [true, true], "the other mechanism still has the old password");
+    let other = ScramCredentialDeletion::default().with_name("ann".into()).with_mechanism(2);
+    let deletion = AlterUserScramCredentialsRequest::default().with_deletions(vec![other]);
+    assert_eq!([(); 2].map(|()| guest.call(0, &deletion).results[0].error_code), [0, 91]);
     assert_eq!(admitted(), [false, true]);
 }
 
@@ -292,6 +298,21 @@ fn a_remote_client_without_credentials_needs_a_switch_and_is_no_administrator() 
         assert!(plain(node.kafka, "alice", &operate(&dir, "user create alice --admin")).is_some());
         assert_eq!(["/readyz", "/metrics", "/v1/node"].map(|path| node.get(path).0), [200, 401, 401]);
     }
+}
+
+#[test]
+fn an_imported_mosquitto_user_keeps_password_and_keys_through_the_upgrade() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    let hash = base64::write(&pbkdf2::pbkdf2_hmac_array::<sha2::Sha512, 64>(b"secret", b"salt", 101));
+    let file = dir.path().join("passwords");
+    fs::write(&file, format!("# devices\nann:$7$101$c2FsdA==${hash}\n")).unwrap();
+    operate(&dir, &format!("user import-mosquitto {}", file.display()));
+    let key = operate(&dir, "user key create ann k");
+    assert!(plain(node.kafka, "ann", "secret").is_some());
+    let mut guest = Client::connect(node.kafka);
+    until(|| guest.call(0, &DescribeUserScramCredentialsRequest::default()).results.len() == 2);
+    assert!(plain(node.kafka, "ann", "secret").is_some() && plain(node.kafka, "ann", &key).is_some());
 }
 
 /// Serves one key for each request: key 1, and from then on key 2.
