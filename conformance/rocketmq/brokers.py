@@ -36,6 +36,12 @@ class Polylog(Broker):
             self.start({"auth.require_login": "true", "rocketmq.bind": "127.0.0.1:0"})
             self.settings["rocketmq.bind"] = self.broker_address = self.grpc_address = self.address
 
+    def demoted(self):
+        """mqadmin also reads and changes the broker's settings."""
+        for action in ("describe", "alter_settings"):
+            self.operate("POST", "rules", {"user": "guest", "effect": "allow", "action": action, "resource": "namespace"})
+        return super().demoted()
+
 
 class Apache(Served):
     """A name server, and a proxy with its broker in one process."""
@@ -87,6 +93,8 @@ class Apache(Served):
             "namesrvAddr": self.address,
             "mappedFileSizeCommitLog": 64 << 20,
             "diskMaxUsedSpaceRatio": 95,
+            # On a busy machine Apache would otherwise refuse sends that waited for 200 ms.
+            "brokerFastFailureEnable": "false",
             "transactionTimeOut": 1000,
             "transactionCheckInterval": 1000,
             "transactionCheckMax": 120,

@@ -14,6 +14,7 @@ The value after the slash is the result against Apache RocketMQ 5.5.0, or `?` if
 `cargo xtask conformance rocketmq --peer --write-page` records those results in `apache-rocketmq.jsonl`.
 [The head's page](../internals/rocketmq-head.md#differences-from-apache-rocketmq) lists the known differences."""
 NOT_RUN = {
+    "Request and reply in Spring": "the starter's client reports a timeout at once, against both brokers.",
     "C# (`RocketMQ.Client`)": "only NuGet has the client, and the recorded run had no access to NuGet.",
     "RocketMQ Dashboard": "no package registry has the program. The case `dashboard` makes its admin calls instead.",
 }

@@ -7,18 +7,20 @@ import shutil
 import threading
 
 import grpc_clients
+import mqadmin
+import remoting_clients
 from broker import Broker, Served
 from brokers import Apache, Polylog
 from case import Skip, run_all
 
 # Each module lists its cases with `cases(shared)`. A case's name is `rocketmq/CLIENT/FEATURE`.
-MODULES = [grpc_clients]
+MODULES = [remoting_clients, mqadmin, grpc_clients]
 # The cases mostly wait for timers.
 LANES_MAX = 3
 
 
 class Shared:
-    """The installed clients, and the broker that most cases share."""
+    """The installed clients, and the brokers that the cases share."""
 
     def __init__(self, kind, programs, absent, quick):
         self.kind = kind
@@ -28,7 +30,7 @@ class Shared:
         self.quick = quick
         # The names of the cases of this run.
         self.selected = set()
-        self.current = None
+        self.brokers = {}
         self.lock = threading.Lock()
 
     def includes(self, name):
@@ -40,14 +42,16 @@ class Shared:
             raise Skip(self.absent[name])
         return self.programs[name]
 
-    def broker(self):
+    def broker(self, admin=None):
+        """With `admin`, a pair of name and secret, the broker demands signatures."""
         with self.lock:
-            self.current = self.current or self.kind()
-            return self.current
+            if admin not in self.brokers:
+                self.brokers[admin] = self.kind(admin=admin).demoted()
+            return self.brokers[admin]
 
     def close(self):
-        if self.current:
-            self.current.stop()
+        for broker in self.brokers.values():
+            broker.stop()
 
 
 def pair(text):

@@ -17,7 +17,7 @@ use head_kafka::wire::messages::{
 use head_kafka::wire::{ApiKey, Field, Format, Nullable, Text, Writer};
 use kernel::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use kernel::format::v1::segment::SegmentWriter;
-use media::local::wal::frame::{self, FrameHeader, FrameKind, Life, FrameLocation};
+use media::local::wal::frame::{self, FrameHeader, FrameKind, FrameLocation, Life};
 use media::local::wal::slot::SlotHeader;
 use model::batch::{self, NewRecord, Numbering};
 use model::media::{BlobKind, BlobName};
@@ -59,6 +59,9 @@ fn main() -> std::io::Result<()> {
         let steps = packets.flat_map(|packet| [vec![0, packet.len() as u8], packet].concat());
         put("mqtt_packet", &format!("level-{level}"), &mqtt_lines::encode(MQTT_TALK, level))?;
         put("mqtt_session", &format!("level-{level}"), &steps.collect::<Vec<u8>>())?;
+    }
+    for (target, name, seed) in remoting() {
+        put(target, name, &seed)?;
     }
     put("rocketmq_filter", "numbers", b"(a BETWEEN 1 AND 2.5 OR NOT a >= 7L) AND b IS NOT NULL\na=2\nb=x")?;
     put("rocketmq_filter", "texts", b"TAGS IN ('a', 'b''c') AND b STARTSWITH 'x' OR c = TRUE\nTAGS=a\nb=x")?;
@@ -450,4 +453,24 @@ fn segment(batch: &Bytes) -> Vec<u8> {
     }
     let (parts, _) = writer.finish();
     parts.concat()
+}
+
+fn remoting() -> [(&'static str, &'static str, Vec<u8>); 5] {
+    use head_rocketmq::message::View;
+    use head_rocketmq::remoting::wire::{Encoding, Frame, stored};
+    let batch = [&[0; 16][..], b"\0\0\0\x04body\0\x0aTAGS\x01t\x02a\x01b"].concat();
+    let fields = [("b", "t"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0"), ("i", "DELAY\u{1}1")];
+    let send =
+        fields.iter().fold(Frame::new(310), |frame, (name, value)| frame.with(name, value)).with_body(batch.clone());
+    let heartbeat = r#"{"clientID":"c","consumerDataSet":[{"groupName":"g","subscriptionDataSet":[{"topic":"t"}]}]}"#;
+    let record = batch::Record::of(b"\x02k\x02v\0", 0).expect("a key, a value and no header");
+    let (place, mut message) = (stored::Place { topic: "t", queue: 0, offset: 0, physical_offset: 0 }, Vec::new());
+    stored::write(&mut message, &Default::default(), place, &View::of(record, head_rocketmq::ORIGIN), &[]);
+    [
+        ("rocketmq_frame", "send", send.to_bytes()),
+        ("rocketmq_frame", "batch", Frame { code: 320, encoding: Encoding::Binary, ..send }.to_bytes()),
+        ("rocketmq_frame", "heartbeat", Frame::new(34).with_body(heartbeat).to_bytes()),
+        ("rocketmq_message", "batch", batch),
+        ("rocketmq_message", "stored", message),
+    ]
 }

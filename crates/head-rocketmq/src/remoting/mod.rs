@@ -15,3 +15,6 @@ mod verbs;
 pub mod wire;
 
 pub use session::Session;
+
+#[cfg(test)]
+mod tests;

@@ -301,8 +301,8 @@ impl Stream for Session {
     }
 
     fn poll_output(&mut self, now: Now) -> Option<Bytes> {
-        self.run_tasks(now);
-        self.output.pop()
+        // Paused tasks resume in the call that makes room, because the driver looks for commands after taking output.
+        self.output.pop().inspect(|_| self.run_tasks(now))
     }
 }
 

@@ -8,6 +8,7 @@ mod groups;
 mod heartbeat;
 mod json;
 mod offsets;
+mod pop;
 mod pull;
 mod query;
 pub(super) mod send;
@@ -158,6 +159,12 @@ verbs! {
     3008 AUTH_DELETE_ACL: Heavy, acl::delete_acl;
     3009 AUTH_GET_ACL: Heavy, acl::acl;
     3010 AUTH_LIST_ACL: Heavy, acl::acls;
+    200_050 POP_MESSAGE: Poll(code::POLLING_FULL), pop::pop;
+    200_051 ACK_MESSAGE: Light, pop::ack;
+    200_052 PEEK_MESSAGE: Heavy, pop::peek;
+    200_053 CHANGE_MESSAGE_INVISIBLETIME: Light, pop::change_invisible_time;
+    200_054 NOTIFICATION: Poll(code::POLLING_FULL), pop::notification;
+    200_151 BATCH_ACK_MESSAGE: Heavy, pop::batch_ack;
 }
 
 /// The memory of a request together with its parsed body and filter.

@@ -1,0 +1,9 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Tests Remoting sessions against four real shards on a virtual clock.
+
+mod bad_input;
+mod codec;
+mod consuming;
+mod popping;
+mod producing;
+mod world;
