@@ -16,6 +16,7 @@ A producer's checker always commits. A listener fails as many attempts as the pr
 """
 
 import concurrent.futures
+import contextlib
 import functools
 import json
 import os
@@ -160,6 +161,12 @@ class Trial:
         return self.name, secret
 
 
+def try_feature(shared, driver, feature):
+    """The clients of the shared broker may not add users."""
+    with shared.kind() if feature.adds_user else contextlib.nullcontext(shared.broker()) as broker:
+        feature(Trial(broker, driver, feature))
+
+
 def cases_of(shared, name, title, version, parts, command):
     features = {f"rocketmq/{name}/{feature.__name__}": feature for feature in FEATURES if feature.needs <= parts}
     outcomes, started = {}, set()
@@ -168,15 +175,15 @@ def cases_of(shared, name, title, version, parts, command):
         """The first case runs all selected cases. A second try runs alone."""
         if case not in outcomes:
             batch = (features.keys() & shared.selected) - started | {case}
-            program, broker = command(shared.program(name)), shared.broker()
+            program = command(shared.program(name))
             started.update(batch)
             with Driver(name, program) as driver, concurrent.futures.ThreadPoolExecutor(len(batch)) as pool:
                 for one in batch:
-                    outcomes[one] = pool.submit(lambda feature: feature(Trial(broker, driver, feature)), features[one])
+                    outcomes[one] = pool.submit(try_feature, shared, driver, features[one])
         outcomes.pop(case).result()
 
     return [
-        Case(case, title, version, feature.title, functools.partial(run, case), lane=name, peer=feature.peer)
+        Case(case, title, version, feature.title, functools.partial(run, case), lane=name, peer=not feature.adds_user)
         for case, feature in features.items()
     ]
 

@@ -9,13 +9,18 @@ import time
 from case import Refused, equal, expect
 
 FEATURES = []
+# Node's client ignores the default kind of retry policy, and then tries a FIFO message only once.
+ONE_RETRY = {
+    "retryMaxTimes": 1,
+    "groupRetryPolicy": {"type": "EXPONENTIAL", "exponentialRetryPolicy": {"initial": 1000}},
+}
 
 
-def feature(title, needs=(), message_type="NORMAL", queues=1, peer=True, **group):
+def feature(title, needs=(), message_type="NORMAL", queues=1, adds_user=False, **group):
     """`needs` names optional parts of a client. `group` holds settings of the consumer group."""
 
     def register(run):
-        run.title, run.needs, run.peer = title, set(needs), peer
+        run.title, run.needs, run.adds_user = title, set(needs), adds_user
         run.message_type, run.queues, run.group = message_type, queues, group
         FEATURES.append(run)
         return run
@@ -142,7 +147,7 @@ def stuck(trial):
     equal(bodies(consumer.take(1)), ["a2"], "the message after the acknowledgement")
 
 
-@feature("FIFO: a push consumer forwards its dead letter", ["push"], "FIFO", consumeMessageOrderly=True, retryMaxTimes=1)
+@feature("FIFO: a push consumer forwards its dead letter", ["push"], "FIFO", consumeMessageOrderly=True, **ONE_RETRY)
 def fifo_dead_letter(trial):
     consumer = trial.open("push")
     trial.send("bad", message_group="a", properties={"failures": "9"})
@@ -210,7 +215,7 @@ def wrong_type(trial):
     expect("type" in text.lower(), text)
 
 
-@feature("access key", peer=False)
+@feature("access key", adds_user=True)
 def access_key(trial):
     key, secret = trial.make_access_key()
     trial.open("producer", key=key, secret=secret).ask("send", body="signed")

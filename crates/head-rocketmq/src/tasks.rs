@@ -9,8 +9,8 @@
 //! Invariant: a task runs only inside [`Tasks::poll_done`]. A session that stops calling builds no further answers.
 
 use crate::settings::Settings;
-use contract::Submission;
 use contract::login::{self, Question, Verdict};
+use contract::{Limits, Submission};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::random::Random;
 use model::{Now, ShardId, Ticket};
@@ -71,6 +71,7 @@ struct Exchange {
     now: Now,
     catalog: Arc<Catalog>,
     random: Random,
+    limits: Limits,
     /// Numbers tasks, tickets and timers.
     last_number: u64,
     ready: BTreeSet<TaskId>,
@@ -92,6 +93,7 @@ impl<T> Tasks<T> {
             now,
             catalog: Arc::default(),
             random: Random::new(seed),
+            limits: Limits::default(),
             last_number: 0,
             ready: BTreeSet::new(),
             commands: VecDeque::new(),
@@ -142,6 +144,10 @@ impl<T> Tasks<T> {
             *place = Some(reply);
             exchange.ready.insert(*task);
         }
+    }
+
+    pub fn handle_limits(&mut self, limits: Limits) {
+        self.exchange.lock().limits = limits;
     }
 
     pub fn handle_wake(&mut self, number: u64) {
@@ -260,6 +266,11 @@ impl Broker {
     /// Fires the watches that this session's tasks have on `number`.
     pub fn wake(&self, number: u64) {
         self.exchange.lock().wake(number);
+    }
+
+    /// Lowers the size of an answer to the client's quota, so that the next poll's delay stays short.
+    pub fn answer_bytes_max(&self, usual_bytes: u32) -> u32 {
+        self.exchange.lock().limits.answer_bytes_max.map_or(usual_bytes, |bytes| bytes.min(usual_bytes))
     }
 
     /// A number that this session has not used before.

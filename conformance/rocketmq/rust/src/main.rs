@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Drives Apache RocketMQ's Rust client, with one thread for each client. `grpc_clients.py` describes the JSON lines.
+//!
+//! The client panics on a machine whose network interfaces have no MAC address.
 
 use rocketmq::conf::{ClientOption, ProducerOption, SimpleConsumerOption};
 use rocketmq::model::common::{FilterExpression, FilterType};

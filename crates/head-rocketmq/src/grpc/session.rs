@@ -21,7 +21,7 @@ use contract::grpc::{self, Answer, Framed, Request, Service};
 use contract::login::{Question, Verdict};
 use contract::memory::Charge;
 use contract::view::ClientView;
-use contract::{CallId, Close, Event, Machine, Part, Peer, Served, Submission};
+use contract::{CallId, Close, Event, Limits, Machine, Part, Peer, Served, Submission};
 use core::net::SocketAddr;
 use kernel::{Catalog, Ctx};
 use model::{Now, ShardId};
@@ -30,6 +30,8 @@ use std::sync::Arc;
 
 /// Further polls are rejected, which leaves HTTP/2 streams free for acknowledgements and heartbeats.
 pub(super) const POLLS_MAX: usize = 2048;
+/// The same bound in bytes, so that one connection's large polls cannot use up the node's budget.
+const POLL_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Input pauses at this size of running requests other than polls.
 const WORKING_BYTES_MAX: usize = 16 * 1024 * 1024;
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
@@ -162,6 +164,10 @@ impl contract::Session for Session {
         self.heard_us = self.heard_us.max(until_us);
     }
 
+    fn handle_limits(&mut self, limits: Limits) {
+        self.tasks.handle_limits(limits);
+    }
+
     fn handle_stop(&mut self, _now: Now) -> bool {
         self.is_stopping = true;
         false
@@ -267,7 +273,8 @@ impl Session {
         let bytes = TASK_BYTES + codec::decoded_bytes_max(method, message.len());
         let running = Running { call: id, method, began_us: now.mono_us, bytes };
         let polls_max = POLLS_MAX.min(self.settings.declared.polls_max as usize);
-        if (method.is_poll() && self.poll_count >= polls_max) || self.charge.try_grow(bytes).is_err() {
+        let is_full = self.poll_count >= polls_max || self.charge.bytes() - self.working_bytes + bytes > POLL_BYTES_MAX;
+        if (method.is_poll() && is_full) || self.charge.try_grow(bytes).is_err() {
             return self.answer(now, &running, Err(Code::TooManyRequests.because("flow limit")));
         }
         let (metadata, members) = (call.metadata.clone(), self.members.clone());

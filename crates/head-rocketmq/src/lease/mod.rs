@@ -74,6 +74,7 @@ impl Broker {
         let topic = self.leased_topic(receive.group, receive.topic)?;
         let group = self.adopt_offsets(receive.group, &topic).await?;
         let rules = rules(receive, &group, self.dead_letters(receive.group, &topic).await?);
+        let rules = Acquire { bytes_max: self.answer_bytes_max(BYTES_MAX), ..rules };
         let sources = self.sources(receive, &topic).await?;
         if sources.is_empty() {
             self.until(until_us, interrupt).await;
@@ -220,12 +221,10 @@ fn rules(receive: &Receive<'_>, group: &GroupSettings, dead_letters: DeadLetters
     Acquire {
         start: if receive.starts_first || receive.lite.is_some() { Start::First } else { USUAL_START },
         records_max: receive.count_max.min(COUNT_MAX),
-        bytes_max: BYTES_MAX,
         order,
         filter: filter
             .map(|filter| lease::Filter::new(move |origin, record| filter.matches(&View::of(*record, origin)))),
-        // Apache honours an attempt id only where a lost answer would block later messages.
-        attempt: receive.attempt.clone().filter(|_| order != Order::None),
+        attempt: receive.attempt.clone(),
         deliveries_max: Some(group.retry_max_times.saturating_add(1)),
         dead_letters: Some(dead_letters),
         ..Acquire::plain(receive.group.into(), Vec::new(), receive.invisible_ms)

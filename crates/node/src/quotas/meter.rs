@@ -144,6 +144,8 @@ impl Meter {
                 limited.deferred.push_back(submission);
                 return None;
             }
+            // A lease for a client that has given up would hide records, count a delivery and add to the debt.
+            Command::CancelPoll { poll } => limited.disarm(*poll),
             // These commands must keep their place among the client's other commands, so the next request waits.
             Command::Take { .. } | Command::Consume(_) | Command::Find(_) => self.pause_input(now_us, paid_at_us),
             command => self.charge_input(now_us, Measure::Declarations, declared_count(command).into()),
@@ -232,6 +234,17 @@ impl Meter {
 }
 
 impl Limited {
+    /// Turns a deferred poll into a probe, which answers at once and leases nothing.
+    fn disarm(&mut self, poll: u64) {
+        for submission in &mut self.deferred {
+            if let Command::Acquire(acquire) = &mut submission.command
+                && acquire.poll == poll
+            {
+                (acquire.records_max, acquire.wait_ms) = (0, 0);
+            }
+        }
+    }
+
     fn of(&self, measure: Measure) -> impl Iterator<Item = &Account> {
         self.accounts.iter().map(|account| &**account).filter(move |account| account.measure == measure)
     }
@@ -315,6 +328,19 @@ mod tests {
                 assert_eq!(meter.resume_us(0), None);
             }
         }
+    }
+
+    #[test]
+    fn a_deferred_poll_that_is_cancelled_leases_nothing() {
+        let usage = Usage::default();
+        let mut meter = connect(&usage, &quota(Measure::BytesOut, 1000.0)).unwrap();
+        meter.note_records(0, 4000);
+        let acquire = Command::Acquire(Box::new(kernel::lease::Acquire::plain("group".into(), Vec::new(), 1000)));
+        for command in [acquire, Command::CancelPoll { poll: 0 }] {
+            let ctx = Arc::new(contract::login::nobody(HolderId(1)));
+            meter.admit(0, &usage, Submission { shard: ShardId::META, ctx, ticket: Ticket(1), command });
+        }
+        assert_eq!(meter.poll_deferred(3 * SECOND_US).unwrap().command.fetch_bytes_max(), None);
     }
 
     #[test]

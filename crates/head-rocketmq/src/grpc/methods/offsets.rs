@@ -35,7 +35,7 @@ impl Caller {
             queue,
             offset: offset(request.offset)?,
             count_max: batch_size(request.batch_size)?.min(PULL_COUNT_MAX),
-            bytes_max: PULL_BYTES_MAX,
+            bytes_max: self.broker.answer_bytes_max(PULL_BYTES_MAX),
             filter: &request.filter_expression.parse()?,
             until_us: self.broker.now().mono_us_after_ms(self.wait_ms(request.long_polling_timeout.as_ref())?),
         };

@@ -113,6 +113,14 @@ fn ten_thousand_polls_are_bounded_and_their_memory_returns() {
 }
 
 #[test]
+fn large_polls_reach_their_bound_sooner() {
+    let mut client = Client::new(1, "");
+    let large = ReceiveMessageRequest { attempt_id: Some("a".repeat(200_000)), ..simple() };
+    let polls = [(); 10].map(|()| client.start(Method::ReceiveMessage, &large));
+    assert!(client.is_open(polls[0]) && client.status(Method::ReceiveMessage, &large).is(Code::TooManyRequests));
+}
+
+#[test]
 fn a_consumer_needs_the_rights_on_both_topic_and_group() {
     let mut client = Client::new(1, "");
     client.send_all("a");

@@ -99,6 +99,14 @@ fn a_repeated_attempt_gets_its_messages_while_other_message_groups_go_on() {
 }
 
 #[test]
+fn an_unordered_push_consumer_recovers_a_lost_answer_too() {
+    let mut client = Client::new(4, "");
+    client.send_all("a");
+    let attempt = ReceiveMessageRequest { attempt_id: Some("x".to_owned()), ..push() };
+    assert_eq!([(); 2].map(|()| shown(&client.receive(&attempt))), ["a", "a"]);
+}
+
+#[test]
 fn exhausted_and_forwarded_messages_become_one_dead_letter_each() {
     let mut client = Client::new(1, "");
     client.put_group(GroupSettings { retry_max_times: 1, ..GroupSettings::default() });
