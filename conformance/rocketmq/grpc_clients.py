@@ -36,6 +36,12 @@ from wire import Wire
 WAIT_S_MAX = 90
 PYTHON_DRIVER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "python", "grpc_program.py")
 EVERYTHING = {"change", "push", "recall", "priority", "lite"}
+# Node's client understands only an exponential retry policy, and Python's client only the default kind.
+GROUP_SETTINGS = {
+    "grpc-node": {"groupRetryPolicy": {"type": "EXPONENTIAL", "exponentialRetryPolicy": {"initial": 1000}}},
+}
+# Apache rejects administrative requests that wait for five seconds, so the trials take turns.
+ADMINISTRATION = threading.Lock()
 
 
 def java(path):
@@ -60,6 +66,7 @@ class Driver:
         with open(os.path.join(Served.scratch, f"{name}.log"), "ab") as log:
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
             self.process = subprocess.Popen(command, env=environment, **pipes)
+        self.group_settings = GROUP_SETTINGS.get(name, {})
         self.inboxes = {}
         self.writing = threading.Lock()
         # Some clients give their start only three seconds, which many starts at once would exceed.
@@ -129,9 +136,9 @@ class Trial:
     def __init__(self, broker, driver, feature):
         self.broker, self.driver, self.name = broker, driver, f"grpc-{uuid.uuid4().hex[:12]}"
         attributes = {"+lite.bind.topic": self.name} if feature.message_type == "LITE" else {}
-        with Wire(broker.broker_address) as wire:
+        with ADMINISTRATION, Wire(broker.broker_address) as wire:
             wire.create_topic(self.name, feature.queues, f"+message.type={feature.message_type}")
-            wire.create_group(self.name, attributes=attributes, **feature.group)
+            wire.create_group(self.name, attributes=attributes, **driver.group_settings, **feature.group)
 
     def open(self, kind, topic=None, **options):
         client = Client(self.driver, topic or self.name)

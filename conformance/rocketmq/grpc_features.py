@@ -6,14 +6,9 @@ No feature waits to prove an absence: a later marker message shows that the brok
 
 import time
 
-from case import Refused, equal, expect
+from case import Refused, Skip, equal, expect
 
 FEATURES = []
-# Node's client ignores the default kind of retry policy, and then tries a FIFO message only once.
-ONE_RETRY = {
-    "retryMaxTimes": 1,
-    "groupRetryPolicy": {"type": "EXPONENTIAL", "exponentialRetryPolicy": {"initial": 1000}},
-}
 
 
 def feature(title, needs=(), message_type="NORMAL", queues=1, adds_user=False, **group):
@@ -147,7 +142,7 @@ def stuck(trial):
     equal(bodies(consumer.take(1)), ["a2"], "the message after the acknowledgement")
 
 
-@feature("FIFO: a push consumer forwards its dead letter", ["push"], "FIFO", consumeMessageOrderly=True, **ONE_RETRY)
+@feature("FIFO: a push consumer forwards its dead letter", ["push"], "FIFO", consumeMessageOrderly=True, retryMaxTimes=1)
 def fifo_dead_letter(trial):
     consumer = trial.open("push")
     trial.send("bad", message_group="a", properties={"failures": "9"})
@@ -199,6 +194,8 @@ def priority(trial):
 
 @feature("lite topics", needs=["lite"], message_type="LITE", consumeMessageOrderly=True)
 def lite(trial):
+    if trial.broker.brand != "Polylog":
+        raise Skip("Apache's proxy runs in local mode here, which has no service for lite subscriptions")
     consumer = trial.open("lite")
     consumer.ask("subscribe", lite_topic="mine")
     for body, lite_topic in (("1", "mine"), ("2", "other"), ("3", "mine")):

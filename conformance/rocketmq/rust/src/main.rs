@@ -74,7 +74,8 @@ async fn open(request: &Value) -> Outcome<Client> {
     let mut base = ClientOption::default();
     base.set_access_url(text(request, "address"));
     base.set_timeout(Duration::from_secs(30));
-    base.set_long_polling_timeout(Duration::from_secs(5));
+    // This time is also the call's deadline, and Apache refuses a deadline of five seconds.
+    base.set_long_polling_timeout(Duration::from_secs(10));
     if let Some(key) = request["key"].as_str() {
         base.set_access_key(key);
         base.set_secret_key(text(request, "secret"));
