@@ -6,6 +6,7 @@
 //! payload                                           value
 //! the rest                                          header `mqtt`, always first
 //! content type, correlation data, response topic    headers `content-type`, `correlation-id`, `reply-to` (swapped)
+//! topic name, if a user property is `subject`       header `subject`, swapped
 //! user properties                                   further headers, in order
 //!
 //! header `mqtt`: flags u8 | count of named headers u8 | publisher u64 | [expires ms u64] | [subscription id u32]
@@ -108,7 +109,9 @@ impl Writer {
     pub fn push(&mut self, now_ms: u64, key: &[u8], message: &Message<'_>, addressed: Option<u32>) {
         let Message { qos, retain, publisher, properties, payload, .. } = *message;
         let named = NAMED.map(|(id, name)| Some((id, name, properties.bytes(id)?)));
-        let named_count = named.iter().flatten().count() as u8;
+        // Other protocols would take a user property `subject` for the routing key, unless the key comes first.
+        let states_key = properties.iter().any(|(_, value)| matches!(value, Value::Pair(SUBJECT, _)));
+        let named_count = named.iter().flatten().count() as u8 + u8::from(states_key);
         let is_utf8 = properties.number(PAYLOAD_FORMAT).map(|format| format == 1);
         let headers = &mut self.headers;
         headers.clear();
@@ -118,6 +121,9 @@ impl Writer {
         for (id, name, value) in named.into_iter().flatten() {
             let swapped: Option<Vec<u8>> = (id == RESPONSE_TOPIC).then(|| topic::swapped(value).collect());
             batch::write_header(headers, name, Some(swapped.as_deref().unwrap_or(value)));
+        }
+        if states_key {
+            batch::write_header(headers, SUBJECT, Some(key));
         }
         let mut count = 1 + i32::from(named_count);
         for (_, value) in properties.iter() {
@@ -210,11 +216,12 @@ impl<'a> Delivered<'a> {
             let left_s = expires_ms.saturating_sub(now_ms).div_ceil(1000);
             properties::put(out, MESSAGE_EXPIRY, Value::Number(u32::try_from(left_s).unwrap_or(u32::MAX)));
         }
-        let mut unused = NAMED.map(Some);
+        let (mut unused, mut has_seen_key) = (NAMED.map(Some), false);
         for (index, (name, value)) in self.record.headers().skip(self.has_reserved_header.into()).enumerate() {
             let may_be_named = !self.is_own || index < self.marks.named_count.into();
             let named = unused.iter_mut().find_map(|slot| slot.take_if(|(_, known)| may_be_named && *known == name));
-            if self.is_own || name != SUBJECT {
+            let is_key = may_be_named && name == SUBJECT && !std::mem::replace(&mut has_seen_key, true);
+            if !is_key {
                 put_header(out, named.map_or(USER_PROPERTY, |(id, _)| id), name, value.unwrap_or_default());
             }
         }

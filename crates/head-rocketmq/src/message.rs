@@ -27,9 +27,10 @@ use model::varint;
 use std::io::Read;
 
 const OWN_HEADER: &str = "rocketmq";
+const SUBJECT: &str = "subject";
 /// The properties that other protocols know under another name, and their headers.
 const SHARED: [(&str, &str); 4] =
-    [(TAGS, "subject"), (KEYS, "keys"), (UNIQUE_KEY, "message-id"), (CORRELATION_ID, "correlation-id")];
+    [(TAGS, SUBJECT), (KEYS, "keys"), (UNIQUE_KEY, "message-id"), (CORRELATION_ID, "correlation-id")];
 /// The born host of a record from another protocol.
 pub const UNKNOWN_HOST: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
@@ -167,6 +168,14 @@ impl<'a> View<'a> {
     /// All properties. Headers that are no text, or that pose as reserved properties, are left out.
     pub fn properties(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
         let headers = self.record.headers().skip(self.private_count).filter_map(property_of);
+        // Other protocols write numbers in binary, and some of those numbers are valid UTF-8 by chance.
+        let (is_own, mut has_tag) = (self.own.is_some(), false);
+        let headers = headers.filter(move |(_, value)| is_own || !value.contains('\0'));
+        // Only the first `subject` routes. A later one belongs to the application.
+        let headers = headers.map(move |(name, value)| {
+            let is_later = name == TAGS && std::mem::replace(&mut has_tag, true);
+            (if is_later { SUBJECT } else { name }, value)
+        });
         // The key of a foreign record stands in for the tag, the keys and the message group.
         let key = self.record.key.filter(|key| self.own.is_none() && !key.is_empty());
         let key = key.and_then(|key| str::from_utf8(key).ok()).filter(|key| properties::is_expressible(KEYS, key));

@@ -28,6 +28,7 @@ use crate::session::publish_checks::expiration_ms;
 use crate::session::{Content, Publish};
 use crate::wire::{Properties, RawField, ShortString, Table, TableWriter, Value, frame};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kernel::origin::Origin;
 use kernel::queue::{Attributes, Death, Deaths, Delivery, Route};
 use kernel::subscription::SettleReason;
 use model::batch::{self, Builder, Record};
@@ -113,6 +114,8 @@ struct Routing {
 struct RoutingHeaders {
     more_keys: Vec<Bytes>,
     record_key: Option<Bytes>,
+    /// The application has a header `subject`, which other protocols must not take for the routing key.
+    has_own_subject: bool,
     delay_ms: Option<u64>,
 }
 
@@ -154,7 +157,7 @@ impl Writer {
             let routing = Routing { topic, keys, attributes, priority, ttl_ms, delay_ms };
             self.open = Some(OpenRoute { routing, records: Builder::with_room(self.batch_bytes) });
         }
-        self.record(now, publish, found.record_key.as_deref(), reply_to);
+        self.record(now, publish, &found, reply_to);
         Ok(true)
     }
 
@@ -195,6 +198,7 @@ impl Writer {
                 return;
             }
             b"x-key" if matches!(field.tag, b'S' | b'x') => found.record_key = Some(headers.slice_ref(field.value)),
+            SUBJECT => found.has_own_subject = true,
             b"x-delay" => {
                 found.delay_ms = match super::number(field) {
                     Some(super::Number::Int(ms)) => u64::try_from(ms).ok().filter(|ms| *ms > 0),
@@ -206,11 +210,11 @@ impl Writer {
         self.tags.push(field.tag);
     }
 
-    fn record(&mut self, now: Now, publish: &Publish, record_key: Option<&[u8]>, reply_to: Option<&ShortString>) {
+    fn record(&mut self, now: Now, publish: &Publish, found: &RoutingHeaders, reply_to: Option<&ShortString>) {
         let Publish { method, properties, content, .. } = publish;
-        let routing_key = method.routing_key.as_bytes();
+        let (routing_key, record_key) = (method.routing_key.as_bytes(), found.record_key.as_deref());
         let key = record_key.or((!routing_key.is_empty()).then_some(routing_key));
-        let has_subject = record_key.is_some_and(|key| key != routing_key);
+        let has_subject = found.has_own_subject || record_key.is_some_and(|key| key != routing_key);
         let mut flags = (&content.properties[..]).try_get_u16().unwrap_or(0);
         if has_subject {
             flags |= HAS_SUBJECT;
@@ -413,7 +417,9 @@ fn foreign(record: &Record<'_>, additions: BrokerHeaders<'_>, out: &mut BytesMut
     let mut properties = Properties::default();
     let mut subject = None;
     let mut headers = TableWriter::new();
-    for (name, value) in record.headers().filter(|(name, _)| name.len() <= 255 && !additions.replace(name)) {
+    // Only the head that wrote a record can read that record's first header.
+    let shared = record.headers().skip(usize::from(additions.delivery.origin > Origin::VERBATIM));
+    for (name, value) in shared.filter(|(name, _)| name.len() <= 255 && !additions.replace(name)) {
         let place = match name {
             SUBJECT => Some(&mut subject),
             b"content-type" => Some(&mut properties.content_type),
