@@ -7,6 +7,7 @@
 
 pub mod clients;
 pub mod coordinator;
+pub mod dead_letters;
 mod error;
 pub mod filter;
 pub mod groups;

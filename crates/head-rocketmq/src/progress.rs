@@ -8,10 +8,12 @@ use crate::error::Error;
 use crate::tasks::Broker;
 use crate::topics::Topic;
 use kernel::auth::Action;
+use kernel::command::Describe;
 use kernel::lease::{LeaseError, LedgerAction, LedgerFigures, Manage, Start};
 use kernel::{Command, Reply};
 use model::{Offset, PartitionId, ShardId, TopicId};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 const DESCRIBE: LedgerAction = LedgerAction::Describe { leases_max: 0 };
 
@@ -26,6 +28,12 @@ pub struct Position {
 
 /// Positions by group and topic, and then by queue.
 pub type Positions = BTreeMap<(String, String), BTreeMap<u32, Position>>;
+
+/// Counts the readable messages from a group's positions on. A queue without a position counts in full.
+pub fn lag(spans: &[Range<u64>], positions: &BTreeMap<u32, Position>) -> u64 {
+    let consumed = |queue: u32| positions.get(&queue).map_or(0, |at| at.consumed);
+    (0..).zip(spans).map(|(queue, span)| span.end.saturating_sub(consumed(queue).max(span.start))).sum()
+}
 
 impl Broker {
     /// `None` selects every group or topic that the caller may describe.
@@ -43,12 +51,33 @@ impl Broker {
                 note(&one.group, &stored.name, one.queue, one.offset, one.offset);
             }
         }
-        for shard in (0..catalog.shard_count()).map(ShardId) {
-            for one in self.manage_on(shard, group, None, DESCRIBE).await? {
-                note(&one.group, &one.source, one.index, one.floor.0, one.frontier.0);
-            }
+        for one in self.ledgers(group, 0).await? {
+            note(&one.group, &one.source, one.index, one.floor.0, one.frontier.0);
         }
         Ok(positions)
+    }
+
+    /// Describes the visible ledgers of one group or of all groups, with up to `leases_max` leases from each shard.
+    pub async fn ledgers(&self, group: Option<&str>, leases_max: u32) -> Result<Vec<LedgerFigures>, Error> {
+        let mut ledgers = Vec::new();
+        for shard in (0..self.catalog().shard_count()).map(ShardId) {
+            ledgers.extend(self.manage_on(shard, group, None, LedgerAction::Describe { leases_max }).await?);
+        }
+        Ok(ledgers)
+    }
+
+    /// The readable offsets of each queue of a topic.
+    pub async fn spans(&self, topic: &Topic) -> Result<Vec<Range<u64>>, Error> {
+        let reader = self.acting_as(topic.ctx.clone());
+        let describe = |partition| Command::Describe(Describe { partition, producers_max: 0 });
+        let asks: Vec<_> =
+            topic.stored.partitions.iter().map(|at| reader.ask(at.shard, describe(at.partition))).collect();
+        let mut spans = Vec::with_capacity(asks.len());
+        for asked in asks {
+            let Reply::Described(described) = asked.await else { return Err(Error::unexpected()) };
+            spans.push(described.map(|queue| queue.start.0..queue.high.0)?);
+        }
+        Ok(spans)
     }
 
     /// The offset at which a pulling consumer of the group continues.

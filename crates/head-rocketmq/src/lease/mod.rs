@@ -11,6 +11,7 @@ pub mod lite;
 mod poll;
 
 use crate::coordinator::Verb;
+use crate::dead_letters::RESENT_QUEUE;
 use crate::error::Error;
 use crate::filter::Filter;
 use crate::groups::{Committed, GroupSettings};
@@ -75,16 +76,23 @@ impl Broker {
         let group = self.adopt_offsets(receive.group, &topic).await?;
         let rules = rules(receive, &group, self.dead_letters(receive.group, &topic).await?);
         let rules = Acquire { bytes_max: self.answer_bytes_max(BYTES_MAX), ..rules };
-        let sources = self.sources(receive, &topic).await?;
+        let mut sources = self.sources(receive, &topic).await?;
+        let resent = self.resent_queue(receive.group, &topic).filter(|_| receive.lite.is_none());
+        sources.extend(resent);
         if sources.is_empty() {
             self.until(until_us, interrupt).await;
             return Ok(Acquired::default());
         }
-        // The rights on a topic cover its lite topics, which only the head knows.
+        // The rights on a topic cover its lite topics and its resent messages, which only the head knows.
         let system = self.as_system();
         loop {
             self.renewed().ok_or_else(Error::denied)?.leased_topic(receive.group, receive.topic)?;
-            let acquired = poll::run(&system, rules.clone(), &sources, std::future::pending()).await?;
+            let mut acquired = poll::run(&system, rules.clone(), &sources, std::future::pending()).await?;
+            for leased in &mut acquired.records {
+                if resent.is_some_and(|at| at.partition == leased.receipt.partition) {
+                    leased.index = RESENT_QUEUE;
+                }
+            }
             let wait_ms = until_us.saturating_sub(self.now().mono_us).div_ceil(1000);
             if !acquired.records.is_empty() || acquired.probe == Some(true) || wait_ms == 0 {
                 self.settings.traffic.lock().delivered.add(self.now().wall_ms, acquired.records.len() as u64);
@@ -117,13 +125,13 @@ impl Broker {
         receipts: &[Receipt],
         how: Resolution,
     ) -> Result<Resolved, Error> {
-        if !self.ctx.may_group(group, Action::Read) {
+        if !self.ctx.may_group(group, Action::Read) || !topic.ctx.may_topic(topic.name(), Action::Read) {
             return Err(Error::denied());
         }
-        let reader = self.acting_as(topic.ctx.clone());
+        let reader = self.as_system();
         let submit = |run: &[Receipt]| {
             let resolve = Box::new(Resolve { group: group.into(), receipts: run.to_vec(), how: how.clone() });
-            (run.len(), shard_of(topic, &run[0]).map(|shard| reader.ask(shard, Command::Resolve(resolve))))
+            (run.len(), self.shard_of(group, topic, &run[0]).map(|shard| reader.ask(shard, Command::Resolve(resolve))))
         };
         let asks: Vec<_> = receipts.chunk_by(|left, right| left.partition == right.partition).map(submit).collect();
         let mut results = Vec::with_capacity(receipts.len());
@@ -136,6 +144,13 @@ impl Broker {
             results.extend(resolved?);
         }
         Ok(results)
+    }
+
+    /// `None` if the receipt belongs to another topic.
+    pub fn shard_of(&self, group: &str, topic: &Topic, receipt: &Receipt) -> Option<ShardId> {
+        let holds = |at: &Placement| at.partition == receipt.partition;
+        let own = topic.stored.partitions.iter().copied().find(holds);
+        own.or_else(|| self.resent_queue(group, topic).filter(holds)).map(|at| at.shard)
     }
 
     /// The destination of the group's dead letters from `origin`. The caller has checked the rights on the group.
@@ -199,11 +214,6 @@ impl Broker {
         }
         Ok(sources)
     }
-}
-
-/// `None` if the receipt belongs to another topic.
-pub fn shard_of(topic: &Topic, receipt: &Receipt) -> Option<ShardId> {
-    topic.stored.partitions.iter().find(|at| at.partition == receipt.partition).map(|at| at.shard)
 }
 
 fn manage(group: &str, queues: &[Placement], action: LedgerAction) -> Command {

@@ -6,6 +6,7 @@
 
 use crate::client::consumer_protocol::read_assignment;
 use crate::client::refusal::name_of;
+use contract::Head;
 use head_kafka::coordinator::GROUPS;
 use head_kafka::coordinator::messages::{
     Answer, Ask, Commit, CommitPartition, CommitTopic, Delete, Describe, FetchOffsets, List,
@@ -15,8 +16,8 @@ use kernel::catalog::Topic;
 use kernel::command::TopicSettings;
 use kernel::{Command, Reply};
 use model::TopicId;
-use ops::admin::dialect::{Commits, LogDialect, SettingChanges};
-use ops::admin::groups::{GroupAnswer, GroupSummary, MemberShape};
+use ops::admin::dialect::{Commits, GroupDialect, LogDialect, SettingChanges};
+use ops::admin::groups::{GroupAnswer, GroupSummary, MemberShape, Resent};
 use ops::admin::host::Pending;
 use ops::admin::{AdminError, Result, Scope};
 use std::sync::Arc;
@@ -47,6 +48,12 @@ impl LogDialect for KafkaDialect {
             head_kafka::admin::topic_settings(defaults?, current, changes).map_err(AdminError::invalid)
         })
     }
+}
+
+impl GroupDialect for KafkaDialect {
+    fn protocol(&self) -> &'static str {
+        head_kafka::Kafka::PROTOCOL.name
+    }
 
     fn groups<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<Vec<GroupSummary>>> {
         Box::pin(async move {
@@ -55,6 +62,7 @@ impl LogDialect for KafkaDialect {
             check(listed.error_code, "")?;
             let groups = listed.groups.into_iter().map(|group| GroupSummary {
                 group_id: group.group.to_string(),
+                protocol: self.protocol().to_owned(),
                 protocol_type: group.protocol_type.to_string(),
                 state: group.state.to_string(),
             });
@@ -77,6 +85,7 @@ impl LogDialect for KafkaDialect {
             });
             Ok(GroupAnswer {
                 group_id: id.to_owned(),
+                protocol: self.protocol().to_owned(),
                 state: group.state.to_string(),
                 protocol_type: group.protocol_type.to_string(),
                 protocol_name: group.protocol_name.to_string(),
@@ -85,6 +94,7 @@ impl LogDialect for KafkaDialect {
                 offsets: Vec::new(),
                 offsets_complete: false,
                 lag_total: 0,
+                unfinished: None,
             })
         })
     }
@@ -130,6 +140,10 @@ impl LogDialect for KafkaDialect {
             };
             done.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|result| check(result.error_code, id))
         })
+    }
+
+    fn resend<'a>(&'a self, _: &'a Scope, _: &'a str, _: u32) -> Pending<'a, Result<Resent>> {
+        Box::pin(async { Err(AdminError::invalid("a Kafka group has no dead letters")) })
     }
 
     fn delete_group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<()>> {

@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Connects `ops::admin` to the running node.
 //!
-//! Owns: the node's [`Host`], and the choice of dialects: AMQP's words for queues, Kafka's words for topics and groups.
+//! Owns: the node's [`Host`], and the choice of dialects: AMQP's words for queues, Kafka's words for topics.
 //! Must not know: who calls, or what the caller may do.
 
 mod amqp;
 mod kafka;
+mod rocketmq;
+mod rocketmq_census;
 
 pub use kafka::KafkaDialect;
+pub use rocketmq::RocketMqDialect;
 
 use crate::access::{logins, passwords};
 use crate::net::views;
@@ -20,7 +23,7 @@ use kernel::auth::facts::Namespace;
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
 use model::{HolderId, Now, ShardId};
-use ops::admin::dialect::{LogDialect, QueueDialect};
+use ops::admin::dialect::{GroupDialect, LogDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
 use ops::admin::{AdminError, Result};
 use std::sync::Arc;
@@ -35,16 +38,18 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct NodeHost {
     node: Arc<Node>,
     kafka: KafkaDialect,
+    rocketmq: Arc<RocketMqDialect>,
     policies: PolicyCache,
     policies_lock: Mutex<()>,
     registry_lock: Mutex<()>,
 }
 
 impl NodeHost {
-    pub fn new(node: Arc<Node>, kafka: KafkaDialect) -> NodeHost {
+    pub fn new(node: Arc<Node>, kafka: KafkaDialect, rocketmq: Arc<RocketMqDialect>) -> NodeHost {
         NodeHost {
             node,
             kafka,
+            rocketmq,
             policies: PolicyCache::default(),
             policies_lock: Mutex::new(()),
             registry_lock: Mutex::new(()),
@@ -115,6 +120,10 @@ impl Host for NodeHost {
 
     fn log_dialect(&self) -> &dyn LogDialect {
         &self.kafka
+    }
+
+    fn group_dialects(&self) -> Vec<&dyn GroupDialect> {
+        vec![&self.kafka, &*self.rocketmq]
     }
 }
 

@@ -172,10 +172,10 @@ impl Api {
     }
 
     /// Deletes topics or groups. A refusal does not stop the remaining deletions.
-    pub fn delete_each(&self, noun: &str, names: &[String]) -> Result<(), CommandError> {
+    pub fn delete_each(&self, noun: &str, names: &[String], path: impl Fn(&str) -> String) -> Result<(), CommandError> {
         let (mut deleted, mut errors) = (Vec::new(), Vec::new());
         for name in names {
-            match self.call(&format!("{noun} {name:?}"), "DELETE", &format!("{noun}s/{}", encoded(name)), None) {
+            match self.call(&format!("{noun} {name:?}"), "DELETE", &path(name), None) {
                 Ok(_) => deleted.push(name),
                 Err(error) => errors.push(error),
             }

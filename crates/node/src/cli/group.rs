@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! `polylog group`: lists, describes, resets and deletes consumer groups through `/v1`.
+//! `polylog group`: lists, describes, resets and deletes consumer groups through `/v1`, and resends dead letters.
 
 use super::api::{Api, NodeFlags, parse, table};
 use super::outcome::CommandError;
@@ -9,7 +9,7 @@ use super::{now_ms, topic};
 use crate::http::query::encoded;
 use crate::text::moment::{read_duration_ms, read_time};
 use clap::{Args, Subcommand};
-use ops::admin::groups::{GroupAnswer, GroupSummary};
+use ops::admin::groups::{GroupAnswer, GroupSummary, RESEND_COUNT_MAX, Resent, Unfinished};
 use ops::admin::offsets::{Anchor, Move, Moves, Position};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,10 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum GroupCommand {
     /// List consumer groups
     List(List),
-    /// Show members, assignments and lag
+    /// Show members, assignments, lag, leases, retries and dead letters
     Describe(Describe),
     /// Reset the offsets of a group without members; a dry run unless --execute is given
     Reset(Box<Reset>),
+    /// Send a RocketMQ group's dead letters back to that group, oldest first
+    Resend(Resend),
     /// Delete groups without members, including their offsets
     Delete(Delete),
 }
@@ -32,6 +34,8 @@ pub struct List {
     #[arg(long, value_name = "STATES", value_delimiter = ',')]
     state: Vec<String>,
     #[command(flatten)]
+    protocol: Protocol,
+    #[command(flatten)]
     node: NodeFlags,
 }
 
@@ -39,6 +43,8 @@ pub struct List {
 pub struct Describe {
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
+    #[command(flatten)]
+    protocol: Protocol,
     #[command(flatten)]
     node: NodeFlags,
 }
@@ -55,6 +61,8 @@ pub struct Reset {
     /// Apply the new offsets
     #[arg(long)]
     execute: bool,
+    #[command(flatten)]
+    protocol: Protocol,
     #[command(flatten)]
     node: NodeFlags,
 }
@@ -89,7 +97,29 @@ pub struct Delete {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
+    protocol: Protocol,
+    #[command(flatten)]
     node: NodeFlags,
+}
+
+#[derive(Args, Debug)]
+pub struct Resend {
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Stop after this many dead letters [default: all that wait now]
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    #[command(flatten)]
+    protocol: Protocol,
+    #[command(flatten)]
+    node: NodeFlags,
+}
+
+#[derive(Args, Debug)]
+struct Protocol {
+    /// kafka or rocketmq; needed if both have a group of the same name
+    #[arg(long, value_name = "PROTOCOL")]
+    protocol: Option<String>,
 }
 
 impl GroupCommand {
@@ -98,6 +128,7 @@ impl GroupCommand {
             GroupCommand::List(list) => list.run(),
             GroupCommand::Describe(describe) => describe.run(),
             GroupCommand::Reset(reset) => reset.run(),
+            GroupCommand::Resend(resend) => resend.run(),
             GroupCommand::Delete(delete) => delete.run(),
         }
     }
@@ -109,11 +140,12 @@ impl List {
         // `PreparingRebalance` and `preparing-rebalance` name the same state.
         let normal = |state: &String| state.replace(['-', '_', ' '], "").to_ascii_lowercase();
         let wanted: Vec<String> = self.state.iter().map(normal).collect();
-        let mut groups: Vec<GroupSummary> = api.rows("groups", "")?;
+        let mut groups: Vec<GroupSummary> = api.rows("groups", &self.protocol.parameter())?;
         groups.retain(|group| wanted.is_empty() || wanted.contains(&normal(&group.state)));
         let mut rows = Vec::new();
-        for GroupSummary { group_id, state, protocol_type } in groups {
-            rows.push(json!({ "group": group_id, "state": state, "type": "classic", "protocol_type": protocol_type }));
+        for GroupSummary { group_id, protocol, state, protocol_type } in groups {
+            let kind = type_name(&protocol);
+            rows.push(json!({ "group": group_id, "state": state, "type": kind, "protocol_type": protocol_type }));
         }
         let columns =
             [(Column::Text("GROUP"), "group"), (Column::Text("STATE"), "state"), (Column::Text("TYPE"), "type")];
@@ -126,7 +158,7 @@ impl Describe {
         let (api, node_id) = self.node.connect()?;
         let (mut rows, mut texts) = (Vec::new(), Vec::new());
         for name in &self.names {
-            let mut group = fetch(&api, name)?;
+            let mut group = self.protocol.fetch(&api, name)?;
             group.members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
             if !group.offsets_complete {
                 eprintln!("polylog: group {name:?} has more committed offsets than one answer shows");
@@ -149,13 +181,13 @@ impl Reset {
         }
         let (api, _) = self.node.connect()?;
         let subject = format!("group {name:?}");
-        match api.find::<GroupAnswer>(&subject, &path(name))? {
+        match api.find::<GroupAnswer>(&subject, &self.protocol.path(name, ""))? {
             Some(_) => {}
             None if topics.is_empty() => return Err(api.missing("group", "group_id", name)),
             None => eprintln!("polylog: group {name:?} does not exist; --execute creates it"),
         }
         let body = json!({ "to": to, "topics": topics, "dry_run": !self.execute });
-        let Moves { moves } = parse(api.call(&subject, "POST", &(path(name) + "/reset"), Some(&body))?)?;
+        let Moves { moves } = parse(api.call(&subject, "POST", &self.protocol.path(name, "/reset"), Some(&body))?)?;
         let mut rows = Vec::new();
         for Move { topic, partition, from_offset: from, to_offset: to, clamped } in moves {
             if clamped {
@@ -195,24 +227,60 @@ impl Target {
     }
 }
 
+impl Resend {
+    fn run(&self) -> Result<(), CommandError> {
+        let ((api, _), name) = (self.node.connect()?, &self.name);
+        let (subject, path) = (format!("group {name:?}"), self.protocol.path(name, "/resend"));
+        let Some(Unfinished { dead_letters, dead_letter_topic, .. }) = self.protocol.fetch(&api, name)?.unfinished
+        else {
+            return Err(CommandError::failed(format!("{subject}: the group's protocol has no dead letters")));
+        };
+        // A message that fails again returns as a new dead letter, so the count is fixed at the start.
+        let wanted = dead_letters.min(self.count.unwrap_or(u64::MAX));
+        let (mut resent, mut skipped, mut remaining) = (0, 0, dead_letters);
+        while resent + skipped < wanted && remaining > 0 {
+            let body = json!({ "count_max": u64::from(RESEND_COUNT_MAX).min(wanted - resent - skipped) });
+            let step: Resent = parse(api.call(&subject, "POST", &path, Some(&body))?)?;
+            (resent, skipped, remaining) = (resent + step.resent, skipped + step.skipped, step.remaining);
+        }
+        let mut lines = vec![format!("resent: {resent}, remaining: {remaining}")];
+        if skipped > 0 {
+            lines.push(format!("skipped: {skipped}, which have no way back and stay in {dead_letter_topic}"));
+        }
+        api.report(&json!(Resent { resent, skipped, remaining }), lines.into_iter())
+    }
+}
+
 impl Delete {
     fn run(&self) -> Result<(), CommandError> {
         let (api, _) = self.node.connect()?;
         // One wrong name stops the command before any deletion.
-        self.names.iter().try_for_each(|name| fetch(&api, name).map(drop))?;
+        self.names.iter().try_for_each(|name| self.protocol.fetch(&api, name).map(drop))?;
         if !self.yes {
             confirm(&format!("Delete {} with all committed offsets?", self.names.join(", ")))?;
         }
-        api.delete_each("group", &self.names)
+        api.delete_each("group", &self.names, |name| self.protocol.path(name, ""))
     }
 }
 
-fn path(name: &str) -> String {
-    format!("groups/{}", encoded(name))
+impl Protocol {
+    fn parameter(&self) -> String {
+        self.protocol.as_ref().map(|protocol| format!("protocol={}", encoded(protocol))).unwrap_or_default()
+    }
+
+    fn path(&self, name: &str, action: &str) -> String {
+        format!("groups/{}{action}?{}", encoded(name), self.parameter())
+    }
+
+    fn fetch(&self, api: &Api, name: &str) -> Result<GroupAnswer, CommandError> {
+        api.find(&format!("group {name:?}"), &self.path(name, ""))?
+            .ok_or_else(|| api.missing("group", "group_id", name))
+    }
 }
 
-fn fetch(api: &Api, name: &str) -> Result<GroupAnswer, CommandError> {
-    api.find(&format!("group {name:?}"), &path(name))?.ok_or_else(|| api.missing("group", "group_id", name))
+/// Kafka's tools call Kafka's groups `classic`.
+fn type_name(protocol: &str) -> &str {
+    if protocol == "kafka" { "classic" } else { protocol }
 }
 
 /// Returns one row for each partition that the group has committed or that a member reads.
@@ -265,6 +333,8 @@ fn to_json(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> Value {
         "coordinator": node_id,
         "members": members.collect::<Value>(),
         "offsets": offsets,
+        "type": type_name(&group.protocol),
+        "unfinished": group.unfinished,
     })
 }
 
@@ -276,6 +346,7 @@ fn to_text(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> String {
         text += &format!("protocol     {}\n", plain(&protocol.join(", ")));
     }
     text += &format!("coordinator  {node_id}\n");
+    text.extend(group.unfinished.as_ref().map(unfinished_text));
     if !group.members.is_empty() {
         let mut table = Table::new(&["MEMBER", "CLIENT", "HOST", "ASSIGNED"].map(Column::Text));
         for member in &group.members {
@@ -297,6 +368,23 @@ fn to_text(group: &GroupAnswer, offsets: &[Value], node_id: i32) -> String {
             (Column::Text("MEMBER"), "member"),
         ];
         text += &format!("\n{}", table(offsets, &columns));
+    }
+    text
+}
+
+fn unfinished_text(unfinished: &Unfinished) -> String {
+    let Unfinished { leased, retrying, dead_letters, dead_letter_topic, leases, .. } = unfinished;
+    let mut text = format!("leased       {leased}\nretrying     {retrying}\n");
+    text += &format!("dead letters {dead_letters} in {}\n", plain(dead_letter_topic));
+    if !leases.is_empty() {
+        let numbers = ["PARTITION", "OFFSET", "DELIVERIES", "SECONDS-LEFT"].map(Column::Number);
+        let mut table = Table::new(&[&[Column::Text("LEASED-FROM")], &numbers[..]].concat());
+        for lease in leases {
+            let left_s = lease.until_ms.saturating_sub(now_ms() as u64).div_ceil(1000);
+            let numbers = [lease.partition.into(), lease.offset, lease.deliveries.into(), left_s];
+            table.add(std::iter::once(lease.topic.clone()).chain(numbers.iter().map(u64::to_string)));
+        }
+        text += &format!("\n{}", table.to_text());
     }
     text
 }

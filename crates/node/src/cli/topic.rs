@@ -250,7 +250,7 @@ impl Delete {
         if !self.yes {
             confirm(&format!("Delete {} with all records?", self.names.join(", ")))?;
         }
-        api.delete_each("topic", &self.names)
+        api.delete_each("topic", &self.names, path)
     }
 }
 

@@ -6,9 +6,11 @@
 //!
 //! Owns: this cache and the bound on series. Must not know: how lag is counted or printed.
 
+use crate::admin::RocketMqDialect;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use ops::admin::Admin;
 use ops::admin::groups::Lags;
+use ops::metrics::rocketmq::Census;
 use ops::metrics::{GroupLag, GroupLevels};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -32,13 +34,14 @@ impl Lag {
     }
 
     /// Returns recent figures, or `None` until a count has succeeded.
-    pub async fn look(&self, admin: &Admin) -> Option<GroupLevels> {
+    pub async fn look(&self, admin: &Admin, rocketmq: &RocketMqDialect) -> Option<GroupLevels> {
         if let Ok(mut tried) = self.tried.try_lock()
             && tried.is_none_or(|at| at.elapsed() >= CACHE_AGE_MAX)
         {
             *tried = Some(Instant::now());
             if let Ok(Ok(lags)) = tokio::time::timeout(TIMEOUT, admin.lags(DEFAULT_NAMESPACE)).await {
-                *self.last.lock().await = Some((Instant::now(), self.levels(lags)));
+                let levels = self.levels(lags, self.census(rocketmq).await);
+                *self.last.lock().await = Some((Instant::now(), levels));
             }
         }
         let last = self.last.lock().await;
@@ -46,7 +49,15 @@ impl Lag {
         Some(GroupLevels { age_s: at.elapsed().as_secs(), ..levels.clone() })
     }
 
-    fn levels(&self, lags: Lags) -> GroupLevels {
+    async fn census(&self, rocketmq: &RocketMqDialect) -> Option<Census> {
+        let mut census = tokio::time::timeout(TIMEOUT, rocketmq.census(self.series_max)).await.ok()?.ok()?;
+        if let Some((at, GroupLevels { rocketmq: Some(earlier), .. })) = &*self.last.lock().await {
+            census.compare(earlier, at.elapsed());
+        }
+        Some(census)
+    }
+
+    fn levels(&self, lags: Lags, rocketmq: Option<Census>) -> GroupLevels {
         let shown = lags.records.iter().filter(|((group, _), _)| group.len() <= LABEL_BYTES_MAX).take(self.series_max);
         let shown: Vec<GroupLag> = shown
             .map(|((group, topic), &records)| GroupLag { group: group.to_string(), topic: topic.to_string(), records })
@@ -56,6 +67,7 @@ impl Lag {
             left_out: (lags.records.len() - shown.len()) as u64 + lags.incomplete,
             lag_max_records: lags.records.values().copied().max().unwrap_or(0),
             lags: shown,
+            rocketmq,
             age_s: 0,
         }
     }

@@ -22,7 +22,7 @@ mod v1;
 
 pub use about::About;
 
-use crate::admin::{KafkaDialect, NodeHost};
+use crate::admin::{KafkaDialect, NodeHost, RocketMqDialect};
 use crate::net::accept;
 use crate::node::Node;
 use crate::shards::disk_usage::DiskUsage;
@@ -35,6 +35,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{any, get};
+use contract::settings::Values;
 use lag::Lag;
 use listener::{BoundedListener, CONNECTIONS_MAX, Client};
 use ops::admin::host::Host;
@@ -69,6 +70,7 @@ pub struct Pages {
     /// Set once recovery is over.
     node: OnceLock<Arc<Node>>,
     host: OnceLock<Arc<dyn Host>>,
+    rocketmq: OnceLock<Arc<RocketMqDialect>>,
     requests: Semaphore,
     turns: Semaphore,
     rates: management::Rates,
@@ -85,6 +87,7 @@ impl Pages {
             listeners: OnceLock::new(),
             node: OnceLock::new(),
             host: OnceLock::new(),
+            rocketmq: OnceLock::new(),
             requests: Semaphore::new(REQUESTS_MAX),
             turns: Semaphore::new(TURNS_MAX),
             rates: management::Rates::default(),
@@ -92,10 +95,12 @@ impl Pages {
     }
 
     /// Opens administration after recovery, and finishes interrupted policy changes in the background.
-    pub fn attach(&self, node: &Arc<Node>, default_partition_count: u32) {
+    pub fn attach(&self, node: &Arc<Node>, values: &Values) {
         let node = self.node.get_or_init(|| node.clone());
+        let rocketmq = self.rocketmq.get_or_init(|| Arc::new(RocketMqDialect::new(node.clone(), values))).clone();
+        let default_partition_count = values.get::<u64>("kafka.default_partitions") as u32;
         let kafka = KafkaDialect { node_id: self.about.node_id, default_partition_count };
-        let host = self.host.get_or_init(|| Arc::new(NodeHost::new(node.clone(), kafka))).clone();
+        let host = self.host.get_or_init(|| Arc::new(NodeHost::new(node.clone(), kafka, rocketmq))).clone();
         node.runtime.spawn(async move {
             if let Err(error) = ops::admin::limits::upgrade(&*host).await {
                 tracing::warn!(%error, "connection limits of an earlier version are not in force");
@@ -245,8 +250,8 @@ async fn metrics_text(pages: &Pages) -> Response {
 async fn levels(pages: &Pages) -> Levels {
     let disk = pages.disk.look().await;
     let node = pages.node.get();
-    let groups = match pages.host.get() {
-        Some(host) => pages.lag.look(&Admin::operator(host.clone())).await,
+    let groups = match pages.host.get().zip(pages.rocketmq.get()) {
+        Some((host, rocketmq)) => pages.lag.look(&Admin::operator(host.clone()), rocketmq).await,
         None => None,
     };
     Levels {

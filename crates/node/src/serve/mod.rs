@@ -82,7 +82,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         operator_token::publish(&settings.data_dir, http, &node.logins.operator_token);
     }
     runtime.block_on(first_users::create(&node, settings))?;
-    pages.attach(&node, loaded.values.get::<u64>("kafka.default_partitions") as u32);
+    pages.attach(&node, &loaded.values);
 
     let shared = listeners::share(&node, settings, info, limits, open_files_max);
     let protocols = listeners::open(loaded, &shared)?;

@@ -26,6 +26,8 @@ pub enum Received {
 pub struct AmqpClient {
     pub stream: TcpStream,
     input: BytesMut,
+    /// The encoded properties of the latest message.
+    pub properties: Bytes,
 }
 
 impl AmqpClient {
@@ -34,7 +36,7 @@ impl AmqpClient {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(LONG)).unwrap();
         stream.set_nodelay(true).unwrap();
-        let mut client = AmqpClient { stream, input: BytesMut::new() };
+        let mut client = AmqpClient { stream, input: BytesMut::new(), properties: Bytes::new() };
         client.stream.write_all(&frame::PROTOCOL_HEADER).unwrap();
         let start = client.hear();
         assert!(matches!(start, Received::Method(Method::ConnectionStart(_))), "{start:?}");
@@ -117,6 +119,7 @@ impl AmqpClient {
         while (body.len() as u64) < header.body_bytes {
             body.extend_from_slice(&self.hear_frame().unwrap().payload);
         }
+        self.properties = header.properties;
         Received::Content(method, body.freeze())
     }
 
@@ -160,8 +163,13 @@ impl AmqpClient {
 
 /// The frames that publish one message to a queue.
 pub fn message_frames(queue: &str, properties: &Properties, body: &[u8]) -> BytesMut {
+    routed_frames("", queue, properties, body)
+}
+
+/// The frames that publish one message to an exchange.
+pub fn routed_frames(exchange: &str, key: &str, properties: &Properties, body: &[u8]) -> BytesMut {
     let mut out = BytesMut::new();
-    let publish = BasicPublish { routing_key: queue.into(), ..BasicPublish::default() };
+    let publish = BasicPublish { exchange: exchange.into(), routing_key: key.into(), ..BasicPublish::default() };
     frame::put_method(&mut out, CHANNEL, &publish.into());
     let properties = frame::properties_bytes(properties);
     frame::put_header(&mut out, CHANNEL, &ContentHeader { class_id: 60, body_bytes: body.len() as u64, properties });

@@ -247,10 +247,14 @@ fn groups_show_members_offsets_and_lag() {
     };
     let page = shaped("/v1/groups?limit=1", "GroupsAnswer");
     assert_eq!((&page["total"], &page["next_after"]), (&json!(2), &json!("audit")));
-    assert_eq!(page["groups"], json!([{ "group_id": "audit", "protocol_type": "", "state": "Empty" }]));
+    assert_eq!(
+        page["groups"],
+        json!([{ "group_id": "audit", "protocol": "kafka", "protocol_type": "", "state": "Empty" }])
+    );
     let page = shaped("/v1/groups?limit=1&after=audit", "GroupsAnswer");
     assert_eq!(page["next_after"], Value::Null);
-    let billing = json!([{ "group_id": "billing/eu", "protocol_type": "consumer", "state": "Stable" }]);
+    let billing =
+        json!([{ "group_id": "billing/eu", "protocol": "kafka", "protocol_type": "consumer", "state": "Stable" }]);
     assert_eq!(page["groups"], billing);
 
     let group = shaped("/v1/groups/billing%2Feu", "GroupAnswer");

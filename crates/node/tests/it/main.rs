@@ -4,6 +4,7 @@
 //! Nodes listen on port 0 and report their addresses in the ready line. Tests wait for events (a line, a response, an
 //! exit), never for time.
 
+mod across;
 mod admin;
 mod amqp;
 mod amqp_client;
@@ -27,6 +28,8 @@ mod mqtt_client;
 mod process;
 mod quotas;
 mod rights;
+mod rocketmq_client;
+mod rocketmq_groups;
 mod schema;
 mod service;
 mod settings;

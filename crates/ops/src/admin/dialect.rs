@@ -6,7 +6,7 @@
 //!
 //! Owns: the traits. Must not know: which head implements a trait.
 
-use super::groups::{GroupAnswer, GroupSummary};
+use super::groups::{GroupAnswer, GroupSummary, Resent};
 use super::host::Pending;
 use super::policies::{AppliedPolicies, Policy, PolicyKind};
 use super::queues::NewQueue;
@@ -97,8 +97,8 @@ pub type SettingChanges = BTreeMap<String, Option<String>>;
 /// A group's committed offsets: topic, partition number, offset.
 pub type Commits = Vec<(TopicId, u32, u64)>;
 
-/// Validates topic settings, and talks to the coordinator of consumer groups.
-pub trait LogDialect: Send + Sync {
+/// Validates topic settings. A new group belongs to this dialect unless the request names another protocol.
+pub trait LogDialect: GroupDialect {
     fn default_partition_count(&self) -> u32;
 
     /// Refuses a name that the clients of topics could not use.
@@ -111,6 +111,11 @@ pub trait LogDialect: Send + Sync {
         current: Option<&'a TopicSettings>,
         changes: &'a SettingChanges,
     ) -> Pending<'a, Result<TopicSettings>>;
+}
+
+/// Talks to the coordinator of one protocol's consumer groups.
+pub trait GroupDialect: Send + Sync {
+    fn protocol(&self) -> &'static str;
 
     fn groups<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<Vec<GroupSummary>>>;
 
@@ -128,5 +133,9 @@ pub trait LogDialect: Send + Sync {
         offsets: &'a [(Arc<Topic>, u32, u64)],
     ) -> Pending<'a, Result<()>>;
 
+    /// Sends up to `count_max` dead letters back to the group.
+    fn resend<'a>(&'a self, scope: &'a Scope, id: &'a str, count_max: u32) -> Pending<'a, Result<Resent>>;
+
+    /// Deletes a group without members.
     fn delete_group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<()>>;
 }

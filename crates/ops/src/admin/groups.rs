@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Consumer groups: members, committed offsets and lag.
+//! Consumer groups: members, committed offsets, lag, leases and dead letters.
 //!
-//! The kernel reserves coordinators for administrators, so reads ask the coordinator as the system. An answer still
-//! shows only the topics that the caller may see.
+//! Each protocol keeps its own groups, so two groups can have the same id. An answer shows only the topics that the
+//! caller may see.
 //!
 //! Owns: the definition of lag. Must not know: the coordinator's messages.
 
-use super::dialect::Commits;
+use super::dialect::{Commits, GroupDialect};
+use super::error::optional;
 use super::listing::{Key, Row, Selector};
 use super::{Admin, AdminError, Page, Query, Result, Scope, topics};
-use crate::api::shape::objects;
+use crate::api::shape::{objects, requests};
 use kernel::auth::Principal;
 use kernel::catalog::Placement;
 use kernel::reply::Described;
@@ -22,12 +23,32 @@ const OFFSETS_MAX: usize = 100_000;
 const LAG_OFFSETS_MAX: usize = 200_000;
 /// A count over all groups holds the coordinator's answers for this many groups at a time.
 const LAG_GROUPS_MAX: usize = 64;
+/// One request sends at most this many dead letters back.
+pub const RESEND_COUNT_MAX: u32 = 1_000;
+
+/// Selects one group.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupName<'a> {
+    pub id: &'a str,
+    /// `None` selects the only protocol that has a group of this id.
+    pub protocol: Option<&'a str>,
+}
+
+requests! {
+    /// Sends a group's oldest dead letters back to that group alone.
+    Resend {
+        /// From 1 to 1,000, which is the default. Large messages lower the count.
+        count_max: Option<u32>,
+    }
+}
 
 objects! {
     /// A group in a list.
     GroupSummary {
         /// The id.
         group_id: String,
+        /// The protocol of the members.
+        protocol: String,
         /// `consumer` for consumers; empty for a group that only commits offsets.
         protocol_type: String,
         /// `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`.
@@ -38,11 +59,13 @@ objects! {
     GroupAnswer {
         /// The id.
         group_id: String,
+        /// The protocol of the members.
+        protocol: String,
         /// `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`.
         state: String,
         /// `consumer` for consumers; empty for a group that only commits offsets.
         protocol_type: String,
-        /// The assignment strategy; empty until the members agree.
+        /// The assignment strategy, or the kind of consumer; empty until the members agree.
         protocol_name: String,
         /// The generation, which increases with each rebalance.
         generation_id: i32,
@@ -54,6 +77,48 @@ objects! {
         offsets_complete: bool,
         /// The sum of the lags in `offsets`.
         lag_total: u64,
+        /// Null if the protocol has no leases, retries or dead letters.
+        unfinished: Option<Unfinished>,
+    }
+
+    /// The messages that a group has received and not acknowledged.
+    Unfinished {
+        /// Messages that are invisible until their lease ends.
+        leased: u64,
+        /// Messages that have failed and get another attempt. A pulling group's retry counts once the retry is due.
+        retrying: u64,
+        /// Dead letters that nobody has sent back.
+        dead_letters: u64,
+        /// The topic that gets the dead letters.
+        dead_letter_topic: String,
+        /// The offset of the first dead letter that nobody has sent back.
+        dead_letter_offset: u64,
+        /// Up to 100 of the leases.
+        leases: Vec<LeaseShape>,
+    }
+
+    /// A leased message.
+    LeaseShape {
+        /// The topic.
+        topic: String,
+        /// The partition's index.
+        partition: u32,
+        /// The message's offset.
+        offset: u64,
+        /// 1 for the first delivery.
+        deliveries: u32,
+        /// The end of the lease, in Unix milliseconds.
+        until_ms: u64,
+    }
+
+    /// The result of sending dead letters back. All dead letters also stay in their topic.
+    Resent {
+        /// Dead letters that the group will receive again.
+        resent: u64,
+        /// Dead letters that have no way back, such as the dead letters of a deleted topic.
+        skipped: u64,
+        /// Dead letters that still wait.
+        remaining: u64,
     }
 
     /// A member of a group.
@@ -118,21 +183,28 @@ impl Commit {
 }
 
 impl Admin {
-    pub async fn groups(&self, namespace: &str, query: &Query) -> Result<Page<GroupSummary>> {
+    pub async fn groups(&self, namespace: &str, protocol: Option<&str>, query: &Query) -> Result<Page<GroupSummary>> {
         let scope = self.enter(namespace)?;
+        let (usual, mut groups) = (self.host.log_dialect().protocol(), Vec::new());
         let mut selector = Selector::new(query)?;
-        let groups = self.host.log_dialect().groups(&scope).await?;
-        groups.iter().for_each(|group| selector.offer(Key::named(&group.group_id), group));
+        for dialect in dialects(&scope, protocol)? {
+            groups.extend(dialect.groups(&scope).await?);
+        }
+        for group in &groups {
+            let detail = if group.protocol == usual { "" } else { group.protocol.as_str() };
+            selector.offer(Key { detail, ..Key::named(&group.group_id) }, group);
+        }
         Ok(selector.finish().map(Clone::clone))
     }
 
-    pub async fn group(&self, namespace: &str, id: &str) -> Result<GroupAnswer> {
+    pub async fn group(&self, namespace: &str, name: GroupName<'_>) -> Result<GroupAnswer> {
         let scope = self.enter(namespace)?;
-        let mut group = self.host.log_dialect().group(&scope, id).await?;
+        let (dialect, group) = find(&scope, name).await?;
+        let mut group = group.ok_or_else(|| AdminError::not_found("group", name.id))?;
         for member in &mut group.members {
             member.assigned.retain(|topic, _| topics::find(&scope, topic).is_ok());
         }
-        let commits = visible_commits(&scope, id).await?;
+        let commits = visible_commits(&scope, dialect, name.id).await?;
         let placements: Vec<_> = commits.values().take(OFFSETS_MAX).map(|commit| commit.placement).collect();
         let figures = topics::describe(&scope, &placements).await?;
         let offsets = commits.iter().zip(figures).map(|(((topic, partition), commit), figures)| CommittedShape {
@@ -150,16 +222,28 @@ impl Admin {
     }
 
     /// Deletes a group without members, together with its commits.
-    pub async fn delete_group(&self, namespace: &str, id: &str) -> Result<()> {
-        self.host.log_dialect().delete_group(&self.enter(namespace)?, id).await
+    pub async fn delete_group(&self, namespace: &str, name: GroupName<'_>) -> Result<()> {
+        let scope = self.enter(namespace)?;
+        let (dialect, _) = find(&scope, name).await?;
+        dialect.delete_group(&scope, name.id).await
     }
 
-    /// Counts the lag of every group, and asks each partition only once.
+    pub async fn resend(&self, namespace: &str, name: GroupName<'_>, resend: Resend) -> Result<Resent> {
+        let scope = self.enter(namespace)?;
+        let count_max @ 1..=RESEND_COUNT_MAX = resend.count_max.unwrap_or(RESEND_COUNT_MAX) else {
+            return Err(AdminError::invalid(format!("count_max must be between 1 and {RESEND_COUNT_MAX}")));
+        };
+        let (dialect, Some(_)) = find(&scope, name).await? else { return Err(AdminError::not_found("group", name.id)) };
+        dialect.resend(&scope, name.id, count_max).await
+    }
+
+    /// Counts the lag of every group of the log dialect, and asks each partition only once.
     pub async fn lags(&self, namespace: &str) -> Result<Lags> {
         let scope = self.enter(namespace)?;
         let system = scope.acting_as(Principal::System);
         let (mut lags, mut found) = (Lags::default(), Vec::new());
-        for chunk in self.groups(namespace, &Query::all()).await?.rows.chunks(LAG_GROUPS_MAX) {
+        let protocol = Some(self.host.log_dialect().protocol());
+        for chunk in self.groups(namespace, protocol, &Query::all()).await?.rows.chunks(LAG_GROUPS_MAX) {
             let ids: Vec<&str> = chunk.iter().map(|group| group.group_id.as_str()).collect();
             for (group, commits) in chunk.iter().zip(self.host.log_dialect().commits(&system, &ids).await?) {
                 *lags.states.entry(group.state.clone()).or_default() += 1;
@@ -182,8 +266,37 @@ impl Admin {
     }
 }
 
-pub(super) async fn visible_commits(scope: &Scope, id: &str) -> Result<NamedCommits> {
-    let mut commits = scope.host.log_dialect().commits(scope, &[id]).await?;
+/// Returns a group with its dialect. For a missing group, returns the dialect that would create the group.
+pub(super) async fn find<'a>(
+    scope: &'a Scope,
+    name: GroupName<'_>,
+) -> Result<(&'a dyn GroupDialect, Option<GroupAnswer>)> {
+    let dialects = dialects(scope, name.protocol)?;
+    let (mut owner, mut found) = (dialects[0], None);
+    for dialect in dialects {
+        let Some(group) = optional(dialect.group(scope, name.id).await)? else { continue };
+        if found.is_some() {
+            let (one, other) = (owner.protocol(), dialect.protocol());
+            return Err(AdminError::conflict(format!("{one} and {other} each have this group: name the protocol")));
+        }
+        (owner, found) = (dialect, Some(group));
+    }
+    Ok((owner, found))
+}
+
+/// Returns at least one dialect.
+fn dialects<'a>(scope: &'a Scope, protocol: Option<&str>) -> Result<Vec<&'a dyn GroupDialect>> {
+    let mut dialects = scope.host.group_dialects();
+    let known: Vec<_> = dialects.iter().map(|dialect| dialect.protocol()).collect();
+    dialects.retain(|dialect| protocol.is_none_or(|protocol| protocol == dialect.protocol()));
+    if dialects.is_empty() {
+        return Err(AdminError::invalid(format!("the protocol of a group is one of {}", known.join(", "))));
+    }
+    Ok(dialects)
+}
+
+pub(super) async fn visible_commits(scope: &Scope, dialect: &dyn GroupDialect, id: &str) -> Result<NamedCommits> {
+    let mut commits = dialect.commits(scope, &[id]).await?;
     Ok(named(scope, commits.pop().ok_or_else(AdminError::wrong_reply)??))
 }
 

@@ -4,7 +4,7 @@
 //! Owns: the traits. Must not know: how the node reaches a shard or a connection. A host checks no rights.
 
 use super::Result;
-use super::dialect::{LogDialect, QueueDialect};
+use super::dialect::{GroupDialect, LogDialect, QueueDialect};
 use contract::view::ConnectionView;
 use kernel::auth::facts::Namespace;
 use kernel::auth::registry::{Change, Changed};
@@ -63,6 +63,9 @@ pub trait Host: Send + Sync {
     fn queue_dialect(&self, namespace: &Arc<Namespace>) -> Arc<dyn QueueDialect>;
 
     fn log_dialect(&self) -> &dyn LogDialect;
+
+    /// Returns one dialect for each protocol that has consumer groups, the log dialect first.
+    fn group_dialects(&self) -> Vec<&dyn GroupDialect>;
 }
 
 /// A short-lived connection to the shards. A link's commands time out a few seconds after the link opened.

@@ -5,7 +5,7 @@
 //!
 //! Owns: the meaning of a [`Position`]. Must not know: how a coordinator stores commits.
 
-use super::error::optional;
+use super::groups::GroupName;
 use super::{Admin, AdminError, Result, Scope, groups, topics};
 use crate::api::shape::{objects, requests, words};
 use kernel::auth::Action;
@@ -105,11 +105,11 @@ impl Admin {
         Ok(Moves { moves })
     }
 
-    pub async fn reset_group(&self, namespace: &str, id: &str, reset: Reset) -> Result<Moves> {
+    pub async fn reset_group(&self, namespace: &str, name: GroupName<'_>, reset: Reset) -> Result<Moves> {
         let scope = self.enter(namespace)?;
-        let dialect = self.host.log_dialect();
+        let (id, (dialect, group)) = (name.id, groups::find(&scope, name).await?);
         let mut wanted = reset.topics.unwrap_or_default();
-        match optional(dialect.group(&scope, id).await)? {
+        match group {
             Some(group) if !group.members.is_empty() => {
                 let (state, count) = (group.state, group.members.len());
                 return Err(AdminError::conflict(format!(
@@ -119,7 +119,7 @@ impl Admin {
             None if wanted.is_empty() => return Err(AdminError::not_found("group", id)),
             _ => {}
         }
-        let commits = groups::visible_commits(&scope, id).await?;
+        let commits = groups::visible_commits(&scope, dialect, id).await?;
         if wanted.is_empty() {
             for (topic, partition) in commits.keys() {
                 wanted.entry(topic.to_string()).or_default().push(*partition);

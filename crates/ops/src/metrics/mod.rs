@@ -9,6 +9,7 @@
 
 mod protocol;
 mod rabbitmq;
+pub mod rocketmq;
 mod text;
 
 pub use protocol::ProtocolMetrics;
@@ -229,6 +230,8 @@ pub struct GroupLevels {
     pub left_out: u64,
     /// The largest lag of any group on any topic, including omitted pairs.
     pub lag_max_records: u64,
+    /// `None` if this part of the count failed.
+    pub rocketmq: Option<rocketmq::Census>,
     pub age_s: u64,
 }
 

@@ -2,13 +2,13 @@
 //! Renders `/metrics`: every metric's name, unit and help text.
 //!
 //! Names follow Prometheus conventions: `polylog_<thing>_<unit>`, `_total` for counters, seconds and bytes.
-//! Protocol-specific metrics carry the protocol's name. Only group lag has client-chosen label values (group and
-//! topic), so its series count is capped.
+//! Protocol-specific metrics carry the protocol's name. Clients choose the names of groups and topics, so the
+//! number of series with such labels is capped.
 //!
 //! Every scrape lists every family, even without samples, so the set of names never depends on traffic.
 
-use super::rabbitmq;
 use super::{BACKGROUND_KINDS, BackgroundMetrics, CLOSE_REASONS, Counter, GroupLevels, Histogram, Levels, Metrics};
+use super::{rabbitmq, rocketmq};
 use kernel::shard::ShardFigures;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text};
@@ -25,6 +25,7 @@ pub fn write(metrics: Arc<Metrics>, levels: Levels) -> Result<String, fmt::Error
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry)?;
     rabbitmq::write(&mut text, &metrics, &levels)?;
+    rocketmq::write(&mut text, levels.groups.and_then(|groups| groups.rocketmq).as_ref())?;
     Ok(text)
 }
 
@@ -414,6 +415,7 @@ mod tests {
         let groups = GroupLevels {
             by_state: vec![("Stable".into(), 1)],
             lags: vec![GroupLag { group: "a \"group\"".into(), topic: "t".into(), records: 7 }],
+            rocketmq: Some(rocketmq::tests::census(1)),
             ..GroupLevels::default()
         };
         let figures = ShardFigures { tail_bytes: 7, appended_bytes: 99, ..ShardFigures::default() };
@@ -600,7 +602,7 @@ mod tests {
             }
         }
         // Every exported metric must appear on a panel.
-        for name in families(&page).into_keys().filter(|name| !name.starts_with("rabbitmq_")) {
+        for name in families(&page).into_keys().filter(|name| name.starts_with("polylog_")) {
             let is_used = used.iter().any(|used| used.starts_with(name.as_str()));
             assert!(
                 is_used || name == "polylog_scrapes_total" || name == "polylog_tail_batches",

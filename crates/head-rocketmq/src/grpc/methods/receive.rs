@@ -12,7 +12,7 @@ use crate::grpc::members::{self, Lease, Leases, RENEWED_LEASE_MS};
 use crate::grpc::messages::{ReceiveMessageRequest, ReceiveMessageResponse, Resource, Time, WireMessage};
 use crate::grpc::status::Code;
 use crate::ids;
-use crate::lease::{self, COUNT_MAX, INVISIBLE_MS_MAX, Receive};
+use crate::lease::{COUNT_MAX, INVISIBLE_MS_MAX, Receive};
 use crate::message::View;
 use crate::tasks::Watch;
 use crate::topics::Topic;
@@ -124,7 +124,7 @@ impl Caller {
 
     /// `None` if the lite topic has just been deleted.
     fn lease(&self, group: &str, topic: &Topic, lite: Option<&str>, leased: &Leased) -> Option<Lease> {
-        let shard = lease::shard_of(&self.source(topic, lite).ok()?, &leased.receipt)?;
+        let shard = self.broker.shard_of(group, &self.source(topic, lite).ok()?, &leased.receipt)?;
         Some(Lease { group: group.into(), shard, since_us: self.broker.now().mono_us })
     }
 }

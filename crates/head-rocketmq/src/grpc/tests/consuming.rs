@@ -128,6 +128,29 @@ fn exhausted_and_forwarded_messages_become_one_dead_letter_each() {
 }
 
 #[test]
+fn a_resent_dead_letter_reaches_only_its_group_and_its_lease_is_renewed() {
+    let mut client = Client::new(4, "");
+    client.send_all("a");
+    let receipt_handle = handle(&client.receive(&simple())[0]);
+    let forward = ForwardMessageToDeadLetterQueueRequest { group: named(GROUP), topic: named(TOPIC), receipt_handle };
+    assert!(client.status(Method::ForwardMessageToDeadLetterQueue, &forward).is(Code::Ok));
+    client.operate(async |broker| assert_eq!(broker.resend(GROUP, 10).await.unwrap().resent, 1));
+    client.restart();
+    let [again] = client.receive(&push()).try_into().unwrap();
+    let system = &again.system_properties;
+    assert_eq!(
+        (again.topic.name.as_str(), system.message_id.as_str(), &system.dead_letter_queue),
+        (TOPIC, "id-a", &None)
+    );
+    client.pass_ms(crate::grpc::members::RENEWED_LEASE_MS + 1);
+    assert_eq!(shown(&client.receive(&simple())), "");
+    assert!(client.ack(&again).is(Code::Ok));
+    for wanted in ["a", ""] {
+        assert_eq!(shown(&client.receive(&ReceiveMessageRequest { group: named("audit"), ..simple() })), wanted);
+    }
+}
+
+#[test]
 fn pulls_and_leases_share_the_offset_of_a_group() {
     let mut client = Client::new(1, "");
     client.send_all("a");

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
 use kernel::survey::QueueMeasure;
 use ops::admin::bindings::{DestinationKind, Ends};
+use ops::admin::groups::GroupName;
 use ops::admin::listing::{NameFilter, Sort};
 use ops::admin::policies::PolicyKind;
 use ops::admin::{Admin, AdminError, Query, Result};
@@ -103,6 +104,10 @@ impl<'a> Call<'a> {
     /// Returns the first parameter of the path.
     pub fn name(&self) -> &str {
         &self.names[0]
+    }
+
+    pub fn group(&self) -> GroupName<'_> {
+        GroupName { id: self.name(), protocol: self.text("protocol") }
     }
 
     pub fn connection_id(&self) -> Result<u64> {

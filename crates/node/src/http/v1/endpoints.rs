@@ -11,7 +11,7 @@ use crate::http::{about, metrics_text, readyz};
 use axum::response::IntoResponse;
 use ops::admin::bindings::{Binding, Ends, NewBinding};
 use ops::admin::connections::{Connection, Consumer};
-use ops::admin::groups::{GroupAnswer, GroupSummary};
+use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
 use ops::admin::limits::{Limited, NewLimits, Quota, QuotaChange};
 use ops::admin::messages::{Messages, NewMessage, Published, Records, Take};
@@ -99,17 +99,20 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     };
 
     /// Lists consumer groups.
-    groups: GET "/v1/groups", Required, [NAMESPACE, LIST] -> Page<GroupSummary> =
-        call.admin()?.groups(call.namespace(), &call.query()?).await;
-    /// Describes a group with its members, committed offsets and lag.
-    group: GET "/v1/groups/{id}", Required, [NAMESPACE] -> GroupAnswer =
-        call.admin()?.group(call.namespace(), call.name()).await;
+    groups: GET "/v1/groups", Required, [NAMESPACE, PROTOCOL, LIST] -> Page<GroupSummary> =
+        call.admin()?.groups(call.namespace(), call.text("protocol"), &call.query()?).await;
+    /// Describes a group with its members, committed offsets, lag, leases and dead letters.
+    group: GET "/v1/groups/{id}", Required, [NAMESPACE, PROTOCOL] -> GroupAnswer =
+        call.admin()?.group(call.namespace(), call.group()).await;
     /// Deletes a group without members.
-    delete_group: DELETE "/v1/groups/{id}", Required, [NAMESPACE] -> () =
-        call.admin()?.delete_group(call.namespace(), call.name()).await;
+    delete_group: DELETE "/v1/groups/{id}", Required, [NAMESPACE, PROTOCOL] -> () =
+        call.admin()?.delete_group(call.namespace(), call.group()).await;
     /// Sets the committed offsets of a group without members.
-    reset_group: POST "/v1/groups/{id}/reset", Required, [NAMESPACE] (reset: Reset) -> Moves =
-        call.admin()?.reset_group(call.namespace(), call.name(), reset).await;
+    reset_group: POST "/v1/groups/{id}/reset", Required, [NAMESPACE, PROTOCOL] (reset: Reset) -> Moves =
+        call.admin()?.reset_group(call.namespace(), call.group(), reset).await;
+    /// Sends a group's dead letters back to that group.
+    resend: POST "/v1/groups/{id}/resend", Required, [NAMESPACE, PROTOCOL] (resend: Resend) -> Resent =
+        call.admin()?.resend(call.namespace(), call.group(), resend).await;
 
     /// Lists queues and streams.
     queues: GET "/v1/queues", Required, [ANY_NAMESPACE, LIST, SORT] -> Page<Queue> =

@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Sends a group's dead letters back to that group, and to no other reader of their topics.
+//!
+//! ```text
+//! %DLQ%g -> %RETRY%g      if a pulling consumer gave the message up; such consumers subscribe to this topic
+//!        -> %RETRY%g+T    if a lease on T ended the message; the group's polls of T also lease from this topic
+//! ```
+//! The group's offset in `%DLQ%g` marks the dead letters that are dealt with.
+//! Invariant: that offset moves only after the copies are durable. A crash can repeat a copy but cannot lose a copy.
+
+use crate::error::Error;
+use crate::filter::Filter;
+use crate::message::Message;
+use crate::properties::{DLQ_ORIGIN_TOPIC, LITE_TOPIC, RETRY_TOPIC};
+use crate::read::Pull;
+use crate::tasks::Broker;
+use crate::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX, Topic};
+use kernel::auth::Action;
+use kernel::catalog::Placement;
+use kernel::command::LocateBy;
+use kernel::lease::{LedgerAction, Start};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The queue id of a resent message in a lease. No topic has this many queues.
+pub const RESENT_QUEUE: u32 = 1_000_000;
+/// One call reads at most this much, so the copies fit one batch. The first dead letter may be larger.
+const BYTES_MAX: u32 = 256 * 1024;
+
+/// The result of [`Broker::resend`], in messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Resent {
+    pub resent: u64,
+    /// Dead letters of a lite topic, of a deleted topic, or without a stated origin.
+    pub skipped: u64,
+    pub remaining: u64,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Destination {
+    topic: String,
+    is_leased: bool,
+}
+
+impl Broker {
+    /// The offsets of the dead letters that nobody has sent back. The right to describe the group suffices.
+    pub async fn waiting_dead_letters(&self, group: &str) -> Result<Range<u64>, Error> {
+        self.describe_group(group).await?;
+        let topic = match self.as_system().topic(&format!("{DEAD_LETTER_PREFIX}{group}"), Action::Describe) {
+            Err(Error::NoTopic(_)) => return Ok(0..0),
+            found => found?,
+        };
+        let done = self.resume_offset(group, &topic, 0).await?.unwrap_or(0);
+        let start = self.locate(&topic, 0, LocateBy::Start).await?;
+        let end = self.locate(&topic, 0, LocateBy::End).await?;
+        Ok(done.max(start).min(end)..end)
+    }
+
+    /// Sends the oldest waiting dead letters back, each with a fresh count of attempts.
+    ///
+    /// Needs the right to read the group and the group's dead-letter topic.
+    pub async fn resend(&self, group: &str, count_max: u32) -> Result<Resent, Error> {
+        let offset = self.waiting_dead_letters(group).await?.start;
+        let topic = &match self.leased_topic(group, &format!("{DEAD_LETTER_PREFIX}{group}")) {
+            Err(Error::NoTopic(_)) => return Ok(Resent::default()),
+            found => found?,
+        };
+        let (filter, mut letters) = (&Filter::default(), Vec::new());
+        let pull = Pull { topic, queue: 0, offset, count_max, bytes_max: BYTES_MAX, filter, until_us: 0 };
+        let pulled = self.pull(pull, |_, view| letters.push(view.to_message())).await?;
+        let resent = self.copy_back(group, letters).await?;
+        self.commit(group, topic, 0, pulled.next).await?;
+        Ok(Resent {
+            resent,
+            skipped: u64::from(pulled.count) - resent,
+            remaining: pulled.max.saturating_sub(pulled.next),
+        })
+    }
+
+    /// The partition with the messages of `topic` that went back to a leasing group, if any ever did.
+    pub fn resent_queue(&self, group: &str, topic: &Topic) -> Option<Placement> {
+        let catalog = self.catalog();
+        catalog.by_name(&self.ctx.as_system(), &resent_topic(group, topic.name()))?.partitions.first().copied()
+    }
+
+    /// Like [`Topic::queue`], for the queue id of a leased message.
+    pub fn leased_queue(&self, group: &str, topic: &Topic, queue: u32) -> Result<Placement, Error> {
+        let resent = if queue == RESENT_QUEUE { self.resent_queue(group, topic) } else { None };
+        resent.map_or_else(|| topic.queue(queue), Ok)
+    }
+
+    /// Returns the number of copies.
+    async fn copy_back(&self, group: &str, letters: Vec<Message>) -> Result<u64, Error> {
+        let mut copies = BTreeMap::<Destination, Vec<Message>>::new();
+        for mut letter in letters {
+            if let Some(destination) = self.destination(group, &letter) {
+                letter.properties.remove(DLQ_ORIGIN_TOPIC);
+                copies.entry(destination).or_default().push(Message { reconsume_times: 0, ..letter });
+            }
+        }
+        for (destination, messages) in &copies {
+            let topic = self.own_topic(&destination.topic).await?;
+            if destination.is_leased {
+                self.manage(group, &topic, &topic.stored.partitions, LedgerAction::Open(Start::First)).await?;
+            }
+            self.append_batch(&topic, 0, messages).await?;
+        }
+        Ok(copies.values().map(|messages| messages.len() as u64).sum())
+    }
+
+    fn destination(&self, group: &str, Message { properties, .. }: &Message) -> Option<Destination> {
+        let leased_from = properties.get(DLQ_ORIGIN_TOPIC);
+        self.as_system().topic(leased_from.or(properties.get(RETRY_TOPIC))?, Action::Describe).ok()?;
+        match leased_from {
+            None => Some(Destination { topic: format!("{RETRY_PREFIX}{group}"), is_leased: false }),
+            // Only the lite topic's subscriber may get the message, and all members would share the copy.
+            Some(_) if properties.get(LITE_TOPIC).is_some() => None,
+            Some(origin) => Some(Destination { topic: resent_topic(group, origin), is_leased: true }),
+        }
+    }
+}
+
+/// No group's name contains `+`, so the result cannot be another group's retry topic.
+fn resent_topic(group: &str, topic: &str) -> String {
+    format!("{RETRY_PREFIX}{group}+{topic}")
+}

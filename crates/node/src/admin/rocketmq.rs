@@ -1,0 +1,261 @@
+// SPDX-License-Identifier: Apache-2.0
+//! RocketMQ's consumer groups, for administration.
+//!
+//! Owns: running the head's operations without a connection, and the translation into administration's shapes.
+//! Must not know: rights, which the head checks as it does for a client.
+
+use super::{TIMEOUT, rocketmq_census};
+use crate::node::Node;
+use crate::process::random;
+use crate::shards::asker::ShardClient;
+use contract::settings::Values;
+use contract::{Head, NodeInfo};
+use head_rocketmq::clients::{Client, Consumer, Selection, Style};
+use head_rocketmq::tasks::Tasks;
+use head_rocketmq::topics::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
+use head_rocketmq::{Broker, Error, RocketMq, progress};
+use kernel::Ctx;
+use kernel::auth::{Action, Principal};
+use kernel::catalog::Topic;
+use kernel::lease::LedgerFigures;
+use model::{HolderId, NamespaceId};
+use ops::admin::dialect::{Commits, GroupDialect};
+use ops::admin::groups::{GroupAnswer, GroupSummary, LeaseShape, MemberShape, Resent, Unfinished};
+use ops::admin::host::{Link, Pending};
+use ops::admin::{AdminError, Result, Scope};
+use ops::metrics::rocketmq::Census;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+const PROTOCOL: &str = RocketMq::PROTOCOL.name;
+/// A group's answer lists at most this many leases.
+const LEASES_MAX: u32 = 100;
+
+type Outcome<T> = std::result::Result<T, Error>;
+
+pub struct RocketMqDialect {
+    node: Arc<Node>,
+    head: RocketMq,
+    /// Two resends at once would copy the same dead letters.
+    resending: Mutex<()>,
+}
+
+impl RocketMqDialect {
+    pub fn new(node: Arc<Node>, values: &Values) -> RocketMqDialect {
+        RocketMqDialect { node, head: RocketMq::new(values, &NodeInfo::default()), resending: Mutex::new(()) }
+    }
+
+    /// Counts the default namespace for `/metrics`.
+    pub async fn census(&self, series_max: usize) -> Result<Census> {
+        let ctx = Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder: HolderId(0) };
+        self.run(&ctx, |broker| rocketmq_census::count(broker, series_max)).await
+    }
+
+    /// Drives one task to its end. The task may wait only for replies.
+    async fn run<T, F>(&self, ctx: &Ctx, start: impl FnOnce(Broker) -> F) -> Result<T>
+    where
+        F: Future<Output = Outcome<T>> + Send + 'static,
+    {
+        let mut tasks = Tasks::new(self.head.0.clone(), random::seed(), self.node.clock.now());
+        tasks.spawn(Arc::new(ctx.clone()), start);
+        loop {
+            tasks.observe(self.node.clock.now(), &self.node.catalog.load_full());
+            if let Some((_, outcome)) = tasks.poll_done() {
+                return outcome.map_err(translate);
+            }
+            let submissions: Vec<_> = std::iter::from_fn(|| tasks.poll_command()).collect();
+            if submissions.is_empty() {
+                return Err(AdminError::wrong_reply());
+            }
+            let runs: Vec<_> = submissions.chunk_by(|one, other| Arc::ptr_eq(&one.ctx, &other.ctx)).collect();
+            for run in runs {
+                let mut link = ShardClient::join_in(&self.node, run[0].ctx.principal.clone(), ctx.namespace, TIMEOUT);
+                let commands: Vec<_> = run.iter().map(|one| (one.shard, one.command.clone())).collect();
+                let replies = Link::ask(&mut link, &commands).await?;
+                run.iter().zip(replies).for_each(|(one, reply)| tasks.handle_reply(one.ticket, reply));
+            }
+        }
+    }
+}
+
+impl GroupDialect for RocketMqDialect {
+    fn protocol(&self) -> &'static str {
+        PROTOCOL
+    }
+
+    fn groups<'a>(&'a self, scope: &'a Scope) -> Pending<'a, Result<Vec<GroupSummary>>> {
+        Box::pin(self.run(&scope.ctx, list))
+    }
+
+    fn group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<GroupAnswer>> {
+        Box::pin(self.run(&scope.ctx, move |broker| describe(broker, id.to_owned())))
+    }
+
+    fn commits<'a>(&'a self, scope: &'a Scope, ids: &'a [&'a str]) -> Pending<'a, Result<Vec<Result<Commits>>>> {
+        Box::pin(async move {
+            let mut all = Vec::with_capacity(ids.len());
+            for &id in ids {
+                all.push(self.run(&scope.ctx, move |broker| commits(broker, id.to_owned())).await);
+            }
+            Ok(all)
+        })
+    }
+
+    fn commit<'a>(
+        &'a self,
+        scope: &'a Scope,
+        id: &'a str,
+        offsets: &'a [(Arc<Topic>, u32, u64)],
+    ) -> Pending<'a, Result<()>> {
+        let (id, mut by_topic) = (id.to_owned(), BTreeMap::<_, Vec<_>>::new());
+        for (topic, queue, offset) in offsets {
+            by_topic.entry(topic.name.clone()).or_default().push((*queue, *offset));
+        }
+        Box::pin(self.run(&scope.ctx, |broker| async move {
+            broker.group(&id).await?;
+            for (topic, offsets) in by_topic {
+                broker.reset(&id, &broker.topic(&topic, Action::Read)?, &offsets).await?;
+            }
+            Ok(())
+        }))
+    }
+
+    fn resend<'a>(&'a self, scope: &'a Scope, id: &'a str, count_max: u32) -> Pending<'a, Result<Resent>> {
+        Box::pin(async move {
+            let (_turn, id) = (self.resending.lock().await, id.to_owned());
+            let done = self.run(&scope.ctx, move |broker| async move { broker.resend(&id, count_max).await }).await?;
+            Ok(Resent { resent: done.resent, skipped: done.skipped, remaining: done.remaining })
+        })
+    }
+
+    fn delete_group<'a>(&'a self, scope: &'a Scope, id: &'a str) -> Pending<'a, Result<()>> {
+        Box::pin(async move {
+            let GroupAnswer { group_id, members, .. } = self.group(scope, id).await?;
+            if !members.is_empty() {
+                return Err(AdminError::conflict("the group is in use: stop its members first"));
+            }
+            self.run(&scope.ctx, |broker| async move { broker.delete_group(&group_id, true).await }).await
+        })
+    }
+}
+
+async fn list(broker: Broker) -> Outcome<Vec<GroupSummary>> {
+    let (groups, clients) = (broker.groups().await?, broker.clients(Selection::All).await?);
+    let online: BTreeSet<&String> = clients.iter().flat_map(|client| client.consumers.keys()).collect();
+    Ok(groups.keys().map(|id| summary(id, online.contains(id))).collect())
+}
+
+fn summary(id: &str, has_members: bool) -> GroupSummary {
+    GroupSummary {
+        group_id: id.to_owned(),
+        protocol: PROTOCOL.to_owned(),
+        protocol_type: "consumer".to_owned(),
+        state: if has_members { "Stable" } else { "Empty" }.to_owned(),
+    }
+}
+
+async fn describe(broker: Broker, id: String) -> Outcome<GroupAnswer> {
+    // Another protocol's group may have an id that RocketMQ cannot spell.
+    head_rocketmq::groups::check_name(&id).map_err(|_| Error::NoGroup(id.clone()))?;
+    let unfinished = Some(unfinished(&broker, &id).await?);
+    let clients = broker.clients(Selection::ConsumerGroup(id.clone())).await?;
+    let GroupSummary { group_id, protocol, protocol_type, state } = summary(&id, !clients.is_empty());
+    Ok(GroupAnswer {
+        group_id,
+        protocol,
+        state,
+        protocol_type,
+        protocol_name: clients.iter().find_map(|client| client.consumers.get(&id)).map_or("", kind).to_owned(),
+        generation_id: 0,
+        members: clients.into_iter().map(member).collect(),
+        offsets: Vec::new(),
+        offsets_complete: false,
+        lag_total: 0,
+        unfinished,
+    })
+}
+
+fn kind(consumer: &Consumer) -> &'static str {
+    match consumer.style {
+        _ if consumer.is_broadcast => "broadcast",
+        Style::Pull => "pull",
+        Style::Push => "push",
+        Style::Pop => "lease",
+    }
+}
+
+/// RocketMQ's clients divide the queues among themselves, so the broker knows no assignment.
+fn member(client: Client) -> MemberShape {
+    MemberShape {
+        member_id: client.id,
+        group_instance_id: None,
+        client_id: client.language,
+        client_host: client.address,
+        assigned: BTreeMap::new(),
+    }
+}
+
+async fn unfinished(broker: &Broker, id: &str) -> Outcome<Unfinished> {
+    let dead = broker.waiting_dead_letters(id).await?;
+    let (ledgers, due_retries) = (broker.ledgers(Some(id), LEASES_MAX).await?, due_retries(broker, id).await?);
+    let retrying = |one: &LedgerFigures| {
+        if one.source.starts_with(RETRY_PREFIX) { one.backlog + one.leased } else { one.retried }
+    };
+    let leases = ledgers.iter().flat_map(|ledger| {
+        ledger.leases.iter().map(|lease| LeaseShape {
+            topic: ledger.source.to_string(),
+            partition: ledger.index,
+            offset: lease.offset.0,
+            deliveries: lease.deliveries,
+            until_ms: lease.until_ms,
+        })
+    });
+    Ok(Unfinished {
+        leased: ledgers.iter().map(|ledger| ledger.leased).sum(),
+        retrying: due_retries + ledgers.iter().map(retrying).sum::<u64>(),
+        dead_letters: dead.end - dead.start,
+        dead_letter_topic: format!("{DEAD_LETTER_PREFIX}{id}"),
+        dead_letter_offset: dead.start,
+        leases: leases.take(LEASES_MAX as usize).collect(),
+    })
+}
+
+async fn due_retries(broker: &Broker, id: &str) -> Outcome<u64> {
+    let topic = match broker.topic(&format!("{RETRY_PREFIX}{id}"), Action::Describe) {
+        Err(Error::NoTopic(_)) => return Ok(0),
+        found => found?,
+    };
+    let (_, positions) = broker.positions(Some(id), Some(&topic)).await?.pop_first().unwrap_or_default();
+    Ok(progress::lag(&broker.spans(&topic).await?, &positions))
+}
+
+/// Leaves out the group's own dead letters, which are no lag and which a reset of all topics must not revive.
+async fn commits(broker: Broker, id: String) -> Outcome<Commits> {
+    let mut commits = Commits::new();
+    for ((_, name), queues) in broker.positions(Some(&id), None).await? {
+        if name.strip_prefix(DEAD_LETTER_PREFIX) != Some(id.as_str()) {
+            let topic = broker.topic(&name, Action::Describe)?.stored.id;
+            commits.extend(queues.into_iter().map(|(queue, at)| (topic, queue, at.consumed)));
+        }
+    }
+    Ok(commits)
+}
+
+fn translate(error: Error) -> AdminError {
+    let text = error.to_string();
+    match error {
+        Error::NoTopic(name) => AdminError::not_found("topic", &name),
+        Error::NoGroup(name) => AdminError::not_found("group", &name),
+        Error::Denied(_) => AdminError::forbidden(text),
+        Error::NoMessage | Error::Offline(_) => AdminError::conflict(text),
+        Error::IllegalTopic(_)
+        | Error::IllegalGroup(_)
+        | Error::IllegalMessage(_)
+        | Error::IllegalDelay(_)
+        | Error::IllegalFilter(_)
+        | Error::Invalid(_)
+        | Error::TooLarge { .. } => AdminError::invalid(text),
+        Error::Busy | Error::StorageFull | Error::Failed(_) => AdminError::unavailable(text),
+    }
+}

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Counts the offsets of RocketMQ's topics and groups for `/metrics`.
+//!
+//! Owns: the choice of series. A topic counts if RocketMQ created the topic or a RocketMQ group reads the topic.
+//! Must not know: the names of the metrics.
+
+use head_rocketmq::clients::Selection;
+use head_rocketmq::progress::{self, Position};
+use head_rocketmq::topics::{self, DEAD_LETTER_PREFIX, RETRY_PREFIX};
+use head_rocketmq::{Broker, Error};
+use ops::metrics::rocketmq::{Census, Flow, Reader, Role};
+use std::collections::BTreeMap;
+
+/// Positions by group, and then by queue.
+type Readers = BTreeMap<String, BTreeMap<u32, Position>>;
+
+/// Counts at most `series_max` topics, and as many pairs of group and topic.
+pub async fn count(broker: Broker, series_max: usize) -> Result<Census, Error> {
+    let mut by_topic = BTreeMap::<String, Readers>::new();
+    for ((group, topic), queues) in broker.positions(None, None).await? {
+        by_topic.entry(topic).or_default().insert(group, queues);
+    }
+    let mut chosen = broker.topics();
+    chosen.retain(|topic| topic.stored.settings.is_indexed || by_topic.contains_key(topic.name()));
+    // At the limit, the applications' own topics come first.
+    chosen.sort_by_key(|topic| topic.name().starts_with('%'));
+    chosen.truncate(series_max);
+    let mut census =
+        Census { cluster: broker.settings.cluster_name, broker: broker.settings.broker_name, ..Census::default() };
+    for topic in chosen {
+        let spans = match broker.spans(&topic).await {
+            Err(Error::NoTopic(_)) => continue,
+            spans => spans?,
+        };
+        let (name, mut readers) = (topic.name(), by_topic.remove(topic.name()).unwrap_or_default());
+        let (role, owner) = role_and_owner(name);
+        if let Some(owner) = owner {
+            readers.entry(owner.to_owned()).or_default();
+        }
+        readers.retain(|group, _| topics::is_spelled_right(group));
+        let flow = |offset| Flow { role: role.clone(), offset, per_second: 0.0 };
+        census.topics.insert(name.to_owned(), flow(spans.iter().map(|span| span.end).sum()));
+        for (group, queues) in readers.into_iter().take(series_max - census.readers.len()) {
+            // A client may commit any number.
+            let offset = queues.values().map(|at| at.consumed).fold(0, u64::saturating_add);
+            let reader = Reader { flow: flow(offset), lag: progress::lag(&spans, &queues) };
+            census.groups.entry(group.clone()).or_default();
+            census.readers.insert((group, name.to_owned()), reader);
+        }
+    }
+    for (group, consumer) in broker.clients(Selection::All).await?.iter().flat_map(|client| &client.consumers) {
+        if let Some(members) = census.groups.get_mut(group) {
+            members.count += 1;
+            members.is_broadcast |= consumer.is_broadcast;
+        }
+    }
+    Ok(census)
+}
+
+fn role_and_owner(topic: &str) -> (Role, Option<&str>) {
+    match (topic.strip_prefix(RETRY_PREFIX), topic.strip_prefix(DEAD_LETTER_PREFIX)) {
+        (Some(group), _) => (Role::Retries, Some(group)),
+        (_, Some(group)) => (Role::DeadLetters { group: group.to_owned() }, Some(group)),
+        _ => (Role::Plain, None),
+    }
+}
