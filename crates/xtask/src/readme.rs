@@ -22,9 +22,10 @@ use crate::programs;
 use crate::report::Report;
 use crate::tidy::Text;
 use crate::workspace::Workspace;
+use std::ffi::OsString;
 use std::fs::File;
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -35,6 +36,8 @@ const MORE_PAGES: &str = "docs/user/";
 const SYSTEM_PROGRAMS: [(&str, &str); 2] = [("kcat", "kcat"), ("amqp-publish", "amqp-tools")];
 const TESTED: &str = "<!-- tested: ";
 const NOT_RUN: &str = "<!-- not run: ";
+/// On a page that names this package, `python3` has the package.
+const PYTHON_PACKAGE: &str = "rocketmq-python-client";
 const SERVER_ADDRESS: &str = "127.0.0.1:9092";
 /// Allows time for a first build.
 const SERVER_READY_S_MAX: u64 = 900;
@@ -183,7 +186,10 @@ fn run_pages(workspace: &Workspace, report: &mut Report, only: Option<&str>) {
     }
     // Look up each program once, and only if a page needs it.
     let needed = SYSTEM_PROGRAMS.iter().filter(|(name, _)| pages.iter().any(|(_, text)| text.contains(name)));
-    let found: Vec<_> = needed.map(|(name, package)| (*name, conformance::system_program(name, package))).collect();
+    let mut found: Vec<_> = needed.map(|(name, package)| (*name, conformance::system_program(name, package))).collect();
+    if pages.iter().any(|(_, text)| text.contains(PYTHON_PACKAGE)) {
+        found.push((PYTHON_PACKAGE, python(workspace)));
+    }
     for (path, text) in &pages {
         let missing = found.iter().filter(|(name, _)| text.contains(name));
         let missing = missing.filter_map(|(name, found)| Some((name, found.as_ref().err()?))).next();
@@ -203,6 +209,21 @@ fn run_pages(workspace: &Workspace, report: &mut Report, only: Option<&str>) {
             Err(reason) => report.skip(path, &reason),
         }
     }
+}
+
+fn python(workspace: &Workspace) -> Result<PathBuf, Missing> {
+    conformance::python_environment(workspace, "rocketmq", "grpc-python")
+}
+
+/// The `PATH` of a page's blocks. `run_pages` has already installed the page's programs.
+fn search_path(workspace: &Workspace, text: &str) -> Result<OsString, String> {
+    let mut programs = vec![programs::broker(workspace)];
+    if text.contains(PYTHON_PACKAGE) {
+        programs.push(python(workspace).map_err(|(Missing::Absent(why) | Missing::Broken(why))| why)?);
+    }
+    let own = programs.iter().filter_map(|program| program.parent()).map(Path::to_path_buf);
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    std::env::join_paths(own.chain(std::env::split_paths(&inherited))).map_err(|why| why.to_string())
 }
 
 /// Finds a working command for running a program in new namespaces.
@@ -255,16 +276,13 @@ fn run_in_namespaces(workspace: &Workspace, command: &mut Command, page: &str, r
 fn inside(workspace: &Workspace, page: &str) -> Result<bool, String> {
     process::answer(Command::new("ip").args(["link", "set", "lo", "up"]))?;
     let data = workspace.scratch.join("readme-data");
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let release = programs::broker(workspace).parent().map(Path::to_path_buf);
-    let path =
-        std::env::join_paths(release.into_iter().chain(std::env::split_paths(&path))).map_err(|why| why.to_string())?;
     if data.exists() {
         std::fs::remove_dir_all(&data).map_err(|why| format!("{}: {why}", data.display()))?;
     }
     let mut server: Option<Child> = None;
     let mut well = true;
     let text = workspace.read(page)?;
+    let path = search_path(workspace, &text)?;
     let blocks = blocks(&text);
     for (at, block) in blocks.iter().enumerate() {
         let first = block.text.lines().next().unwrap_or_default();

@@ -28,7 +28,12 @@ pub struct SuiteDirs<'a> {
     built: PathBuf,
 }
 
-impl SuiteDirs<'_> {
+impl<'a> SuiteDirs<'a> {
+    fn new(workspace: &'a Workspace, name: &'a str) -> SuiteDirs<'a> {
+        let [source, built] = [&workspace.root, &workspace.target].map(|top| top.join("conformance").join(name));
+        SuiteDirs { workspace, name, source, built }
+    }
+
     fn log(&self, what: &str) -> PathBuf {
         self.workspace.log(&format!("conformance {} {what}", self.name))
     }
@@ -40,6 +45,12 @@ impl SuiteDirs<'_> {
         command.env("PYTHONPATH", self.workspace.root.join("conformance"));
         command
     }
+}
+
+/// Installs pinned Python packages of a suite, and returns the interpreter that has those packages.
+pub fn python_environment(workspace: &Workspace, suite: &str, pins: &str) -> Result<PathBuf, Missing> {
+    process::which("python3").ok_or_else(|| Missing::Absent("python3 is not installed".to_owned()))?;
+    install::python(&SuiteDirs::new(workspace, suite), pins).map_err(Missing::Broken)
 }
 
 /// The step of `cargo xtask test`.
@@ -100,12 +111,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
 
 fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Report) {
     let step = format!("conformance {}", suite.name);
-    let place = SuiteDirs {
-        workspace,
-        name: &suite.name,
-        source: workspace.root.join("conformance").join(&suite.name),
-        built: workspace.target.join("conformance").join(&suite.name),
-    };
+    let place = SuiteDirs::new(workspace, &suite.name);
     if let Err(why) = std::fs::create_dir_all(&place.built) {
         return report.fail(&step, &format!("{}: {why}", place.built.display()));
     }
