@@ -164,7 +164,7 @@ pub fn topic_id(random: &mut Random) -> TopicId {
 /// `x-match` has an unknown value.
 pub fn binding_arguments(arguments: &Table) -> Result<routing::Arguments, Refusal> {
     if arguments.is_empty() {
-        return Ok(routing::Arguments::default());
+        return Ok(routing::Arguments { reader: Some(crate::ORIGIN), ..routing::Arguments::default() });
     }
     let matching = match arguments.get("x-match") {
         None => Matching::All,

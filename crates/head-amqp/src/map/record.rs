@@ -18,6 +18,7 @@
 //! flags u16 | delivery mode u8 if flagged | priority u8 if flagged | exchange short string | one tag u8 per header
 //! ```
 //! The flags are the property flags, whose two lowest bits are unused. Bit 0 means that `subject` is the second header.
+//! That header also precedes an application's own `subject`, because other protocols route by the first one.
 //!
 //! The `amqp` header is trusted only in records that this head wrote. Other records' headers become properties only
 //! where harmless: an unverified `user-id` stays a plain header.
