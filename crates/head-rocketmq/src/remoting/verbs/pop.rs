@@ -16,13 +16,12 @@ use crate::read::Pull;
 use crate::remoting::refusal::{Refusal, Response};
 use crate::remoting::wire::stored::{self, Place};
 use crate::remoting::wire::{Frame, code};
-use crate::topics::Topic;
 use crate::{ids, properties};
 use bytes::Bytes;
 use kernel::command::LocateBy;
 use kernel::lease::{ITEMS_MAX, Leased, Receipt, ReceiptError, Resolution, STAMPS_PER_MS};
-use model::Offset;
 use model::batch::Record;
+use model::{Offset, PartitionId};
 use serde::Deserialize;
 
 #[derive(Deserialize)]
@@ -118,7 +117,8 @@ pub(super) async fn batch_ack(call: Call) -> Response {
     let mut outcome = Ok(());
     for ack in call.body::<BatchBody>()?.acks {
         let topic = call.broker.leased_topic(&ack.group, &ack.topic)?;
-        for result in call.broker.resolve(&ack.group, &topic, &receipts(&ack, &topic)?, Resolution::Ack).await? {
+        let receipts = receipts(&ack, call.broker.leased_queue(&ack.group, &topic, ack.queue)?.partition)?;
+        for result in call.broker.resolve(&ack.group, &topic, &receipts, Resolution::Ack).await? {
             outcome = outcome.and(checked(result, &Resolution::Ack));
         }
     }
@@ -176,20 +176,21 @@ async fn resolve(call: &Call, how: Resolution) -> Result<u64, Refusal> {
     let (group, text) = (call.text("consumerGroup")?, call.text("extraInfo")?);
     let topic = call.broker.leased_topic(group, call.text("topic")?)?;
     let field = |index| text.split(' ').nth(index).and_then(|field| field.parse().ok()).ok_or_else(no_lease);
-    let (partition, stamp) = (topic.queue(call.number("queueId")?)?.partition, stamp(field(1)?, field(3)?));
+    let partition = call.broker.leased_queue(group, &topic, call.number("queueId")?)?.partition;
+    let stamp = stamp(field(1)?, field(3)?);
     let receipt = Receipt { partition, offset: Offset(call.number("offset")?), stamp };
     let results = call.broker.resolve(group, &topic, &[receipt], how.clone()).await?;
     results.into_iter().try_for_each(|result| checked(result, &how)).map(|()| stamp)
 }
 
-fn receipts(ack: &BatchAck, topic: &Topic) -> Result<Vec<Receipt>, Error> {
+fn receipts(ack: &BatchAck, partition: PartitionId) -> Result<Vec<Receipt>, Error> {
     let bits = match &ack.bits {
         Bits::Base64(text) => model::base64::read(text),
         Bits::Bytes(bytes) => Some(bytes.iter().map(|byte| *byte as u8).collect()),
     };
     let illegal = || Error::Invalid("the bit set of an acknowledgement is illegal".to_owned());
     let bits = bits.filter(|bits| bits.len() * 8 <= ITEMS_MAX).ok_or_else(illegal)?;
-    let (partition, stamp) = (topic.queue(ack.queue)?.partition, stamp(ack.pop_ms, ack.revive_queue));
+    let stamp = stamp(ack.pop_ms, ack.revive_queue);
     let set = (0..bits.len() * 8).filter(|bit| (bits[bit / 8] >> (bit % 8)) & 1 == 1);
     Ok(set
         .map(|bit| Receipt { partition, offset: Offset(ack.first_offset.saturating_add(bit as u64)), stamp })
