@@ -33,7 +33,8 @@ const PAGE: &str = "README.md";
 /// Pages in this directory are run if they have tested blocks.
 const MORE_PAGES: &str = "docs/user/";
 /// Other programs that blocks use, and their system packages.
-const SYSTEM_PROGRAMS: [(&str, &str); 2] = [("kcat", "kcat"), ("amqp-publish", "amqp-tools")];
+const SYSTEM_PROGRAMS: [(&str, &str); 3] =
+    [("kcat", "kcat"), ("amqp-publish", "amqp-tools"), ("mosquitto_pub", "mosquitto-clients")];
 const TESTED: &str = "<!-- tested: ";
 const NOT_RUN: &str = "<!-- not run: ";
 /// On a page that names this package, `python3` has the package.
