@@ -51,8 +51,13 @@ impl BrokerPlan {
     }
 
     /// Adds an AMQP listener on an ephemeral port.
-    pub fn with_amqp(mut self) -> BrokerPlan {
-        self.arguments.extend(["--amqp", "127.0.0.1:0"].map(str::to_owned));
+    pub fn with_amqp(self) -> BrokerPlan {
+        self.with_listener("amqp")
+    }
+
+    /// Adds a listener for `protocol` on an ephemeral port.
+    pub fn with_listener(mut self, protocol: &str) -> BrokerPlan {
+        self.arguments.extend([format!("--{protocol}"), "127.0.0.1:0".to_owned()]);
         self
     }
 }
@@ -79,6 +84,8 @@ struct ReadyLine {
     amqp: Vec<ReadyListener>,
     #[serde(default)]
     http: Option<SocketAddr>,
+    #[serde(flatten)]
+    others: serde_json::Value,
 }
 
 #[derive(Deserialize)]
@@ -91,6 +98,7 @@ struct Addresses {
     kafka: SocketAddr,
     amqp: Option<SocketAddr>,
     http: Option<SocketAddr>,
+    others: serde_json::Value,
 }
 
 /// A broker that is not ready yet. Dropping the value kills the process.
@@ -111,8 +119,8 @@ impl Starting {
         match ready_line(&self.reader, time_limit) {
             Ok(ready) => {
                 let child = self.child.take().expect("taken here only");
-                let Addresses { kafka, amqp, http } = ready;
-                Ok(Broker { child, address: kafka, amqp, http, started: self.started })
+                let Addresses { kafka, amqp, http, others } = ready;
+                Ok(Broker { child, address: kafka, amqp, http, others, started: self.started })
             }
             Err(why) => {
                 // The pipe closes a moment before the process can be waited for.
@@ -148,6 +156,8 @@ pub struct Broker {
     pub amqp: Option<SocketAddr>,
     /// Metrics and health.
     pub http: Option<SocketAddr>,
+    /// The rest of the ready line.
+    others: serde_json::Value,
     /// When the process was started.
     pub started: Instant,
 }
@@ -184,6 +194,11 @@ impl Broker {
     /// Starts the broker and waits for its ready line.
     pub fn start(plan: &BrokerPlan, time_limit: Duration) -> Result<Broker, StartError> {
         Broker::spawn(plan)?.ready(time_limit)
+    }
+
+    /// The first listener of a protocol that has no field of its own.
+    pub fn listener(&self, protocol: &str) -> Option<SocketAddr> {
+        self.others[protocol][0]["address"].as_str()?.parse().ok()
     }
 
     pub fn pid(&self) -> u32 {
@@ -261,7 +276,7 @@ fn ready_line(reader: &OwnedFd, time_limit: Duration) -> Result<Addresses, Strin
     let ready: ReadyLine = serde_json::from_str(&line).map_err(|error| format!("ready line {line:?}: {error}"))?;
     let kafka = ready.kafka.first().ok_or_else(|| "it has no Kafka listener".to_owned())?;
     let amqp = ready.amqp.first().map(|listener| listener.address);
-    Ok(Addresses { kafka: kafka.address, amqp, http: ready.http })
+    Ok(Addresses { kafka: kafka.address, amqp, http: ready.http, others: ready.others })
 }
 
 #[cfg(test)]

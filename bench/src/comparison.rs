@@ -14,7 +14,7 @@ use crate::goals::{Bound, Figures, GoalResult, Medians};
 use crate::meter::DISTURBED_PART_MAX;
 use crate::outcome::Times;
 use crate::page;
-use crate::results::{self, Line, Machine, RunFigures, StartFigures};
+use crate::results::{self, BoundFigure, Line, Machine, RunFigures, StartFigures};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
@@ -77,6 +77,12 @@ impl Recorded {
 
     fn starts(&self) -> Vec<&StartFigures> {
         self.lines.iter().filter_map(|line| if let Line::Start(start) = line { Some(start) } else { None }).collect()
+    }
+
+    /// Polylog's single figures for a workload.
+    fn bounds(&self, workload: &str) -> Vec<&BoundFigure> {
+        let all = self.lines.iter().filter_map(|line| if let Line::Bound(figure) = line { Some(figure) } else { None });
+        all.filter(|figure| figure.group == workload).collect()
     }
 
     fn floors(&self) -> Vec<&Floors> {
@@ -205,6 +211,11 @@ impl Comparison {
             let run = file.map_or("–".to_owned(), Recorded::named);
             for bound in row.bounds {
                 line(out, row.name, row.title, &bound.judge(&figures, self.peers), &run);
+            }
+            for figure in file.iter().flat_map(|file| file.bounds(row.name)) {
+                let Some(max) = figure.max else { continue };
+                let goal = format!("{} <= {}", figure.what, BoundFigure { value: max, ..figure.clone() }.shown());
+                line(out, row.name, row.title, &GoalResult { goal, figure: figure.shown(), met: figure.kept() }, &run);
             }
         }
         if let Some(file) = start {

@@ -62,6 +62,7 @@ pub struct Figures {
 
 #[derive(Clone, Copy, Debug)]
 pub enum Bound {
+    RateMin(f64),
     RateTimes(f64),
     RateTimesSynced(f64),
     /// The smaller of a multiple of the peer's rate and a fraction of the disk's sequential rate.
@@ -100,6 +101,7 @@ impl Bound {
         let [name, synced] = names;
         let times = |factor: f64, of: Option<f64>| of.map(|of| factor * of);
         let (goal, figure, limit, at_least, unit) = match self {
+            Bound::RateMin(min) => ("records/s".to_owned(), mine.records_per_s, Some(min), true, "/s"),
             Bound::RateTimes(factor) => {
                 let limit = times(factor, peer.records_per_s);
                 (format!("records/s >= {factor} x {name}"), mine.records_per_s, limit, true, "/s")
