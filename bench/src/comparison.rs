@@ -337,7 +337,8 @@ impl Comparison {
                 let Some(first) = mine.first() else { continue };
                 let end_to_end =
                     all.map(|at| shown(&cell(&mine, |run| at.of(&run.end_to_end.unwrap_or_default())))).join(" | ");
-                let cpu = shown(&cell(&mine, |run| run.broker_cpu_s_per_million));
+                // A single record says nothing about the cost of a million.
+                let cpu = shown(&cell_of_all(&mine, |run| (run.records != 1).then_some(run.broker_cpu_s_per_million)));
                 let (client, durable, count) = (&first.client, &first.durable_at_ack, mine.len());
                 let _ = writeln!(
                     out,
@@ -572,9 +573,18 @@ mod tests {
     }
 
     #[test]
+    fn a_single_figure_is_judged_beside_its_workload() {
+        let (group, what, unit) = ("write".to_owned(), "early messages".to_owned(), String::new());
+        let figure = Line::Bound(BoundFigure { group, what, value: 2.0, unit, max: Some(0.0) });
+        let lines = vec![run("write", POLYLOG, 100e3, false), figure];
+        let text = comparison().tables(&[recorded("it", 1, lines)], &BTreeMap::new());
+        assert!(text.contains("| write | early messages <= 0 | 2 | **no** |"), "{text}");
+    }
+
+    #[test]
     fn the_page_matches_the_results_and_every_reason_has_a_row() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        let all = [kafka::comparison(), amqp::comparison()];
+        let all = [kafka::comparison(), amqp::comparison(), crate::rocketmq::comparison()];
         for comparison in &all {
             page::assert_shown(root, comparison.command, &comparison.recorded_tables(root).unwrap());
         }

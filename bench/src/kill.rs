@@ -20,6 +20,7 @@ mod control;
 pub mod keep;
 pub mod load;
 pub mod reader;
+pub mod rocketmq;
 pub mod sender;
 pub mod shared;
 pub mod verdict;

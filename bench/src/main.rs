@@ -7,7 +7,7 @@
 //! Each command is a module:
 //! - Fault tests: `kill`, `power`, `rot` (corruption at rest), `disk` (full and failing disks), `flood` (hostile
 //!   clients), `soak`.
-//! - Comparisons: `kafka` (with Apache Kafka), `amqp` (with RabbitMQ).
+//! - Comparisons: `kafka` (with Apache Kafka), `amqp` (with RabbitMQ), `rocketmq` (with Apache RocketMQ).
 //! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits).
 //!
 //! Shared modules: `apart` (private namespaces), `fuse` (a faulty disk), `wire` (a raw client), `broker` (the program
@@ -36,6 +36,7 @@ mod power;
 mod process;
 mod relay;
 mod results;
+mod rocketmq;
 mod rot;
 mod scale;
 mod soak;
@@ -68,6 +69,15 @@ enum Command {
         /// Enable a planted bug, or `all` in turn, and require its detection (needs the `planted` feature)
         #[arg(long, value_name = "BUG")]
         planted: Option<String>,
+    },
+    /// Kill the broker while RocketMQ half messages, delays and leases are open, and check each of them
+    KillRocketmq {
+        /// Number of kills
+        #[arg(long, default_value_t = 50)]
+        rounds: u64,
+        /// Seed for timings and sizes; threads and disks stay nondeterministic [default: the clock]
+        #[arg(long)]
+        seed: Option<u64>,
     },
     /// Cut the power of a virtual machine under load and check for data loss
     Power {
@@ -163,6 +173,8 @@ enum Command {
         #[arg(long, conflicts_with = "alone")]
         peer_only: bool,
     },
+    /// Compare throughput, CPU use, latency and timers with Apache RocketMQ
+    Rocketmq(rocketmq::Options),
     /// Measure the engine at scale: 100,000 partitions, 10 GB over 10,000 partitions, and startup times
     Scale {
         /// Use 1 GB instead of 10, and a tenth of the messages
@@ -216,6 +228,10 @@ fn run(arguments: Arguments) -> Result<bool, String> {
             planted,
             folder: root.join("target").join("torture"),
         }),
+        Command::KillRocketmq { rounds, seed } => {
+            let (seed, folder) = (seed.unwrap_or_else(clock_seed), root.join("target").join("torture"));
+            kill::rocketmq::run(&kill::KillPlan { rounds, seed, program, planted: None, folder }).map(|()| true)
+        }
         Command::Power { cuts, seed, planted } => power::run(&power::PowerPlan {
             cuts,
             seed: seed.unwrap_or_else(clock_seed),
@@ -262,6 +278,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
         Command::Amqp { quick, only, unrecorded, alone, peer_only } => {
             amqp::run(amqp::AmqpPlan { quick, only, root, program, alone, peer_only, unrecorded }).map(|()| true)
         }
+        Command::Rocketmq(options) => rocketmq::run(options, &root, &program).map(|()| true),
         Command::Scale { quick, large, only, keep } => {
             scale::run(scale::ScalePlan { quick, large, root, program, only, keep })
         }
@@ -277,6 +294,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
         Command::Table => {
             kafka::comparison().write(&root)?;
             amqp::comparison().write(&root)?;
+            rocketmq::comparison().write(&root)?;
             scale::table::write(&root).map(|()| true)
         }
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Longer latencies are listed as stalls. The librdkafka client uses the same threshold.
-const STALL: Duration = Duration::from_millis(20);
+pub const STALL: Duration = Duration::from_millis(20);
 /// The librdkafka client uses the same limit.
 const STALLS_MAX: usize = 100;
 

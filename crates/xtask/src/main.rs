@@ -34,6 +34,7 @@ cargo xtask COMMAND
   dist [--fresh]                      build the profile-optimized broker: target/profiled/polylog
   sim [ARGS]                          run the simulator (cargo xtask sim --help)
   torture kill --rounds N [ARGS]      check for data loss after kill -9; --planted BUG|all tests the check
+  torture kill-rocketmq [--rounds N]  kill -9 while half messages, delays and leases are open
   torture power --cuts N [ARGS]       check for data loss after power cuts in QEMU
   torture rot [--count N]             check that corruption on disk is detected or harmless
   torture disk [--rounds N] [--only PART]
@@ -44,6 +45,8 @@ cargo xtask COMMAND
   bench kafka [--quick] [--only ROW] [--bulk-gb N]
                                       compare with Apache Kafka and check the performance goals
   bench amqp [--quick] [--only ROW]   compare with RabbitMQ over AMQP 0-9-1 (as root)
+  bench rocketmq [--quick] [--only ROW]
+                                      compare with Apache RocketMQ
   bench fairness [--seconds N]        measure a light user beside a user who publishes at full speed
   bench scale [--quick|--large]       measure 100,000 partitions, 10 GB of data, long queues and restarts
   conformance [kafka|amqp] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer]

@@ -269,8 +269,11 @@ fn torture(Run { workspace, seed, .. }: &Run, report: &mut Report) {
     if let Err(why) = programs::BROKER.ensure(workspace).and_then(|()| programs::BENCH.ensure(workspace)) {
         return report.fail("torture build", &why);
     }
-    let rigs =
-        [("torture kill", ["kill", "--rounds", TORTURE_ROUNDS]), ("torture rot", ["rot", "--count", TORTURE_PIECES])];
+    let rigs = [
+        ("torture kill", ["kill", "--rounds", TORTURE_ROUNDS]),
+        ("torture kill-rocketmq", ["kill-rocketmq", "--rounds", "8"]),
+        ("torture rot", ["rot", "--count", TORTURE_PIECES]),
+    ];
     for (name, arguments) in rigs {
         let arguments = arguments.map(str::to_string);
         let mut command = programs::bench_command(workspace, &programs::broker(workspace), &arguments);
