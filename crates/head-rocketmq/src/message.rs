@@ -28,6 +28,8 @@ use std::io::Read;
 
 const OWN_HEADER: &str = "rocketmq";
 const SUBJECT: &str = "subject";
+/// Room for the `rocketmq` header without its properties.
+const FIXED_BYTES: usize = 64;
 /// The properties that other protocols know under another name, and their headers.
 const SHARED: [(&str, &str); 4] =
     [(TAGS, SUBJECT), (KEYS, "keys"), (UNIQUE_KEY, "message-id"), (CORRELATION_ID, "correlation-id")];
@@ -126,9 +128,10 @@ impl Writer {
     /// Appends `message` as one record. Returns true if the record has a key.
     pub fn push(&mut self, builder: &mut Builder, message: &Message, store_ms: u64) -> bool {
         let Writer { own, shared, headers } = self;
-        own.clear();
-        shared.clear();
-        headers.clear();
+        for buffer in [&mut *own, &mut *shared, &mut *headers] {
+            buffer.clear();
+            buffer.reserve(FIXED_BYTES + message.properties.text().len());
+        }
         write_fixed_fields(own, message);
         let (mut count, mut key) = (1, None);
         for (name, value) in message.properties.iter() {

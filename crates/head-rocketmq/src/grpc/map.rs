@@ -12,8 +12,9 @@ use crate::error::Error;
 use crate::filter::Filter;
 use crate::ids;
 use crate::lease::lite;
-use crate::message::{self, Codec, Message};
+use crate::message::{self, Codec, Message, View};
 use crate::properties::{self, Properties};
+use bytes::Bytes;
 use core::net::SocketAddr;
 use md5::{Digest as _, Md5};
 
@@ -101,10 +102,11 @@ pub fn incoming(sent: WireMessage, born_host: SocketAddr, now_ms: u64, bytes_max
     Ok(Message { flag: 0, born_ms, born_host, reconsume_times: 0, properties, body })
 }
 
-pub fn outgoing(message: Message, place: &Place<'_>) -> WireMessage {
+/// `body` holds the bytes of `message.body`, so a caller that owns those bytes saves a copy.
+pub fn outgoing(message: &View<'_>, body: Bytes, place: &Place<'_>) -> WireMessage {
     let time = |ms: i64| Some(Time::from_ms(ms.max(0) as u64));
     let mut system = SystemProperties {
-        body_digest: Some(Digest { kind: DIGEST_MD5, checksum: ids::upper_hex(&Md5::digest(&message.body)) }),
+        body_digest: Some(Digest { kind: DIGEST_MD5, checksum: ids::upper_hex(&Md5::digest(&body)) }),
         body_encoding: ENCODING_IDENTITY,
         born_timestamp: time(message.born_ms),
         store_timestamp: time(place.store_ms),
@@ -115,7 +117,7 @@ pub fn outgoing(message: Message, place: &Place<'_>) -> WireMessage {
         ..SystemProperties::default()
     };
     let mut user_properties = std::collections::BTreeMap::new();
-    for (name, value) in message.properties.iter() {
+    for (name, value) in message.properties() {
         set_system_property(&mut system, name, value);
         if !properties::is_reserved(name) || SHOWN.contains(&name) {
             user_properties.insert(name.to_owned(), value.to_owned());
@@ -131,7 +133,7 @@ pub fn outgoing(message: Message, place: &Place<'_>) -> WireMessage {
         origin.message_id.clone_from(&system.message_id);
     }
     system.message_type = MessageType::of(&system) as i32;
-    WireMessage { topic: place.topic.clone(), user_properties, system_properties: system, body: message.body }
+    WireMessage { topic: place.topic.clone(), user_properties, system_properties: system, body }
 }
 
 /// Some clients send an empty text for an absent one.

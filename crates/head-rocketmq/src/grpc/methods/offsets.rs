@@ -45,7 +45,7 @@ impl Caller {
         let deliver = |offset, view: &View<'_>| {
             let physical_offset = ids::physical_offset(partition, offset);
             let place = Place { topic: name, queue, offset, physical_offset, store_ms: view.store_ms, store_host };
-            let message = Some(map::outgoing(view.to_message(), &place));
+            let message = Some(map::outgoing(view, view.body.to_vec().into(), &place));
             response.push(&PullMessageResponse { message, ..PullMessageResponse::default() });
         };
         let pulled = self.broker.pull(pull, deliver).await?;

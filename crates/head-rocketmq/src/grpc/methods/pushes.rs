@@ -113,7 +113,8 @@ fn attached(
     store_ms: i64,
 ) -> WireMessage {
     let (topic, store_host) = (&Resource { name, ..Resource::default() }, broker.settings.store_host);
-    map::outgoing(message, &Place { topic, queue, offset, physical_offset, store_ms, store_host })
+    let place = Place { topic, queue, offset, physical_offset, store_ms, store_host };
+    map::outgoing(&message.view(store_ms), message.body.clone(), &place)
 }
 
 async fn answer(broker: &Broker, number: u64, body: Result<Value, Error>) -> Outcome<()> {

@@ -112,7 +112,8 @@ impl Caller {
             store_ms: leased.timestamp_ms,
             store_host: self.broker.settings.store_host,
         };
-        let mut message = map::outgoing(View::of(record, leased.origin).to_message(), &place);
+        let view = View::of(record, leased.origin);
+        let mut message = map::outgoing(&view, leased.record.slice_ref(view.body), &place);
         let system = &mut message.system_properties;
         let handle =
             Handle { receipt, until_ms: leased.until_ms, lite: receive.lite.and(system.lite_topic.as_deref()) };

@@ -135,7 +135,8 @@ fn bytes_max(call: &Call, key: &ReaderKey, count_max: u32) -> Result<u32, Error>
     let known = call.connection.lock().readers.get(key).and_then(|reader| reader.message_bytes);
     let estimate = (known.unwrap_or(FIRST_GUESS_BYTES) + OVERHEAD_BYTES) * count_max as usize;
     let asked = call.natural("maxMsgBytes")?.filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
-    Ok(((2 * estimate).clamp(BYTES_MIN, BYTES_MAX) as u64).min(asked) as u32)
+    // The kernel reads every byte of the margin, and the next pull reads those bytes again.
+    Ok(((estimate + estimate / 4).clamp(BYTES_MIN, BYTES_MAX) as u64).min(asked) as u32)
 }
 
 async fn moved(call: &Call, pull: Pull<'_>, next: u64) -> Response {

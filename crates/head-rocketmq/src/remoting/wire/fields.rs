@@ -7,6 +7,8 @@ use std::str::FromStr;
 
 /// A header with more fields is malformed. A signed pull has about twenty.
 pub(super) const FIELDS_MAX: usize = 128;
+/// Room for the fields that answer a send or a pull.
+const RESPONSE_BYTES: usize = 128;
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Fields {
@@ -21,6 +23,9 @@ impl Fields {
     }
 
     pub fn push(&mut self, name: &str, value: impl Display) {
+        if self.spans.capacity() == 0 {
+            *self = Fields::with_room(RESPONSE_BYTES);
+        }
         let start = self.text.len();
         self.text.push_str(name);
         append(&mut self.text, value);

@@ -18,6 +18,8 @@ use std::fmt::Display;
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Holds the largest properties even if JSON escapes every byte.
 const HEADER_BYTES_MAX: usize = 256 * 1024;
+/// Room for the lengths and a usual header, without the text of its fields.
+const HEAD_BYTES: usize = 160;
 /// The ordinal of version 5.5.0. Clients enable features by the version in a heartbeat's response.
 pub const VERSION: i32 = 513;
 
@@ -122,6 +124,7 @@ impl Frame {
     /// Appends everything but the body.
     pub fn write_head(&self, out: &mut Vec<u8>) {
         let start = out.len();
+        out.reserve(HEAD_BYTES + self.fields.text.len());
         out.extend_from_slice(&[0, 0, 0, 0, self.encoding as u8, 0, 0, 0]);
         match self.encoding {
             Encoding::Json => json_header::write(self, out),
