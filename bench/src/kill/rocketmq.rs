@@ -31,6 +31,8 @@ const ACTORS_OF_EACH_KIND: u64 = 3;
 /// A kill waits for this many steps of each actor, so that a slow machine also has open messages.
 const STEPS_MIN: u32 = 8;
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The broker follows the monotonic clock, from which the wall clock of the actors may drift.
+const CLOCK_SLACK_MS: i64 = 20;
 const SETTINGS: &[(&str, &str)] = &[
     ("POLYLOG_ROCKETMQ_TRANSACTION_TIMEOUT_MS", "200ms"),
     ("POLYLOG_ROCKETMQ_TRANSACTION_CHECK_MS", "200ms"),

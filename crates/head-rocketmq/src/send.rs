@@ -26,6 +26,8 @@ pub const DELAY_LEVELS_S: [u64; 18] =
     [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200];
 /// The kernel's limit on the id of a delayed record.
 const ID_BYTES_MAX: usize = 255;
+/// The kernel's clock rounds down at a message's arrival and at a restart. This margin keeps a timer from firing early.
+const ROUNDING_MS: u64 = 2;
 const TIMERS: [&str; 4] =
     [properties::TIMER_DELAY_S, properties::TIMER_DELAY_MS, properties::TIMER_DELIVER_MS, properties::START_DELIVER_MS];
 
@@ -192,6 +194,8 @@ impl Broker {
 
     async fn delay(&self, topic: &Topic, queue: u32, message: Message, delay_ms: u64) -> Result<Sent, Error> {
         let due_ms = self.now().wall_ms + delay_ms;
+        let names_instant = |(name, _)| matches!(name, properties::TIMER_DELIVER_MS | properties::START_DELIVER_MS);
+        let delay_ms = delay_ms + if message.properties.iter().any(names_instant) { ROUNDING_MS } else { 0 };
         let id = message.properties.get(properties::UNIQUE_KEY).filter(|id| id.len() <= ID_BYTES_MAX);
         let handle = id.map(|id| RecallHandle { topic: topic.name().to_owned(), due_ms, message_id: id.to_owned() });
         let id = id.map(|id| Bytes::copy_from_slice(id.as_bytes()));

@@ -4,7 +4,7 @@
 //! Rules: an acknowledged message arrives once and never early. A message that was recalled in time never arrives.
 
 use super::book::{Book, Expect, Offsets, QUEUES};
-use super::{Feature, Wires};
+use super::{CLOCK_SLACK_MS, Feature, Wires};
 use crate::rocketmq::link::{Fault, Result, ensure};
 use crate::rocketmq::remoting::{Frame, RECALL_MESSAGE, Timing};
 use crate::wire::now_ms;
@@ -36,7 +36,7 @@ impl Feature for Delays {
         let (number, response) = book.send(&mut wires.remoting, Timing::At { due_ms })?;
         if book.rng.once_in(8) {
             book.expected[number] = Expect::AtMostOnce;
-            match (recall(book, wires, &response), now_ms() < due_ms) {
+            match (recall(book, wires, &response), now_ms() + CLOCK_SLACK_MS < due_ms) {
                 (Ok(_), true) => book.expected[number] = Expect::Never,
                 (Ok(_) | Err(Fault::Wrong(_)), false) => {}
                 (Err(fault), _) => return Err(fault),
@@ -55,7 +55,7 @@ impl Delays {
         let queue = book.rng.below(QUEUES);
         for number in book.pull(&mut wires.remoting, queue, &mut self.offsets, wait_ms)? {
             let early_ms = self.due_ms[number] - now_ms();
-            ensure(early_ms <= 0, format!("message {number} arrived {early_ms} ms early"))?;
+            ensure(early_ms <= CLOCK_SLACK_MS, format!("message {number} arrived {early_ms} ms early"))?;
         }
         Ok(())
     }

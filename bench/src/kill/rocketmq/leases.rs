@@ -10,7 +10,7 @@
 //! The group gets every message.
 
 use super::book::Book;
-use super::{Feature, Wires};
+use super::{CLOCK_SLACK_MS, Feature, Wires};
 use crate::rocketmq::grpc::Receipt;
 use crate::rocketmq::link::{Result, ensure};
 use crate::rocketmq::remoting::Timing;
@@ -30,8 +30,6 @@ pub struct Leases {
     last_acked: Option<Lease>,
     /// The earliest end of each message's lease.
     hidden_until_ms: BTreeMap<usize, i64>,
-    /// The time of the send before the last receive. The broker read its clock for that receive later.
-    sent_ms: i64,
 }
 
 #[derive(Clone)]
@@ -61,7 +59,6 @@ impl Feature for Leases {
         if index < self.long.len() {
             return self.ack(index, wires);
         }
-        self.sent_ms = now_ms();
         for _ in 0..book.rng.within(1..4) {
             book.send(&mut wires.remoting, Timing::Now)?;
         }
@@ -80,11 +77,12 @@ impl Feature for Leases {
 
 impl Leases {
     fn receive(&mut self, book: &mut Book, wires: &mut Wires) -> Result<()> {
+        let until_ms = now_ms() + SHORT_MS as i64 - CLOCK_SLACK_MS;
         wires.grpc.receive(SHORT_MS, 20)?;
         for (receipt, body) in wires.grpc.answer()?.messages() {
             let number = book.observe(body)?;
             ensure(self.may_be_visible(number), format!("the leased or acked message {number} was delivered again"))?;
-            self.hidden_until_ms.insert(number, self.sent_ms + SHORT_MS as i64);
+            self.hidden_until_ms.insert(number, until_ms);
             self.short.push(Lease { number, receipt });
         }
         Ok(())

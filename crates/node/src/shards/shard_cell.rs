@@ -233,10 +233,12 @@ impl ShardCell {
     fn drain_held(&self, node: &Arc<Node>, mut shard: MutexGuard<'_, Shard>, after: &mut DeferredWakeups) -> Stopped {
         let panic_is_fatal = PanicIsFatal { node, cell: self };
         let started = node.clock.mono_us();
-        let mut now = node.clock.now();
+        let mut spent_us = 0;
         let mut mails: Vec<Mail> = Vec::new();
         let stopped = loop {
             take_turn(&mut self.mailbox.lock(), &mut mails);
+            // A time from before a command's arrival would end that command's delay or lease early.
+            let now = node.clock.now();
             let was_empty = mails.is_empty();
             let mut bytes = 0;
             for mail in mails.drain(..) {
@@ -261,15 +263,15 @@ impl ShardCell {
             if was_empty {
                 break Stopped::Empty;
             }
-            now = node.clock.now();
-            if now.mono_us - started > DRAIN_US_MAX {
+            spent_us = node.clock.mono_us() - started;
+            if spent_us > DRAIN_US_MAX {
                 break if self.mailbox.lock().is_empty() { Stopped::Empty } else { Stopped::OverTime };
             }
         };
         let timeout_us = shard.poll_timeout().unwrap_or(u64::MAX);
         after.timeout_earlier = timeout_us < self.timeout_us.swap(timeout_us, Ordering::AcqRel);
         drop(shard);
-        node.metrics.shard_drain.add_us(now.mono_us - started);
+        node.metrics.shard_drain.add_us(spent_us);
         std::mem::forget(panic_is_fatal);
         stopped
     }

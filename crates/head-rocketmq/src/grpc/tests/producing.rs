@@ -36,7 +36,8 @@ fn a_delayed_message_comes_on_time_unless_recalled() {
         ["a", "b"].map(|body| client.send(with(message(body), |system| system.delivery_timestamp = due.clone())));
     let recall = RecallMessageRequest { topic: named(TOPIC), recall_handle: first.recall_handle };
     assert_eq!(client.call::<RecallMessageResponse>(Method::RecallMessage, &recall).message_id, "id-a");
-    client.pass_ms(4999);
+    // The broker waits out the rounding of its clock.
+    client.pass_ms(5001);
     assert_eq!(shown(&client.receive(&simple())), "");
     client.pass_ms(50);
     let messages = [client.receive(&simple()), client.receive(&simple())].concat();
