@@ -11,6 +11,8 @@ use bytes::BufMut;
 
 /// The kernel's memory for the consumer of a shared subscription.
 const CONSUMER_BYTES: usize = 1024;
+/// Up to this many wildcard filters, a scan costs less than a search for each level of the name.
+const SCANNED_MAX: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscription {
@@ -65,7 +67,8 @@ impl Subscription {
 /// The subscriptions of one session.
 ///
 /// Filters without wildcards come first, and both parts are sorted. A home automation hub with thousands of exact
-/// filters therefore pays one binary search for a message.
+/// filters therefore pays one binary search for a message. The other filters are sorted by [`stem`], so a gateway with
+/// `site/DEVICE/#` for each device pays one search for each level.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     rows: Vec<Subscription>,
@@ -123,7 +126,9 @@ impl Subscriptions {
     pub fn matching(&self, consumer: u16, name: &[u8]) -> impl Iterator<Item = &Subscription> {
         let (exact, others) = self.rows.split_at(self.exact_count as usize);
         let found = exact.binary_search_by(|row| row.filter.as_bytes().cmp(name)).ok().filter(|_| consumer == 0);
-        let others = others.iter().filter(move |row| row.consumer == consumer);
+        let (scanned, searched) = if others.len() <= SCANNED_MAX { (others, None) } else { (&[][..], Some(others)) };
+        let others = scanned.iter().chain(searched.into_iter().flat_map(move |rows| with_stem_of(name, rows)));
+        let others = others.filter(move |row| row.consumer == consumer);
         let others = others.filter(move |row| topic::matches(row.pattern().as_bytes(), name));
         found.map(|at| &exact[at]).into_iter().chain(others)
     }
@@ -133,11 +138,60 @@ impl Subscriptions {
     }
 
     fn position(&self, filter: &str) -> Result<usize, usize> {
-        let wanted = (!is_exact(filter), filter);
-        self.rows.binary_search_by(|row| (!is_exact(&row.filter), &*row.filter).cmp(&wanted))
+        self.rows.binary_search_by_key(&sort_key(filter), |row| sort_key(&row.filter))
     }
+}
+
+fn sort_key(filter: &str) -> (Option<&[u8]>, &str) {
+    ((!is_exact(filter)).then(|| stem(filter)), filter)
+}
+
+/// The levels before the first wildcard, without a `$share/` prefix. Every matching name begins with these levels.
+fn stem(filter: &str) -> &[u8] {
+    let pattern = topic::shared(filter).unwrap_or(filter).as_bytes();
+    let wildcard = pattern.iter().position(|byte| matches!(byte, b'+' | b'#'));
+    &pattern[..wildcard.map_or(pattern.len(), |at| at.saturating_sub(1))]
+}
+
+/// The rows whose stems consist of the first levels of `name`.
+fn with_stem_of<'a>(name: &[u8], rows: &'a [Subscription]) -> impl Iterator<Item = &'a Subscription> {
+    let ends = (0..=name.len()).filter(move |end| *end == 0 || name.get(*end).is_none_or(|byte| *byte == b'/'));
+    ends.map(move |end| &name[..end]).flat_map(move |levels| {
+        let first = rows.partition_point(|row| stem(&row.filter) < levels);
+        rows[first..].iter().take_while(move |row| stem(&row.filter) == levels)
+    })
 }
 
 fn is_exact(filter: &str) -> bool {
     !filter.contains(['+', '#']) && topic::shared(filter).is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn subscribed(filters: impl IntoIterator<Item = String>) -> Subscriptions {
+        let mut subscriptions = Subscriptions::default();
+        filters.into_iter().for_each(|filter| subscriptions.insert(Subscription::new(&filter, Options(0), 0)));
+        subscriptions
+    }
+
+    proptest! {
+        #[test]
+        fn the_search_finds_the_same_filters_as_a_full_scan(
+            filters in prop::collection::vec("([$]share/s/)?((a|a!|[+]|)/){0,3}(a|a/|[+]|#)", 0..60),
+            name in "((a|a!|)/){0,3}(a|a!|/)",
+        ) {
+            let subscriptions = subscribed(filters);
+            let scanned = subscriptions.iter().filter(|row| topic::matches(row.pattern().as_bytes(), name.as_bytes()));
+            prop_assert!(subscriptions.matching(0, name.as_bytes()).eq(scanned));
+        }
+    }
+
+    #[test]
+    fn a_message_meets_only_the_filter_of_its_own_device() {
+        let subscriptions = subscribed((0..1_000).map(|device| format!("site/{device}/#")));
+        assert_eq!(with_stem_of(b"site/7/state", &subscriptions.rows).count(), 1);
+    }
 }

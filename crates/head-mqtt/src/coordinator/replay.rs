@@ -114,10 +114,17 @@ impl Sessions {
         let filter = filter.as_bytes();
         let table = self.store.table(if topic::is_system(filter) { Table::Volatile } else { Table::Durable });
         let mut from = cursor.from.clone()?;
+        let seek = |from: &[u8]| table.range(Key::new(RETAINED, ctx.namespace, from)..);
+        let is_topic = |key: &Key| (key.kind(), key.namespace()) == (RETAINED, ctx.namespace);
+        let mut notes = seek(&from);
         while !collector.is_full() {
             collector.steps += 1;
-            let found = table.range(Key::new(RETAINED, ctx.namespace, &from)..).next();
-            let (key, value) = found.filter(|(key, _)| (key.kind(), key.namespace()) == (RETAINED, ctx.namespace))?;
+            let (mut key, mut value) = notes.next().filter(|(key, _)| is_topic(key))?;
+            // Only a skip over other topics needs a search from the root.
+            if *key.name() < *from {
+                notes = seek(&from);
+                (key, value) = notes.next().filter(|(key, _)| is_topic(key))?;
+            }
             if topic::matches(filter, key.name())
                 && let Some(MessageNote { due_ms, message }) = MessageNote::decode(value)
                 && due_ms > self.now.wall_ms

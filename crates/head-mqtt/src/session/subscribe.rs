@@ -43,6 +43,8 @@ pub enum Replay {
     Idle,
     /// The connection looks at its queue at this monotonic time, or after the next delivery.
     Waiting(u64),
+    /// The pause after a page ends at this time. The shard answers at once, so only a pause frees the thread.
+    Pausing(u64),
     /// A command is in flight.
     Asking {
         has_delivered: bool,
@@ -51,12 +53,12 @@ pub enum Replay {
 
 impl Replay {
     pub fn due_us(self) -> u64 {
-        if let Replay::Waiting(due_us) = self { due_us } else { NO_DEADLINE }
+        if let Replay::Waiting(due_us) | Replay::Pausing(due_us) = self { due_us } else { NO_DEADLINE }
     }
 
     pub fn note_delivery(&mut self) {
         match self {
-            Replay::Idle => {}
+            Replay::Idle | Replay::Pausing(_) => {}
             Replay::Waiting(due_us) => *due_us = 0,
             Replay::Asking { has_delivered } => *has_delivered = true,
         }
@@ -260,6 +262,6 @@ impl Connection {
         if let [_, 0] = answer {
             self.subscriptions.end_replay(filter);
         }
-        self.replay = Replay::Waiting(if reason.is_failure() { now.mono_us_after_ms(REPLAY_WAIT_MS) } else { 0 });
+        self.replay = Replay::Pausing(now.mono_us_after_ms(if reason.is_failure() { REPLAY_WAIT_MS } else { 1 }));
     }
 }

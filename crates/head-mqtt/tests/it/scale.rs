@@ -64,6 +64,16 @@ fn retained_messages_come_at_the_subscribers_pace_and_continue_after_a_crash() {
 }
 
 #[test]
+fn a_replay_pauses_between_pages_even_for_a_fast_reader() {
+    let mut rig = rig(&["p", "s"]);
+    rig.ask("p", &many(3_000, |number| format!("publish t/{number:04} x retain")));
+    let at_once = rig.ask("s", "subscribe 1 #:0").len() - 1;
+    assert!(at_once <= 1_024, "{at_once}");
+    rig.wait(10);
+    assert_eq!(at_once + rig.take("s").len(), 3_000);
+}
+
+#[test]
 fn a_subscriber_that_never_reads_loses_its_oldest_messages_and_harms_nobody() {
     let mut rig = Rig::new(5, Settings { queue_messages_max: 1_000, ..Settings::default() });
     for name in ["slow", "fast"] {
