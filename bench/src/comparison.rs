@@ -584,7 +584,7 @@ mod tests {
     #[test]
     fn the_page_matches_the_results_and_every_reason_has_a_row() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        let all = [kafka::comparison(), amqp::comparison(), crate::rocketmq::comparison()];
+        let all = [kafka::comparison(), amqp::comparison(), crate::rocketmq::comparison(), crate::mqtt::comparison()];
         for comparison in &all {
             page::assert_shown(root, comparison.command, &comparison.recorded_tables(root).unwrap());
         }

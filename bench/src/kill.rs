@@ -19,6 +19,7 @@ pub mod committer;
 mod control;
 pub mod keep;
 pub mod load;
+pub mod mqtt;
 pub mod reader;
 pub mod rocketmq;
 pub mod sender;

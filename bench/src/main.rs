@@ -7,7 +7,8 @@
 //! Each command is a module:
 //! - Fault tests: `kill`, `power`, `rot` (corruption at rest), `disk` (full and failing disks), `flood` (hostile
 //!   clients), `soak`.
-//! - Comparisons: `kafka` (with Apache Kafka), `amqp` (with RabbitMQ), `rocketmq` (with Apache RocketMQ).
+//! - Comparisons: `kafka` (with Apache Kafka), `amqp` (with RabbitMQ), `rocketmq` (with Apache RocketMQ), `mqtt` (with
+//!   Mosquitto).
 //! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits).
 //!
 //! Shared modules: `apart` (private namespaces), `fuse` (a faulty disk), `wire` (a raw client), `broker` (the program
@@ -30,6 +31,7 @@ mod journal;
 mod kafka;
 mod kill;
 mod meter;
+mod mqtt;
 mod outcome;
 mod page;
 mod power;
@@ -76,6 +78,15 @@ enum Command {
         #[arg(long, default_value_t = 50)]
         rounds: u64,
         /// Seed for timings and sizes; threads and disks stay nondeterministic [default: the clock]
+        #[arg(long)]
+        seed: Option<u64>,
+    },
+    /// Kill the broker under MQTT load, and check QoS 1 and 2, sessions, wills and retained messages
+    KillMqtt {
+        /// Number of kills
+        #[arg(long, default_value_t = 50)]
+        rounds: u64,
+        /// Seed for timings and absences; threads and disks stay nondeterministic [default: the clock]
         #[arg(long)]
         seed: Option<u64>,
     },
@@ -190,6 +201,8 @@ enum Command {
         #[arg(long)]
         keep: bool,
     },
+    /// Compare with Mosquitto, and measure large numbers of MQTT clients, sessions and retained messages
+    Mqtt(mqtt::MqttPlan),
     /// Measure the rate that a light user keeps beside a user who publishes at full speed
     Fairness {
         /// Duration of each of the 18 phases
@@ -231,6 +244,10 @@ fn run(arguments: Arguments) -> Result<bool, String> {
         Command::KillRocketmq { rounds, seed } => {
             let (seed, folder) = (seed.unwrap_or_else(clock_seed), root.join("target").join("torture"));
             kill::rocketmq::run(&kill::KillPlan { rounds, seed, program, planted: None, folder }).map(|()| true)
+        }
+        Command::KillMqtt { rounds, seed } => {
+            let (seed, folder) = (seed.unwrap_or_else(clock_seed), root.join("target").join("torture"));
+            kill::mqtt::run(&kill::KillPlan { rounds, seed, program, planted: None, folder }).map(|()| true)
         }
         Command::Power { cuts, seed, planted } => power::run(&power::PowerPlan {
             cuts,
@@ -282,6 +299,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
         Command::Scale { quick, large, only, keep } => {
             scale::run(scale::ScalePlan { quick, large, root, program, only, keep })
         }
+        Command::Mqtt(plan) => mqtt::run(mqtt::MqttPlan { root, program, ..plan }).map(|()| true),
         Command::Floors => {
             let folder = root.join("target").join("bench");
             let floors = floors::measure(&folder, floors::FloorPlan::QUICK).map_err(|error| error.to_string())?;
@@ -293,6 +311,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
         }
         Command::Table => {
             kafka::comparison().write(&root)?;
+            mqtt::comparison().write(&root)?;
             amqp::comparison().write(&root)?;
             rocketmq::comparison().write(&root)?;
             scale::table::write(&root).map(|()| true)

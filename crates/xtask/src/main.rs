@@ -36,6 +36,7 @@ cargo xtask COMMAND
   torture kill --rounds N [ARGS]      check for data loss after kill -9; --planted BUG|all tests the check
   torture kill-rocketmq [--rounds N]  kill -9 while half messages, delays and leases are open
   torture power --cuts N [ARGS]       check for data loss after power cuts in QEMU
+  torture kill-mqtt [--rounds N]      kill -9 with QoS 1 and 2, retained messages and offline queues in flight
   torture rot [--count N]             check that corruption on disk is detected or harmless
   torture disk [--rounds N] [--only PART]
                                       test full, failing and stalling disks (as root)
@@ -48,6 +49,7 @@ cargo xtask COMMAND
   bench rocketmq [--quick] [--only ROW]
                                       compare with Apache RocketMQ
   bench fairness [--seconds N]        measure a light user beside a user who publishes at full speed
+  bench mqtt [--quick] [--only ROW]   compare with Mosquitto, and measure large fleets
   bench scale [--quick|--large]       measure 100,000 partitions, 10 GB of data, long queues and restarts
   conformance [kafka|amqp] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer]
                                       test the broker with real clients; results are in docs/compat/;

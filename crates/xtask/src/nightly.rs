@@ -63,6 +63,7 @@ const STEPS: &[Step] = &[
     more(4, "sim meta", "--seeds", 1_000),
     more(12, "torture kill", "--rounds", 200),
     more(8, "torture power", "--cuts", 10),
+    step(1, "torture kill-mqtt --rounds 50"),
     step(5, "torture rot --count 1000"),
     step(4, "torture disk --rounds 14"),
     step(10, "torture flood"),

@@ -272,6 +272,7 @@ fn torture(Run { workspace, seed, .. }: &Run, report: &mut Report) {
     let rigs = [
         ("torture kill", ["kill", "--rounds", TORTURE_ROUNDS]),
         ("torture kill-rocketmq", ["kill-rocketmq", "--rounds", "8"]),
+        ("torture kill-mqtt", ["kill-mqtt", "--rounds", "8"]),
         ("torture rot", ["rot", "--count", TORTURE_PIECES]),
     ];
     for (name, arguments) in rigs {

@@ -1,0 +1,166 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Loads with one publisher: at full speed, and at a fixed rate.
+//!
+//! Owns: the windows and the pace. Must not know: which broker serves the load.
+//! Invariant: a load succeeds only if every subscriber has got every message once, in order.
+
+use super::fleet::{Fleet, Progress, ensure};
+use super::packets::{Ack, Connect, Output, Packet, Publish, id_of};
+use super::trial::Trial;
+use crate::outcome::{ClientOutcome, Times, histogram};
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+pub const PAYLOAD_BYTES: usize = 64;
+const TOPIC: &str = "bench/readings";
+const PUBLISHER: usize = 0;
+
+/// A publisher at full speed.
+#[derive(Clone, Copy)]
+pub struct Flow {
+    /// 0 or 1. Subscribers at QoS 1 have persistent sessions.
+    pub qos: u8,
+    /// The most messages that lack their PUBACK or a delivery.
+    pub window: u64,
+    /// The publisher waits until the window has room for this many messages.
+    pub burst: u64,
+}
+
+impl Flow {
+    pub fn run(self, trial: &mut Trial) -> io::Result<()> {
+        let (subscribers, time) = (trial.count, trial.time);
+        let mut fleet = open(trial, TOPIC, subscribers, self.qos)?;
+        self.send(&mut fleet, subscribers, time / 10)?;
+        trial.measure(PAYLOAD_BYTES, || self.send(&mut fleet, subscribers, time)).map(drop)
+    }
+
+    fn send(self, fleet: &mut Fleet, subscribers: usize, time: Duration) -> io::Result<ClientOutcome> {
+        let (Flow { qos, window, burst }, end) = (self, Instant::now() + time);
+        let (mut sent, mut acked, mut delivered) = (0, 0, 0);
+        let mut expected = vec![0; 1 + subscribers];
+        loop {
+            let finished = (delivered / subscribers as u64).min(if qos == 0 { sent } else { acked });
+            let is_over = Instant::now() >= end;
+            if is_over && finished == sent {
+                return Ok(ClientOutcome { records: delivered, ..ClientOutcome::default() });
+            }
+            if !is_over && sent + burst <= finished + window {
+                let output = fleet.output(PUBLISHER);
+                (sent..finished + window).for_each(|number| publish(output, TOPIC, qos, number));
+                sent = finished + window;
+            }
+            fleet.receive(None, |client, packet, output| {
+                if let Packet::Ack(Ack::Puback, _) = packet {
+                    acked += 1;
+                    return Ok(());
+                }
+                delivered += 1;
+                accept(packet, &mut expected[client], output)
+            })?;
+        }
+    }
+}
+
+/// A publisher and a subscriber at QoS 0 and a fixed rate.
+pub struct Paced {
+    fleet: Fleet,
+    interval: Duration,
+}
+
+impl Paced {
+    /// A subscription to `#` does not match this topic.
+    const TOPIC: &str = "$bench/paced";
+
+    pub fn open(trial: &Trial, per_s: u32) -> io::Result<Paced> {
+        Ok(Paced { fleet: open(trial, Paced::TOPIC, 1, 0)?, interval: Duration::from_secs(1) / per_s })
+    }
+
+    /// Sends from another thread during `work`. A latency counts from the message's scheduled time.
+    pub fn during(self, work: impl FnOnce() -> io::Result<()>) -> io::Result<Times> {
+        let (is_over, begin) = (AtomicBool::new(false), Instant::now());
+        thread::scope(|scope| {
+            let sender = scope.spawn(|| self.send(begin, &is_over));
+            let outcome = work();
+            is_over.store(true, Ordering::Relaxed);
+            outcome.and(sender.join().expect("the sender does not panic"))
+        })
+    }
+
+    fn send(self, begin: Instant, is_over: &AtomicBool) -> io::Result<Times> {
+        // The default slack of 50 microseconds would count as the broker's latency.
+        rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
+        let Paced { mut fleet, interval } = self;
+        let due = |number: u64| begin + interval * number as u32;
+        let (mut sent, mut delivered, mut took_us) = (0, 0, histogram());
+        let mut is_sending = true;
+        while is_sending || delivered < sent {
+            while is_sending && due(sent) <= Instant::now() {
+                publish(fleet.output(PUBLISHER), Paced::TOPIC, 0, sent);
+                sent += 1;
+            }
+            is_sending = !is_over.load(Ordering::Relaxed);
+            fleet.receive(is_sending.then(|| due(sent)), |_, packet, output| {
+                took_us.saturating_record(due(delivered).elapsed().as_micros() as u64);
+                accept(packet, &mut delivered, output)
+            })?;
+        }
+        Ok(Times::from(&took_us))
+    }
+}
+
+pub fn latency(trial: &mut Trial, per_s: u32) -> io::Result<()> {
+    let (paced, time) = (Paced::open(trial, per_s)?, trial.time);
+    let load = || {
+        let times = paced.during(|| {
+            thread::sleep(time);
+            Ok(())
+        })?;
+        Ok(ClientOutcome { records: times.count, end_to_end: Some(times), ..ClientOutcome::default() })
+    };
+    trial.measure(PAYLOAD_BYTES, load).map(drop)
+}
+
+/// Connects clean sessions without subscriptions, as the first clients of a new fleet.
+pub fn publishers(trial: &Trial, name: &str, count: usize) -> io::Result<Fleet> {
+    let mut fleet = trial.fleet()?;
+    let greet = |client, output: &mut Output| {
+        output.connect(Connect { client_id: &format!("{name}-{client}"), ..Connect::default() });
+    };
+    fleet.join(0..count, greet, |_| Ok(Progress::Stays))?;
+    Ok(fleet)
+}
+
+/// Writes a message whose payload begins with `number`.
+pub fn publish(output: &mut Output, topic: &str, qos: u8, number: u64) {
+    let mut payload = [b'x'; PAYLOAD_BYTES];
+    payload[..8].copy_from_slice(&number.to_be_bytes());
+    let topic = topic.as_bytes();
+    output.publish(Publish { topic, payload: &payload, qos, id: id_of(number), ..Publish::default() });
+}
+
+pub fn number_of(payload: &[u8]) -> Option<u64> {
+    payload.first_chunk().copied().map(u64::from_be_bytes)
+}
+
+/// Checks that the packet is the expected message, acknowledges the message, and expects its successor.
+pub fn accept(packet: Packet<'_>, expected: &mut u64, output: &mut Output) -> io::Result<()> {
+    let Packet::Publish(message) = packet else { return Err(io::Error::other(format!("unexpected {packet:?}"))) };
+    ensure(number_of(message.payload) == Some(*expected), "a message is missing, repeated or out of order")?;
+    *expected += 1;
+    if message.qos == 1 {
+        output.ack(Ack::Puback, message.id);
+    }
+    Ok(())
+}
+
+fn open(trial: &Trial, topic: &str, subscribers: usize, qos: u8) -> io::Result<Fleet> {
+    let mut fleet = publishers(trial, "publisher", 1)?;
+    let greet = |client, output: &mut Output| {
+        let client_id = &format!("subscriber-{client}");
+        output.connect(Connect { client_id, is_persistent: qos > 0, ..Connect::default() }).subscribe(topic, qos);
+    };
+    fleet.join(1..=subscribers, greet, |packet| Ok(Progress::Stays.after_suback(packet)))?;
+    Ok(fleet)
+}
