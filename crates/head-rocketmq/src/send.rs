@@ -20,6 +20,7 @@ use kernel::queue::{Recall, Route};
 use kernel::{Command, Reply};
 use model::PartitionId;
 use model::batch::Builder;
+use model::planted::{Bug, planted};
 
 /// The delays of the levels 1 to 18.
 pub const DELAY_LEVELS_S: [u64; 18] =
@@ -158,6 +159,9 @@ impl Broker {
         if !(1..=self.settings.declared.delay_ms_max).contains(&due_ms.saturating_sub(self.now().wall_ms)) {
             return Err(invalid("timestamp invalid"));
         }
+        if planted(Bug::RecallIgnored) {
+            return Ok(message_id);
+        }
         let recall = Recall { topic: topic.stored.name.clone(), id: message_id.clone().into(), due_ms };
         match self.acting_as(topic.ctx).ask(self.cell(), Command::Recall(recall)).await {
             Reply::Done(done) => Ok(done.map(|_| message_id)?),
@@ -202,6 +206,7 @@ impl Broker {
         // The due time is the store time, so that searches by time find the message at its offset.
         let route = route(topic.name(), queue, &message, due_ms);
         check_storable(topic, &message, route.batch.bytes().len())?;
+        let delay_ms = if planted(Bug::TimerRoundedDown) { delay_ms / 1000 * 1000 } else { delay_ms };
         let route = Route { delay_ms: Some(delay_ms), insists_on_delay: true, id, ..route };
         match self.acting_as(topic.ctx.clone()).ask(self.cell(), Command::Route(Box::new(route))).await {
             Reply::Routed(Ok(routed)) if routed.refused > 0 => Err(Error::Busy),

@@ -133,11 +133,45 @@ pub enum Bug {
     ActedLater,
     /// Shared records are read without translating their offsets.
     SharedUnshifted,
+    /// A lease lasts half the time that the consumer asked for.
+    InvisibleTimeHalved,
+    /// The extension of a lease is confirmed but has no effect.
+    ExtensionIgnored,
+    /// An orderly group gets the messages of a message group in any order.
+    MessageGroupsUnordered,
+    /// A timer's delay is rounded down to whole seconds.
+    TimerRoundedDown,
+    /// A recall is confirmed, but the message is still delivered.
+    RecallIgnored,
+    /// A commit leaves its half message behind, so the next check commits the message again.
+    CommittedHalfKept,
+    /// A rollback publishes its half message.
+    RollbackCommits,
+    /// No producer is asked about an undecided half message.
+    HalfNeverChecked,
+    /// A QoS 1 publish is acknowledged on arrival.
+    PubackBeforeDurable,
+    /// A QoS 1 delivery is settled when it is sent.
+    SettledBeforePuback,
+    /// The packet id of an unreleased QoS 2 publish ends with its connection.
+    PacketIdForgotten,
+    /// A QoS 2 delivery is released before the client's receipt is durable.
+    PubrelBeforeDurable,
+    /// Deliveries that arrive together leave in reverse order.
+    DeliveriesReversed,
+    /// A take-over leaves the session's old connection open.
+    OldConnectionKept,
+    /// A take-over discards the old connection's will.
+    WillLostAtTakeOver,
+    /// A will is published after an orderly disconnect.
+    WillAfterDisconnect,
+    /// A delayed will is published at once.
+    WillDelayIgnored,
 }
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 62] = [
+    pub const ALL: [Bug; 79] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -200,6 +234,23 @@ impl Bug {
         Bug::BoundBeforeOwnersKnow,
         Bug::ActedLater,
         Bug::SharedUnshifted,
+        Bug::InvisibleTimeHalved,
+        Bug::ExtensionIgnored,
+        Bug::MessageGroupsUnordered,
+        Bug::TimerRoundedDown,
+        Bug::RecallIgnored,
+        Bug::CommittedHalfKept,
+        Bug::RollbackCommits,
+        Bug::HalfNeverChecked,
+        Bug::PubackBeforeDurable,
+        Bug::SettledBeforePuback,
+        Bug::PacketIdForgotten,
+        Bug::PubrelBeforeDurable,
+        Bug::DeliveriesReversed,
+        Bug::OldConnectionKept,
+        Bug::WillLostAtTakeOver,
+        Bug::WillAfterDisconnect,
+        Bug::WillDelayIgnored,
     ];
 
     /// The matching anomaly number from `docs/reliability.md`. `None` if the bug breaks a guarantee that is not on that
@@ -257,7 +308,24 @@ impl Bug {
             | Bug::ParcelTakenTwice
             | Bug::BoundBeforeOwnersKnow
             | Bug::ActedLater
-            | Bug::SharedUnshifted => None,
+            | Bug::SharedUnshifted
+            | Bug::InvisibleTimeHalved
+            | Bug::ExtensionIgnored
+            | Bug::MessageGroupsUnordered
+            | Bug::TimerRoundedDown
+            | Bug::RecallIgnored
+            | Bug::CommittedHalfKept
+            | Bug::RollbackCommits
+            | Bug::HalfNeverChecked
+            | Bug::PubackBeforeDurable
+            | Bug::SettledBeforePuback
+            | Bug::PacketIdForgotten
+            | Bug::PubrelBeforeDurable
+            | Bug::DeliveriesReversed
+            | Bug::OldConnectionKept
+            | Bug::WillLostAtTakeOver
+            | Bug::WillAfterDisconnect
+            | Bug::WillDelayIgnored => None,
         }
     }
 

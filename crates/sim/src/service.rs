@@ -169,6 +169,11 @@ impl<H: Head> Service<H> {
         self.links.get(&id).is_some_and(|link| link.server.is_some() && !link.half_open)
     }
 
+    /// Whether the server's end of the connection is still open.
+    pub fn is_served(&self, id: u64) -> bool {
+        self.links.get(&id).is_some_and(|link| link.server.is_some())
+    }
+
     /// The times of pending arrivals and session timeouts.
     pub fn dues(&self) -> impl Iterator<Item = u64> {
         self.links.values().flat_map(|link| {
@@ -285,8 +290,11 @@ impl<H: Head> Service<H> {
         if let Some(reason) = close.or(over) {
             world.clock.note(40, [id, 0, 0], format_args!("connection {id} closed by the server: {reason:?}"));
             let Some(link) = self.links.get_mut(&id) else { return Ok(true) };
-            if let Some(server) = link.server.take() {
+            if let Some(mut server) = link.server.take() {
                 link.down.end(now.mono_us, link.profile, &mut self.net);
+                for Submission { shard, ctx, ticket, command } in server.session.handle_end() {
+                    world.process().submit(shard, &ctx, ticket, command);
+                }
                 for shard in 0..self.shard_count {
                     world.process().submit(ShardId(shard), server.session.ctx(), Ticket(0), Command::Gone);
                 }

@@ -103,9 +103,20 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("records of a volatile queue in a file", QUEUES),
     ("settled record given again after a restart", QUEUES),
     ("attempt repeated", LEASES),
-    ("record leased again", LEASES),
-    ("receipt accepted after a restart", LEASES),
+    ("record leased again", &["leases", "rocketmq"]),
+    ("receipt accepted after a restart", &["leases", "rocketmq"]),
     ("dead letter of a group", LEASES),
+    ("invisible time changed", ROCKETMQ),
+    ("stale receipt refused", ROCKETMQ),
+    ("timer recalled", ROCKETMQ),
+    ("transaction checked", ROCKETMQ),
+    ("QoS 1 duplicate", MQTT),
+    ("QoS 2 publish repeated", MQTT),
+    ("QoS 2 delivery repeated", MQTT),
+    ("session taken over", MQTT),
+    ("will delivered", MQTT),
+    ("will cancelled by a disconnect", MQTT),
+    ("will cancelled by a return", MQTT),
     ("user left with records", QUEUES),
     ("queue with records over a restart", QUEUES),
     ("damage refused at the start", ROT),
@@ -118,7 +129,7 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
 pub const BETTER_NEVER: &str = "linearizability search abandoned";
 
 const EVERYWHERE: &[&str] = &["kernel", "compaction", "kafka", "groups", "queues", "amqp", "rot"];
-const FAULTY_DISK: &[&str] = &["kernel", "compaction", "kafka", "groups", "queues", "amqp"];
+const FAULTY_DISK: &[&str] = &["kernel", "compaction", "kafka", "groups", "queues", "amqp", "rocketmq", "mqtt"];
 /// Scenarios that send commands directly to the shards.
 const COMMANDS: &[&str] = &["kernel", "rot"];
 const KERNEL: &[&str] = &["kernel"];
@@ -129,6 +140,8 @@ const WIRED: &[&str] = &["kafka", "groups"];
 const KAFKA: &[&str] = &["kafka"];
 const GROUPS: &[&str] = &["groups"];
 const AMQP: &[&str] = &["amqp"];
+const ROCKETMQ: &[&str] = &["rocketmq"];
+const MQTT: &[&str] = &["mqtt"];
 const QUEUES: &[&str] = &["queues"];
 const ROT: &[&str] = &["rot"];
 

@@ -234,6 +234,7 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "rot" => [2000, 2000],
         "groups" | "compaction" | "queues" => [500, 300],
         "kafka" | "leases" => [300, 300],
+        "rocketmq" | "mqtt" => [40, 40],
         "meta" => [30, 30],
         _ => [80, 80],
     }

@@ -23,6 +23,7 @@ use kernel::coordinator::Acted;
 use kernel::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueError, RoutedTopicSettings};
 use kernel::routing::{Arguments, Kind};
 use kernel::{Command, Reply};
+use model::planted::{Bug, planted};
 use model::random::Random;
 use model::{HolderId, NamespaceId, Ticket, TopicId};
 use std::sync::Arc;
@@ -64,6 +65,9 @@ impl Sessions {
         self.refuse_arrival(&session, Reason::SERVER_UNAVAILABLE);
         self.holders.insert(request.ctx.holder, session.clone());
         self.arrivals.insert(session.clone(), request);
+        if planted(Bug::OldConnectionKept) && self.store.table_of(&session) == Table::Durable {
+            self.online.remove(&session);
+        }
         self.end_watch(&session, Reason::SESSION_TAKEN_OVER);
         self.step(&session);
     }
@@ -80,7 +84,7 @@ impl Sessions {
     /// The change takes effect at the departure, so a full log cannot refuse a clean DISCONNECT.
     pub(super) fn amend(&mut self, request: &Request, session: &Key, drops_will: bool, expiry_s: Option<u32>) {
         if let Some(online) = self.online.get_mut(session) {
-            online.drops_will |= drops_will;
+            online.drops_will |= drops_will && !planted(Bug::WillAfterDisconnect);
             online.expiry_s = expiry_s.or(online.expiry_s);
         }
         self.answer(request, Reason::SUCCESS, &[]);
@@ -95,7 +99,7 @@ impl Sessions {
         self.end_watch(&session, Reason::SUCCESS);
         let Some(online) = self.online.remove(&session) else { return };
         self.count_connection(session.namespace(), -1);
-        if online.drops_will {
+        if online.drops_will || (planted(Bug::WillLostAtTakeOver) && self.arrivals.contains_key(&session)) {
             self.remove(Table::Durable, session.sibling(WILL, &[]));
         }
         if let Some(expiry_s) = online.expiry_s {
@@ -114,7 +118,7 @@ impl Sessions {
         let note = self.session_note(session).map(|note| SessionNote { due_ms: self.end_ms(note), ..note });
         let starts_clean = self.arrivals.get(session).and_then(Request::open).is_some_and(|open| open.clean_start);
         let is_over = starts_clean || note.is_none_or(|note| note.due_ms <= now_ms);
-        if self.will(session).is_some_and(|will| is_over || will.due_ms <= now_ms) {
+        if self.will(session).is_some_and(|will| is_over || will.due_ms <= now_ms || planted(Bug::WillDelayIgnored)) {
             self.route_will(session);
         } else if is_over && note.is_some() {
             self.end(session);

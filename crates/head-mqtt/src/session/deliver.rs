@@ -22,6 +22,7 @@ use kernel::auth::{Action, Resource};
 use kernel::queue::{Atomic, Consume, Credit, Delivery, Lease, Settle, SettleAction};
 use kernel::subscription::ConsumerId;
 use model::Now;
+use model::planted::{Bug, planted};
 use std::collections::VecDeque;
 
 /// The byte credit of the session's queue. The credit returns in halves, so most deliveries cause no command.
@@ -111,7 +112,10 @@ impl Connection {
         self.ask_as_system(Command::Consume(consume), Pending::Share(consumer));
     }
 
-    pub(super) fn take_deliveries(&mut self, deliveries: Vec<Delivery>) {
+    pub(super) fn take_deliveries(&mut self, mut deliveries: Vec<Delivery>) {
+        if planted(Bug::DeliveriesReversed) {
+            deliveries.reverse();
+        }
         self.replay.note_delivery();
         let outbound = &mut self.outbound;
         outbound.waiting_bytes += deliveries.iter().map(|delivery| delivery.room_bytes as usize).sum::<usize>();
@@ -167,6 +171,10 @@ impl Connection {
         let was_missed = message.is_own && !is_shared && delivery.timestamp_ms < self.outbound.since_ms as i64;
         let packet_id = match qos {
             Qos::AtMostOnce if was_missed && !self.settings.queue_qos0 => return Outcome::Skipped,
+            // A crash can lose the settlement of a sent message. Only a message that came at QoS 1 may repeat.
+            Qos::AtMostOnce if delivery.redelivered && message.marks.qos != Qos::AtLeastOnce => {
+                return Outcome::Dropped;
+            }
             Qos::AtMostOnce => Some(0),
             _ if self.flights.room() <= pass.transferred.len() => None,
             Qos::ExactlyOnce if is_shared => {

@@ -16,6 +16,7 @@ use crate::topic;
 use crate::wire::{AckKind, Fault, Qos, Reason};
 use kernel::queue::{Handshake, Lease, Settle, SettleAction};
 use kernel::{Command, Reply};
+use model::planted::{Bug, planted};
 use std::collections::BTreeMap;
 
 /// The session's queue uses the ids up to this one. Shared subscriptions use the other 16,384, a whole window.
@@ -67,6 +68,7 @@ impl Flights {
     pub fn start(&mut self, packet_id: u16, qos: Qos, lease: Option<Lease>) {
         match qos {
             Qos::AtMostOnce => self.settled.extend(lease),
+            Qos::AtLeastOnce if planted(Bug::SettledBeforePuback) => self.settled.extend(lease),
             Qos::AtLeastOnce => self.set(packet_id, Flight::Puback(lease)),
             Qos::ExactlyOnce => self.set(packet_id, Flight::Pubrec(lease)),
         }
@@ -151,7 +153,10 @@ impl Connection {
         }
         if let Some(mut handshake) = self.flights.handshake.take() {
             handshake.queue = topic::session_queue(&self.client_id);
-            let packet_ids = handshake.received.iter().map(|lease| id_of(lease.handle.key)).collect();
+            let mut packet_ids: Vec<_> = handshake.received.iter().map(|lease| id_of(lease.handle.key)).collect();
+            if planted(Bug::PubrelBeforeDurable) {
+                packet_ids.drain(..).for_each(|id| self.send_pubrel(id));
+            }
             self.ask_as_system(Command::Handshake(handshake), Pending::Received(packet_ids));
         }
     }

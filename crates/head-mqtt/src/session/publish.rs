@@ -22,6 +22,7 @@ use crate::wire::{AckKind, Fault, Qos, Reason};
 use crate::{Settings, topic};
 use kernel::Command;
 use model::Now;
+use model::planted::{Bug, planted};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -135,9 +136,12 @@ impl Connection {
         }
         let message =
             Message { topic, ..Message::new(publish, self.publisher, now.wall_ms + u64::from(delay_s) * 1000) };
-        let needs_receipt = publish.qos == Qos::ExactlyOnce && self.is_durable;
+        let needs_receipt = publish.qos == Qos::ExactlyOnce && self.is_durable && !planted(Bug::PacketIdForgotten);
         if !needs_receipt && !publish.retain {
             self.add_to_batch(now, &message, delay_s, batch);
+            if planted(Bug::PubackBeforeDurable) && publish.qos == Qos::AtLeastOnce {
+                return self.answer_at_once(now, publish, Reason::SUCCESS, batch);
+            }
             self.inbound.expect_ack(publish, None);
             return Ok(());
         }

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use kernel::auth::{Action, Principal};
 use kernel::coordinator::{Act, Acted, Note};
 use kernel::{Command, Ctx, Reply};
+use model::planted::{Bug, planted};
 use model::{HolderId, NamespaceId, Now, Ticket, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +141,7 @@ impl Registry {
         let found = self.halves.with_id(namespace, id).find(|(own, _)| number.is_none_or(|number| number == *own));
         let (number, half) = found.ok_or(Error::NoMessage)?;
         allowed(by.ctx.may_topic(&half.topic, Action::Write))?;
-        if !commits {
+        if !commits && !planted(Bug::RollbackCommits) {
             self.remove(key(namespace, number).into_bytes());
             self.out.replies.push((by.ctx.holder, by.ticket, verbs::answer(&(), &[])));
             return Ok(());
@@ -158,7 +159,9 @@ impl Registry {
             Reply::Routed(routed) => routed.map(drop).map_err(Error::from),
             _ => Err(Error::unexpected()),
         };
-        if let (Ok(()) | Err(Error::NoTopic(_)), Some(entry)) = (&outcome, self.halves.by_number.get(&number)) {
+        if let (Ok(()) | Err(Error::NoTopic(_)), Some(entry)) = (&outcome, self.halves.by_number.get(&number))
+            && !planted(Bug::CommittedHalfKept)
+        {
             self.remove(key(entry.namespace, number).into_bytes());
         }
         if let Some((holder, ticket)) = self.halves.committer.take() {
@@ -176,7 +179,7 @@ impl Registry {
                 || now.wall_ms.saturating_sub(entry.half.stored_ms) > AGE_MS_MAX;
             if is_over {
                 self.give_up(now, number, &entry);
-            } else if self.ask_producer(number, &entry).is_some() {
+            } else if !planted(Bug::HalfNeverChecked) && self.ask_producer(number, &entry).is_some() {
                 entry.check_count += 1;
             }
             entry.check_ms = now.wall_ms + self.tuned(entry.namespace, Tunable::TransactionCheckMs);

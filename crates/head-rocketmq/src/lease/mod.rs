@@ -27,6 +27,7 @@ use kernel::lease::{
     Resolution, Resolve, Resolved, Start,
 };
 use kernel::{Command, Reply};
+use model::planted::{Bug, planted};
 use model::{Offset, ShardId};
 use std::sync::Arc;
 
@@ -125,6 +126,9 @@ impl Broker {
         receipts: &[Receipt],
         how: Resolution,
     ) -> Result<Resolved, Error> {
+        if planted(Bug::ExtensionIgnored) && matches!(how, Resolution::Extend { .. }) {
+            return Ok(vec![Ok(()); receipts.len()]);
+        }
         if !self.ctx.may_group(group, Action::Read) || !topic.ctx.may_topic(topic.name(), Action::Read) {
             return Err(Error::denied());
         }
@@ -225,9 +229,11 @@ fn rules(receive: &Receive<'_>, group: &GroupSettings, dead_letters: DeadLetters
     let filter = Some(receive.filter.clone()).filter(|filter| !filter.is_all());
     let order = match (receive.is_ordered || receive.lite.is_some(), group.consume_message_orderly) {
         (true, _) => Order::Source,
+        (false, true) if planted(Bug::MessageGroupsUnordered) => Order::None,
         (false, true) => Order::Key,
         (false, false) => Order::None,
     };
+    let lease_ms = if planted(Bug::InvisibleTimeHalved) { receive.invisible_ms / 2 } else { receive.invisible_ms };
     Acquire {
         start: if receive.starts_first || receive.lite.is_some() { Start::First } else { USUAL_START },
         records_max: receive.count_max.min(COUNT_MAX),
@@ -237,6 +243,6 @@ fn rules(receive: &Receive<'_>, group: &GroupSettings, dead_letters: DeadLetters
         attempt: receive.attempt.clone(),
         deliveries_max: Some(group.retry_max_times.saturating_add(1)),
         dead_letters: Some(dead_letters),
-        ..Acquire::plain(receive.group.into(), Vec::new(), receive.invisible_ms)
+        ..Acquire::plain(receive.group.into(), Vec::new(), lease_ms)
     }
 }

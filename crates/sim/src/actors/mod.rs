@@ -3,4 +3,6 @@
 
 pub mod amqp;
 pub mod kafka;
+pub mod mqtt;
 pub mod outbox;
+pub mod rocketmq;

@@ -8,6 +8,8 @@ use super::{Failure, Outcome, Run, Setup};
 pub fn run(setup: &Setup) -> Outcome {
     let others: [Run; _] = [
         super::leases::run,
+        super::rocketmq::run,
+        super::mqtt::run,
         super::amqp::run,
         super::queues::run,
         super::groups::run,

@@ -3,6 +3,7 @@
 
 pub mod amqp;
 pub mod compaction;
+pub mod crowd;
 pub mod drive;
 pub mod groups;
 pub mod kafka;
@@ -10,7 +11,9 @@ pub mod kernel;
 pub mod leases;
 pub mod line;
 pub mod meta;
+pub mod mqtt;
 pub mod queues;
+pub mod rocketmq;
 pub mod rot;
 pub mod shards;
 pub mod trouble;
@@ -122,6 +125,8 @@ pub const ALL: &[(&str, Run)] = &[
     ("kafka", kafka::run),
     ("groups", groups::run),
     ("amqp", amqp::run),
+    ("rocketmq", rocketmq::run),
+    ("mqtt", mqtt::run),
     ("queues", queues::run),
     ("line", line::run),
     ("rot", rot::run),
@@ -170,6 +175,23 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::FedLater
         | Bug::SharedUnshifted => "queues",
         Bug::DeadLetterTwice | Bug::BindingsLeftOutOfCheckpoint => "amqp",
+        Bug::InvisibleTimeHalved
+        | Bug::ExtensionIgnored
+        | Bug::MessageGroupsUnordered
+        | Bug::TimerRoundedDown
+        | Bug::RecallIgnored
+        | Bug::CommittedHalfKept
+        | Bug::RollbackCommits
+        | Bug::HalfNeverChecked => "rocketmq",
+        Bug::PubackBeforeDurable
+        | Bug::SettledBeforePuback
+        | Bug::PacketIdForgotten
+        | Bug::PubrelBeforeDurable
+        | Bug::DeliveriesReversed
+        | Bug::OldConnectionKept
+        | Bug::WillLostAtTakeOver
+        | Bug::WillAfterDisconnect
+        | Bug::WillDelayIgnored => "mqtt",
         _ => "kernel",
     }
 }

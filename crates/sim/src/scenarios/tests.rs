@@ -67,6 +67,16 @@ fn amqp_clients_lose_nothing_and_nobody_has_what_another_holds() {
 }
 
 #[test]
+fn rocketmq_keeps_leases_order_timers_and_transactions_over_both_protocols() {
+    clean("rocketmq", 1..3, 2);
+}
+
+#[test]
+fn mqtt_keeps_qos_order_sessions_and_wills() {
+    clean("mqtt", 1..3, 2);
+}
+
+#[test]
 fn queues_keep_what_they_took_on_one_shard() {
     clean("queues", 1..11, 1);
 }
