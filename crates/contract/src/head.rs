@@ -7,9 +7,9 @@ use crate::memory::Budget;
 use crate::session::{Machine, Stream};
 use crate::settings::{Declaration, Values};
 use core::net::{IpAddr, Ipv4Addr};
-use kernel::Ctx;
 use kernel::coordinator::Coordinator;
 use kernel::origin::Origin;
+use kernel::{Command, Ctx};
 use model::{HolderId, Now};
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -60,6 +60,11 @@ pub trait Head: Clone + Send + Sync + 'static {
     /// The node calls this even if the protocol has no listener, because the log may hold their notes.
     fn coordinators(_values: &Values) -> Vec<Box<dyn Coordinator>> {
         Vec::new()
+    }
+
+    /// The command that makes the head's coordinators forget a namespace. The node sends it to delete the namespace.
+    fn purge() -> Option<Command> {
+        None
     }
 
     /// Sets the address that sessions of this clone tell their clients to connect to.

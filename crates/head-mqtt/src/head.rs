@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Plugs MQTT into a node.
 
-use crate::coordinator::Sessions;
+use crate::coordinator::verb::Verb;
+use crate::coordinator::{Sessions, WHICH};
 use crate::{Connection, Settings};
 use contract::memory::Budget;
 use contract::settings::Values;
 use contract::{Head, NodeInfo, Peer, Protocol};
+use kernel::Command;
 use kernel::coordinator::Coordinator;
 use std::sync::Arc;
 
@@ -44,6 +46,10 @@ impl Head for Mqtt {
 
     fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
         vec![Box::new(Sessions::new(&Settings::from_values(values)))]
+    }
+
+    fn purge() -> Option<Command> {
+        Some(Command::Coordinator { which: WHICH, input: Verb::Purge.encode() })
     }
 
     fn open(&self, peer: &Peer) -> Connection {

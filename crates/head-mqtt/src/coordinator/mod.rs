@@ -15,6 +15,7 @@
 mod lifecycle;
 mod notes;
 mod publishing;
+mod purge;
 mod replay;
 mod store;
 mod subscribing;
@@ -32,7 +33,7 @@ use kernel::{Command, Ctx, subscription};
 use lifecycle::Online;
 use model::time::JumpGuard;
 use model::{HolderId, NamespaceId, Now, Ticket};
-use notes::{Key, RETAINED, SESSION, SHARE, SYSTEM, WILL};
+use notes::{Key, PURGE, RETAINED, SESSION, SHARE, SYSTEM, WILL};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -126,6 +127,7 @@ impl Sessions {
         let session = self.session_of(request.ctx.holder);
         match (verb, session) {
             (Verb::Open(open), None) => self.arrive(request, open.queue),
+            (Verb::Purge, _) => self.start_purge(&request),
             (Verb::Report(traffic), _) => self.report(&request, traffic),
             (Verb::Publish { packet_id: 0, delay_s, message }, _) => self.publish(request, None, &message, delay_s),
             // A parked verb can arrive after its holder has left. The session may belong to a successor by now.
@@ -172,6 +174,7 @@ impl Sessions {
                 SESSION => self.step(&key),
                 RETAINED => self.remove(Table::Durable, key),
                 SHARE => self.end_share_if_unused(key),
+                PURGE => self.purge(key),
                 SYSTEM => self.tick(key),
                 _ => {}
             }

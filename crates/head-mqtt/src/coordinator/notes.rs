@@ -9,6 +9,7 @@
 //! 4 received        queue string | packet id u16       empty
 //! 5 retained        topic                              due ms u64 | message
 //! 6 share           filter                             due ms u64
+//! 7 purge           empty                              due ms u64
 //! ```
 //! Keys sort by their bytes, so one range holds a session's subscriptions or a tree of retained topics.
 
@@ -26,6 +27,7 @@ pub const SUBSCRIPTION: u8 = 3;
 pub const RECEIVED: u8 = 4;
 pub const RETAINED: u8 = 5;
 pub const SHARE: u8 = 6;
+pub const PURGE: u8 = 7;
 /// Names the timer of a namespace's `$SYS` topics. No note has this kind.
 pub const SYSTEM: u8 = 255;
 
@@ -84,7 +86,7 @@ impl Key {
 
     /// The wall-clock time at which the coordinator must look at the note.
     pub fn due_ms(&self, value: &[u8]) -> Option<u64> {
-        let is_timed = matches!(self.kind(), SESSION | WILL | RETAINED | SHARE);
+        let is_timed = matches!(self.kind(), SESSION | WILL | RETAINED | SHARE | PURGE);
         Reader(value).u64().ok().filter(|due_ms| is_timed && *due_ms != NEVER)
     }
 }

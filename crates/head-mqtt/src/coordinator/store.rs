@@ -58,8 +58,12 @@ impl Store {
 
     /// A session's notes of one kind.
     pub fn of_session(&self, session: &Key, kind: u8) -> impl Iterator<Item = (&Key, &[u8])> {
-        let prefix = session.sibling(kind, &[]);
-        let notes = self.table(self.table_of(session)).range(prefix.clone()..);
+        self.under(self.table_of(session), session.sibling(kind, &[]))
+    }
+
+    /// The notes whose keys begin with `prefix`.
+    pub fn under(&self, table: Table, prefix: Key) -> impl Iterator<Item = (&Key, &[u8])> {
+        let notes = self.table(table).range(prefix.clone()..);
         notes.take_while(move |(key, _)| key.0.starts_with(&prefix.0)).map(|(key, value)| (key, &**value))
     }
 

@@ -38,6 +38,8 @@ pub enum Verb<'a> {
     Replay {
         filter: &'a str,
     },
+    /// Forgets the caller's namespace. Only the node sends this verb.
+    Purge,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +98,7 @@ const RELEASE: u8 = 6;
 const SUBSCRIBE: u8 = 7;
 const UNSUBSCRIBE: u8 = 8;
 const REPLAY: u8 = 9;
+const PURGE: u8 = 10;
 
 impl<'a> Verb<'a> {
     /// Whether the encoded verb leads to no note.
@@ -114,6 +117,7 @@ impl<'a> Verb<'a> {
             Verb::Subscribe(_) => SUBSCRIBE,
             Verb::Unsubscribe(_) => UNSUBSCRIBE,
             Verb::Replay { .. } => REPLAY,
+            Verb::Purge => PURGE,
         }
     }
 
@@ -127,7 +131,7 @@ impl<'a> Verb<'a> {
                 out.put_u64(seed);
                 will.iter().for_each(|will| will.put(&mut out));
             }
-            Verb::Watch => {}
+            Verb::Watch | Verb::Purge => {}
             Verb::Amend { drops_will, expiry_s } => {
                 out.put_u8(drops_will.into());
                 out.extend(expiry_s.into_iter().flat_map(u32::to_be_bytes));
@@ -156,6 +160,7 @@ impl<'a> Verb<'a> {
                 will: (!reader.is_empty()).then(|| Message::read(reader)).transpose()?,
             }),
             WATCH => Verb::Watch,
+            PURGE => Verb::Purge,
             AMEND => Verb::Amend { drops_will: reader.flag()?, expiry_s: reader.u32().ok() },
             REPORT => {
                 let mut traffic = Traffic::default();

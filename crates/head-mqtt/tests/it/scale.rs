@@ -2,9 +2,9 @@
 //! Large numbers and hostile clients: memory stays bounded, and other clients are unharmed.
 
 use crate::rig::Rig;
-use contract::Session;
 use contract::memory::Budget;
-use head_mqtt::{Connection, Settings};
+use contract::{Head, Session};
+use head_mqtt::{Connection, Mqtt, Settings};
 use kernel::queue::DeclareQueue;
 use kernel::{Command, Reply};
 
@@ -157,4 +157,17 @@ fn a_throttled_client_is_not_silent() {
     assert!(rig.is_connected("a"));
     rig.wait(1);
     assert_eq!(rig.take("a"), ["disconnect 8d explained", "closed"]);
+}
+
+#[test]
+fn a_purge_removes_every_note_of_the_namespace() {
+    let mut rig = rig(&["p durable will=w:x will.delay=5 will-retain"]);
+    rig.ask("p", &many(1_500, |number| format!("publish t/{number} x retain")));
+    rig.cut("p");
+    assert!(matches!(rig.operate(Mqtt::purge().unwrap()), Reply::Coordinated(Ok(_))));
+    rig.crash();
+    rig.wait(10_000);
+    let heard = rig.ask("p", "connect id=p durable; subscribe 1 #:0");
+    assert!(heard[0].starts_with("connack 00"));
+    assert_eq!(heard[1..], ["suback 1 00"]);
 }

@@ -109,6 +109,10 @@ impl Host for NodeHost {
         Box::pin(views::collect(&self.node, TIMEOUT))
     }
 
+    fn purges(&self) -> Vec<Command> {
+        crate::heads::purges()
+    }
+
     fn close_connection(&self, holder: HolderId, reason: &str) {
         views::close(&self.node, holder, reason);
     }

@@ -7,6 +7,7 @@ use crate::net::accept::{self, Shared};
 use crate::net::listener::Bound;
 use contract::settings::Values;
 use contract::{Head, Protocol};
+use kernel::Command;
 use kernel::coordinator::Coordinator;
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ pub static HEADS: &[Row] = &[
 pub struct Row {
     pub protocol: &'static Protocol,
     coordinators: fn(&Values) -> Vec<Box<dyn Coordinator>>,
+    purge: fn() -> Option<Command>,
     pub serve: Serve,
 }
 
@@ -35,6 +37,7 @@ impl Row {
         Row {
             protocol: H::PROTOCOL,
             coordinators: H::coordinators,
+            purge: H::purge,
             serve: |values, listeners, shared| {
                 accept::spawn(&H::new(values, &shared.info), listeners, shared);
                 Ok(())
@@ -50,6 +53,11 @@ pub fn protocols() -> impl Iterator<Item = &'static Protocol> {
 /// Makes the coordinators of all heads for one shard.
 pub fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
     HEADS.iter().flat_map(|row| (row.coordinators)(values)).collect()
+}
+
+/// The commands that make all heads forget a namespace.
+pub fn purges() -> Vec<Command> {
+    HEADS.iter().filter_map(|row| (row.purge)()).collect()
 }
 
 #[cfg(test)]

@@ -59,6 +59,9 @@ pub trait Host: Send + Sync {
 
     fn close_connection(&self, holder: HolderId, reason: &str);
 
+    /// The commands that make the heads' coordinators forget the namespace of the commands' context.
+    fn purges(&self) -> Vec<Command>;
+
     /// Returns the queue dialect under the current policies of `namespace`.
     fn queue_dialect(&self, namespace: &Arc<Namespace>) -> Arc<dyn QueueDialect>;
 

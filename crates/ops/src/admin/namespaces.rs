@@ -130,6 +130,7 @@ impl Admin {
         registry::remove_grants(&*self.host, scope.ctx.namespace).await?;
         close_connections(&scope).await;
         delete_contents(&scope).await?;
+        delete_all(&scope, self.host.purges()).await?;
         self.forget_limits(Limited::Namespace(name)).await?;
         let edit = |namespace: &mut Option<facts::Namespace>| Ok(namespace.take());
         registry::update(&*self.host, FactKey::Namespace(name.into()), edit).await.map(drop)
@@ -173,9 +174,10 @@ async fn delete_all(scope: &Scope, commands: Vec<Command>) -> Result<()> {
     for reply in scope.ask_all(commands).await? {
         optional(match reply {
             // An exclusive queue ends with its connection, which is already closing.
-            Reply::Done(Ok(_) | Err(QueueError::Locked)) | Reply::Deleted(Ok(())) => Ok(()),
+            Reply::Done(Ok(_) | Err(QueueError::Locked)) | Reply::Deleted(Ok(())) | Reply::Coordinated(Ok(_)) => Ok(()),
             Reply::Done(Err(error)) => Err(error.into()),
             Reply::Deleted(Err(error)) => Err(error.into()),
+            Reply::Coordinated(Err(error)) => Err(error.into()),
             _ => Err(AdminError::wrong_reply()),
         })?;
     }

@@ -7,6 +7,7 @@ mod amqp;
 mod grpc;
 mod http;
 mod kafka;
+mod mqtt;
 mod views;
 
 use crate::client::Client;

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Removes the notes of a deleted namespace, a slice at a time. A note marks the purge, so a restart continues it.
+
+use super::notes::{IN_USE, Key, PURGE, SESSION};
+use super::store::Table;
+use super::{Request, Sessions, TIMER_BYTES_MAX};
+use crate::wire::Reason;
+
+const SLICE_NOTES_MAX: usize = 1_024;
+
+impl Sessions {
+    pub(super) fn start_purge(&mut self, request: &Request) {
+        let namespace = request.ctx.namespace;
+        self.put(Table::Durable, Key::new(PURGE, namespace, &[]), IN_USE.to_be_bytes().to_vec());
+        self.answer(request, Reason::SUCCESS, &[]);
+    }
+
+    pub(super) fn purge(&mut self, mark: Key) {
+        let slice = self.slice(&mark);
+        if slice.is_empty() {
+            self.figures.remove(&mark.namespace());
+            return self.remove(Table::Durable, mark);
+        }
+        self.store.wake(mark);
+        for (table, key) in slice {
+            self.remove(table, key);
+            if self.decision_bytes >= TIMER_BYTES_MAX {
+                return;
+            }
+        }
+    }
+
+    fn slice(&self, mark: &Key) -> Vec<(Table, Key)> {
+        let ranges = (SESSION..PURGE).flat_map(|kind| [(Table::Durable, kind), (Table::Volatile, kind)]);
+        let notes = ranges.flat_map(|(table, kind)| {
+            let prefix = Key::new(kind, mark.namespace(), &[]);
+            self.store.under(table, prefix).map(move |(key, _)| (table, key.clone()))
+        });
+        notes.take(SLICE_NOTES_MAX).collect()
+    }
+}
