@@ -12,6 +12,7 @@ mod consume;
 mod definitions;
 mod group;
 mod lines;
+mod mosquitto_acl;
 mod outcome;
 mod output;
 mod permission;

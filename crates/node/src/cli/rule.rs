@@ -4,12 +4,14 @@
 //! JSON: `list` prints `{"rules": [...]}` with the rows of `/v1/rules`; the other commands print `{"done": [action]}`.
 
 use super::api::{Api, in_vhost};
+use super::mosquitto_acl;
 use super::outcome::CommandError;
 use super::output::Column;
 use crate::http::query::encoded;
 use clap::{ArgGroup, Args, Subcommand};
 use ops::admin::rules::Rule;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
 pub enum RuleCommand {
@@ -19,6 +21,8 @@ pub enum RuleCommand {
     Remove(Change),
     /// List rules, and permissions in the words of rules
     List(List),
+    /// Add the rules of a Mosquitto ACL file
+    ImportMosquitto(ImportMosquitto),
 }
 
 /// A name that ends with * is a prefix, and * alone covers all names.
@@ -68,12 +72,22 @@ pub struct List {
     api: Api,
 }
 
+#[derive(Args, Debug)]
+pub struct ImportMosquitto {
+    file: PathBuf,
+    #[arg(long, value_name = "NAME", default_value = "/")]
+    vhost: String,
+    #[command(flatten)]
+    api: Api,
+}
+
 impl RuleCommand {
     pub fn run(&self) -> Result<(), CommandError> {
         match self {
             RuleCommand::Add(change) => change.send("rules", "added"),
             RuleCommand::Remove(change) => change.send("rules/remove", "removed"),
             RuleCommand::List(list) => list.print(),
+            RuleCommand::ImportMosquitto(import) => import.run(),
         }
     }
 }
@@ -103,6 +117,22 @@ impl Change {
             "keys": self.keys,
             "source": self.source,
         })
+    }
+}
+
+impl ImportMosquitto {
+    /// Parses the whole file before the first change.
+    fn run(&self) -> Result<(), CommandError> {
+        let file = self.file.display();
+        let text =
+            std::fs::read_to_string(&self.file).map_err(|error| CommandError::usage(format!("{file}: {error}")))?;
+        let rules =
+            mosquitto_acl::rules(&text).map_err(|(line, why)| CommandError::usage(format!("{file}:{line}: {why}")))?;
+        let path = format!("rules?{}", in_vhost(Some(&self.vhost)));
+        for (line, rule) in &rules {
+            self.api.call(&format!("{file}:{line}"), "POST", &path, Some(rule))?;
+        }
+        self.api.say("imported", &[file.to_string()])
     }
 }
 
