@@ -27,7 +27,8 @@ pub fn client(place: &SuiteDirs, client: &Client) -> InstallResult {
         ["java", folder, ref sources @ ..] => java(place, folder, &client.name, sources),
         ["go", package] => go(place, package),
         ["go-tests", module, tag] => go_tests(place, module, tag),
-        ["node"] => node(place),
+        ["node"] => node(place, "node"),
+        ["node", folder] => node(place, folder),
         ["rust", program] => rust(place, program),
         ["python", pins] => environment(pins),
         ["python-source", pins, package, folder] => {
@@ -165,14 +166,14 @@ fn go_tests(place: &SuiteDirs, module: &str, tag: &str) -> InstallResult {
     Ok(program)
 }
 
-/// Installs the suite's `package.json` next to a copy of the driver, where Node looks for modules.
+/// Installs the `package.json` of a suite's folder next to a copy of the driver, where Node looks for modules.
 ///
 /// # Errors
 /// npm failed.
-fn node(place: &SuiteDirs) -> InstallResult {
+fn node(place: &SuiteDirs, name: &str) -> InstallResult {
     needs(&["node", "npm"])?;
-    let source = place.source.join("node");
-    let folder = place.built.join("node");
+    let source = place.source.join(name);
+    let folder = place.built.join(name);
     let copy = |name: &str| {
         std::fs::create_dir_all(&folder)
             .and_then(|()| std::fs::copy(source.join(name), folder.join(name)))
@@ -187,7 +188,7 @@ fn node(place: &SuiteDirs) -> InstallResult {
         install
             .args(["install", "--no-audit", "--no-fund", "--no-package-lock", "--ignore-scripts"])
             .current_dir(&folder);
-        process::keep(&mut install, &place.log("node"), |_| {}).into_check().map_err(Missing::Broken)?;
+        process::keep(&mut install, &place.log(name), |_| {}).into_check().map_err(Missing::Broken)?;
         std::fs::write(&stamp, pins).map_err(|why| Missing::Broken(why.to_string()))?;
     }
     Ok(folder.join("client.js"))

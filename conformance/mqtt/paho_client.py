@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Drives Paho Python in this process. The methods define the requests that every driver program answers.
+
+A driver has one connection at a time, and never reconnects by itself. A payload is text. `properties` has the keys
+`content_type`, `response_topic`, `correlation` and `user`, a list of pairs.
+"""
+
+import queue
+
+from case import Refused, expect
+from paho.mqtt import client as mqtt
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.properties import Properties
+
+WAIT_S_MAX = 50
+
+
+class Paho:
+    def __init__(self):
+        self.client = None
+
+    def ask(self, do, **fields):
+        return getattr(self, do)(**fields)
+
+    def connect(self, level, transport, port, ca, client_id, durable, will, password):
+        """`will` is the topic of the QoS 1 will "gone", and `password` belongs to guest. Either may be empty."""
+        self.disconnect()
+        self.answers, self.messages = answers, messages = queue.Queue(), queue.Queue()
+        self.client = client = mqtt.Client(
+            mqtt.CallbackAPIVersion.VERSION2,
+            client_id,
+            clean_session=None if level == 5 else not durable,
+            protocol=level,
+            transport="websockets" if transport == "ws" else "tcp",
+            reconnect_on_failure=False,
+        )
+        client.on_connect = lambda _client, _data, flags, reason, _properties: answers.put((flags, [reason]))
+        client.on_subscribe = client.on_unsubscribe = lambda _client, _data, *answer: answers.put(answer[:2])
+        client.on_message = lambda _client, _data, message: messages.put(message)
+        if transport == "tls":
+            client.tls_set(ca)
+        if will:
+            client.will_set(will, "gone", 1)
+        if password:
+            client.username_pw_set("guest", password)
+        properties = Properties(PacketTypes.CONNECT)
+        properties.SessionExpiryInterval = 3600 if durable else 0
+        session = {"clean_start": not durable, "properties": properties} if level == 5 else {}
+        client.connect("localhost" if transport == "tls" else "127.0.0.1", port, **session)
+        client.loop_start()
+        return {"present": self.answer().session_present}
+
+    def answer(self):
+        value, reasons = self.answers.get(timeout=WAIT_S_MAX)
+        for reason in reasons:
+            if reason.is_failure:
+                raise Refused(reason.value, str(reason))
+        return value
+
+    def subscribe(self, topic, qos):
+        self.client.subscribe(topic, qos)
+        self.answer()
+
+    def unsubscribe(self, topic):
+        self.client.unsubscribe(topic)
+        self.answer()
+
+    def publish(self, topic, payload, qos, retain, properties):
+        """Returns when the handshake of the QoS is complete."""
+        encoded = None
+        if properties:
+            encoded = Properties(PacketTypes.PUBLISH)
+            encoded.ContentType, encoded.ResponseTopic = properties["content_type"], properties["response_topic"]
+            encoded.CorrelationData = properties["correlation"].encode()
+            encoded.UserProperty = [tuple(pair) for pair in properties["user"]]
+        sent = self.client.publish(topic, payload, qos, retain, encoded)
+        sent.wait_for_publish(WAIT_S_MAX)
+        expect(sent.is_published(), "the publish got no answer")
+
+    def receive(self):
+        message = self.messages.get(timeout=WAIT_S_MAX)
+        told = {"topic": message.topic, "payload": message.payload.decode(), "qos": message.qos, "retain": message.retain}
+        if hasattr(message.properties, "ResponseTopic"):
+            told["properties"] = {
+                "content_type": getattr(message.properties, "ContentType", ""),
+                "response_topic": message.properties.ResponseTopic,
+                "correlation": getattr(message.properties, "CorrelationData", b"").decode(),
+                "user": [list(pair) for pair in getattr(message.properties, "UserProperty", [])],
+            }
+        return told
+
+    def disconnect(self):
+        if self.client:
+            self.client.disconnect()
+            self.client.loop_stop()
+        self.client = None
+
+    kill = disconnect
