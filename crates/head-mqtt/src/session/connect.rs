@@ -197,7 +197,9 @@ impl Connection {
     }
 
     fn set_ctx(&mut self, ctx: Arc<Ctx>) {
-        self.ctx = Arc::new(Ctx { principal: ctx.principal.clone().with_client_id(&self.client_id), ..*ctx });
+        let principal = ctx.principal.clone().with_client_id(&self.client_id);
+        // A user without rules ignores the client identifier, and can share the driver's context.
+        self.ctx = if principal == ctx.principal { ctx } else { Arc::new(Ctx { principal, ..*ctx }) };
     }
 
     fn may_have_will(&self) -> bool {
