@@ -120,6 +120,7 @@ def will(client, other, topic):
     other.connect(client_id=client.client_id)
     other.connect(durable=True)
     other.expect(topic, "gone", qos=1)
+    equal(client.connect(), False, "the session of the returning client is present")
 
 
 def shared(client, other, topic):

@@ -90,9 +90,13 @@ def bridge(_program, other, topic):
         device.disconnect()
         old.restart(f"connection new\naddress 127.0.0.1:{other.broker.port()}\ntopic {topic} both 1\nnotifications false")
         other.expect(topic, "kept")
+        device.connect()
+        # The bridge may send a retained message more than once.
+        device.publish(topic, "mark")
+        while other.receive()["payload"] != "mark":
+            pass
         other.subscribe(topic)
         other.expect(topic, "kept", retain=True)
-        device.connect()
         device.subscribe(topic)
         device.expect(topic, "kept")
         for sender, payload in [(device, "up"), (other, "down"), (device, "again")]:
