@@ -106,14 +106,14 @@ impl Kernel {
             Command::DeclareRoutedTopic(declare) => Reply::RoutedTopic(match declare.settings {
                 None => Err(QueueError::NoTopic),
                 Some(settings) => {
-                    let object = Arc::new(RoutedTopic { id: declare.id, name: declare.name, settings });
+                    let object = Arc::new(RoutedTopic { id: declare.id, name: declare.name, settings, owner: None });
                     Ok(Declared { object, existed: true, ready: 0, consumers: 0 })
                 }
             }),
             Command::DeclareQueue(declare) => Reply::Queue(match declare.settings {
                 None => Err(QueueError::NoQueue),
                 Some(settings) => {
-                    let object = Arc::new(Queue { id: PartitionId(1), name: declare.name, settings });
+                    let object = Arc::new(Queue { id: PartitionId(1), name: declare.name, settings, owner: None });
                     Ok(Declared { object, existed: true, ready: 0, consumers: 0 })
                 }
             }),

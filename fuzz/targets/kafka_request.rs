@@ -62,6 +62,7 @@ fuzz_target!(|data: &[u8]| {
 /// The topic that the seeds refer to.
 fn topic() -> Topic {
     Topic {
+        owner: None,
         id: TopicId([7; 16]),
         namespace: NamespaceId::DEFAULT,
         name: Arc::from("t"),

@@ -6,7 +6,7 @@
 //! Source: MQTT 5.0, sections 4.7 and 4.8.2.
 
 use kernel::Ctx;
-use kernel::auth::{Action, Resource};
+use kernel::auth::{Action, Original, Resource};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
@@ -112,6 +112,15 @@ pub(crate) fn is_foreign(name: &str) -> bool {
 pub(crate) fn may(ctx: &Ctx, name: &str, action: Action) -> bool {
     let resource = Resource::Key { namespace: ctx.namespace, topic: exchange(name.as_bytes()), key: &key(name) };
     ctx.may(resource, action)
+}
+
+/// Keeps a user from passing its limits on [`EXCHANGE`] through the log, or through a session's queue.
+pub(crate) fn original_of(name: &str) -> Option<Original<'_>> {
+    if name == LOG {
+        return Some(Original::Topic(EXCHANGE));
+    }
+    let (kind, _) = name.strip_prefix("mqtt")?.split_once('/')?;
+    matches!(kind, "" | "-digest" | "-share" | "-share-digest").then_some(Original::Unfiltered)
 }
 
 /// The queue of a client's session.

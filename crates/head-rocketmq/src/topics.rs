@@ -177,7 +177,9 @@ impl Broker {
     pub async fn own_topic(&self, name: &str) -> Result<Topic, Error> {
         let system = self.as_system();
         if system.topic(name, Action::Describe).is_err() {
-            system.declare(name, 1, initial_settings(&self.settings)).await?;
+            // A client can name any number of groups, so a retry topic counts against that client's quotas.
+            let owner = if name.starts_with(RETRY_PREFIX) { self.ctx.unchecked() } else { self.ctx.as_system() };
+            self.acting_as(owner.into()).declare(name, 1, initial_settings(&self.settings)).await?;
         }
         system.topic(name, Action::Describe)
     }

@@ -44,6 +44,19 @@ impl Ctx {
         self.may(Resource::Group { namespace: self.namespace, name }, action)
     }
 
+    /// The user's name. The broker itself and anonymous clients have none.
+    pub fn user(&self) -> Option<&Arc<str>> {
+        match &self.principal {
+            Principal::User(user) => Some(&user.name),
+            Principal::Anonymous | Principal::System => None,
+        }
+    }
+
+    /// Like [`Ctx::as_system`], but declared objects still count against the user's quotas.
+    pub fn unchecked(&self) -> Ctx {
+        Ctx { principal: self.principal.clone().unchecked(), ..*self }
+    }
+
     /// Returns the same holder without any check, for a head that has already asked on the client's behalf.
     pub fn as_system(&self) -> Ctx {
         Ctx { principal: Principal::System, namespace: self.namespace, holder: self.holder }

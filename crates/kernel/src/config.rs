@@ -30,6 +30,8 @@ pub struct ShardConfig {
     pub retention_check_ms: u64,
     /// Memory budget for volatile queues. At the limit they reject publishes.
     pub volatile_bytes_max: u64,
+    /// Memory budget for timed leases: two thirds for waiting commands, and one third for cached batches.
+    pub lease_bytes_max: u64,
     /// Disk budget for volatile queues. Their newest records move to disk once half of the memory budget is used.
     pub scratch_bytes_max: u64,
     /// Idle producers expire after this time.
@@ -50,6 +52,7 @@ impl Default for ShardConfig {
             read_ahead_bytes_max: 32 * 1024 * 1024,
             retention_check_ms: 5_000,
             volatile_bytes_max: 256 * 1024 * 1024,
+            lease_bytes_max: 96 * 1024 * 1024,
             scratch_bytes_max: 0,
             producer_expiry_ms: 24 * 60 * 60 * 1000,
             producers_max: 1_000_000,

@@ -10,7 +10,7 @@
 //!
 //! A decision may also *act*: publish, bind or delete in the frame of its notes. A crash then keeps both or neither.
 
-use crate::auth::{Access, Action, Resource};
+use crate::auth::{Access, Action, OriginalOf, Resource};
 use crate::command::{Command, Ctx};
 use crate::reply::Reply;
 use bytes::Bytes;
@@ -72,6 +72,10 @@ pub trait Coordinator: Any + Send {
     fn snapshot(&self, emit: &mut dyn FnMut(Note));
     /// The value that `snapshot` would emit for this key.
     fn note(&self, key: &Bytes) -> Option<Bytes>;
+    /// Tells the decision function which names hold the head's copies of other topics' records.
+    fn original_of(&self) -> Option<OriginalOf> {
+        None
+    }
     /// Access tables to publish in the catalog. Only the kernel's own coordinator (`auth/registry.rs`) has any.
     fn access(&self) -> Option<Arc<Access>> {
         None

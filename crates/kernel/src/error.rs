@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! One small error enum per operation. Every variant maps to a wire code in each head's `errors.rs`, exhaustively.
 
+use crate::auth::quotas::Party;
 use model::media::MediaError;
 use model::{Corrupt, ErrorKind, LeaderEpoch, Offset};
 use std::fmt;
@@ -10,18 +11,20 @@ use std::fmt;
 pub enum Full {
     /// The node's memory for declared objects.
     Memory,
-    /// The namespace's quota of queues.
-    Queues { max: u64 },
-    /// The namespace's quota of declared memory.
-    Bytes { max: u64 },
+    /// A namespace's or a user's quota of queues.
+    Queues { party: Party, max: u64 },
+    /// A namespace's or a user's quota of declared memory.
+    Bytes { party: Party, max: u64 },
 }
 
 impl fmt::Display for Full {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Full::Memory => f.write_str("the memory for declared objects is full (memory.declared_bytes_max)"),
-            Full::Queues { max } => write!(f, "the namespace has reached its quota of {max} queues"),
-            Full::Bytes { max } => write!(f, "the namespace has reached its quota of {max} bytes of declared objects"),
+            Full::Queues { party, max } => write!(f, "the {party} has reached its quota of {max} queues"),
+            Full::Bytes { party, max } => {
+                write!(f, "the {party} has reached its quota of {max} bytes of declared objects")
+            }
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::queue::{QueueSettings, RoutedTopic};
 use crate::routing::Binding;
 use model::NamespaceId;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// At the peak, names and settings exist in the state, in a checkpoint's objects and in the checkpoint's file.
 const COPIES: usize = 3;
@@ -76,7 +77,8 @@ impl Footprint {
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     bytes: u64,
-    by_namespace: BTreeMap<NamespaceId, Footprint>,
+    /// One sum for each owner in a namespace, and under `None` the sum of the whole namespace.
+    sums: BTreeMap<(NamespaceId, Option<Arc<str>>), Footprint>,
 }
 
 impl Tally {
@@ -84,21 +86,37 @@ impl Tally {
         self.bytes
     }
 
-    pub fn of(&self, namespace: NamespaceId) -> Footprint {
-        self.by_namespace.get(&namespace).copied().unwrap_or_default()
+    /// The objects of one owner, or without an owner all objects of the namespace.
+    pub fn of(&self, namespace: NamespaceId, owner: Option<&Arc<str>>) -> Footprint {
+        self.sums.get(&(namespace, owner.cloned())).copied().unwrap_or_default()
     }
 
-    pub(crate) fn add(&mut self, namespace: NamespaceId, footprint: Footprint) {
+    /// Returns the tally's copy of an added owner's name, so that a million loaded queues can share one copy.
+    pub(crate) fn shared_name(&self, namespace: NamespaceId, owner: Option<&Arc<str>>) -> Option<Arc<str>> {
+        self.sums.get_key_value(&(namespace, owner.cloned())).and_then(|((_, name), _)| name.clone())
+    }
+
+    pub(crate) fn add(&mut self, namespace: NamespaceId, owner: Option<&Arc<str>>, footprint: Footprint) {
         self.bytes += footprint.bytes;
-        self.by_namespace.insert(namespace, self.of(namespace).plus(footprint));
+        for payer in payers(owner) {
+            let sum = self.sums.entry((namespace, payer.cloned())).or_default();
+            *sum = sum.plus(footprint);
+        }
     }
 
-    pub(crate) fn remove(&mut self, namespace: NamespaceId, footprint: Footprint) {
-        debug_assert!(footprint.bytes <= self.of(namespace).bytes, "the object was never added");
+    pub(crate) fn remove(&mut self, namespace: NamespaceId, owner: Option<&Arc<str>>, footprint: Footprint) {
+        debug_assert!(footprint.bytes <= self.of(namespace, owner).bytes, "the object was never added");
         self.bytes = self.bytes.saturating_sub(footprint.bytes);
-        match self.of(namespace).beyond(footprint) {
-            Footprint { bytes: 0, .. } => self.by_namespace.remove(&namespace),
-            left => self.by_namespace.insert(namespace, left),
-        };
+        for payer in payers(owner) {
+            match self.of(namespace, payer).beyond(footprint) {
+                Footprint { bytes: 0, .. } => self.sums.remove(&(namespace, payer.cloned())),
+                left => self.sums.insert((namespace, payer.cloned()), left),
+            };
+        }
     }
+}
+
+/// An object counts for its namespace, and for its owner if the object has one.
+fn payers(owner: Option<&Arc<str>>) -> impl Iterator<Item = Option<&Arc<str>>> {
+    [None].into_iter().chain(owner.map(Some))
 }

@@ -41,6 +41,8 @@ pub struct RoutedTopic {
     pub id: TopicId,
     pub name: Arc<str>,
     pub settings: Arc<RoutedTopicSettings>,
+    /// The declaring user, whose quotas the topic counts against.
+    pub owner: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +83,8 @@ pub struct Queue {
     pub id: PartitionId,
     pub name: Arc<str>,
     pub settings: Arc<QueueSettings>,
+    /// The declaring user, whose quotas the queue counts against.
+    pub owner: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

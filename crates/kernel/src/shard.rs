@@ -79,7 +79,7 @@ impl Shard {
             gate: Gate::new(journal.config().tail_bytes_max),
             producers: Producers::new(journal.state()),
             queues: Queues::default(),
-            leases: Leases::default(),
+            leases: Leases::new(journal.config().lease_bytes_max as usize),
             peers: Peers::default(),
             inbox: Inbox::default(),
             journal,
@@ -94,9 +94,10 @@ impl Shard {
         self.journal.maintain_reserve();
     }
 
-    /// Takes the quotas on declared objects from the newest access tables that the meta shard has published.
-    pub fn set_quotas(&mut self, access: Arc<Access>) {
-        self.journal.set_quotas(access);
+    /// Takes quotas and denials from the newest access tables that the meta shard has published.
+    pub fn set_access(&mut self, access: Arc<Access>) {
+        let before = self.journal.replace_access(access);
+        self.queues.with(&mut self.journal).unbind_denied(&before);
     }
 
     /// The shard's epoch, which grows with every start.

@@ -136,8 +136,8 @@ pub struct State {
     pub queue_settings: SettingsInterner,
     /// The memory of all queues, including the volatile queues.
     pub queue_tally: Tally,
-    /// The published access tables, whose quotas limit new objects.
-    pub quota_source: Arc<Access>,
+    /// The newest tables of the meta shard. Their quotas limit new objects, and their denials stop dead letters.
+    pub published_access: Arc<Access>,
     /// Maps a queue to the first partition of the topic with the same name, which also receives the queue's records.
     queue_logs: BTreeMap<PartitionId, PartitionId>,
     /// The placeholder topic of all queue partitions.
@@ -176,7 +176,7 @@ impl State {
             ledgers: LedgerIndex::default(),
             queue_settings: SettingsInterner::default(),
             queue_tally: Tally::default(),
-            quota_source: Arc::default(),
+            published_access: Arc::default(),
             queue_logs: BTreeMap::new(),
             no_topic: queues::no_topic(),
             placement_lsn: Lsn(0),

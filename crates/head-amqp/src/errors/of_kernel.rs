@@ -4,6 +4,7 @@
 use super::{Kind, Object, Refusal};
 use crate::wire::ShortString;
 use kernel::auth::Action;
+use kernel::auth::quotas::Party;
 use kernel::error::{DeclareError, DeleteError, Full, PublishError};
 use kernel::queue::{Denied, QueueError};
 use kernel::routing::BindError;
@@ -56,7 +57,7 @@ pub fn of_kernel(error: QueueError, about: &ErrorContext) -> Refusal {
         QueueError::ConsumerExists => Refusal::Internal { what: "duplicate consumer id" },
         QueueError::ConsumerExclusive => Refusal::ExclusiveUse { queue: about.queue() },
         QueueError::Overloaded { .. } => Refusal::Busy,
-        QueueError::Full(Full::Queues { max }) => {
+        QueueError::Full(Full::Queues { party: Party::Namespace, max }) => {
             Refusal::QueueLimit { queue: about.queue.clone(), vhost: about.vhost.clone(), limit: max }
         }
         QueueError::Full(full) => Refusal::Full(full),

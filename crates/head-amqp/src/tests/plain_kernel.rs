@@ -165,7 +165,7 @@ impl PlainKernel {
         });
         let partitions: Arc<[Placement]> = placements.collect();
         let DeclareTopic { topic: id, name, partition_count, settings, .. } = declare;
-        let topic = Topic { id, namespace: ctx.namespace, name, partitions, settings };
+        let topic = Topic { id, namespace: ctx.namespace, name, partitions, settings, owner: None };
         self.catalog = std::mem::take(&mut self.catalog).with(Arc::new(topic));
         command_reply::Declared { topic: id, partition_count }
     }
@@ -273,7 +273,7 @@ impl PlainKernel {
             assert_detached(&settings.stored);
             let (name, kind) = (declare.name.clone(), settings.kind.clone());
             self.router.put_topic(declare.id, ctx.namespace, &name, kind, settings.alternate.clone());
-            self.exchanges.insert(name.clone(), Arc::new(RoutedTopic { id: declare.id, name, settings }));
+            self.exchanges.insert(name.clone(), Arc::new(RoutedTopic { id: declare.id, name, settings, owner: None }));
         }
         let object = self.exchanges[&declare.name].clone();
         Ok(Declared { object, existed, ready: 0, consumers: 0 })
@@ -304,7 +304,8 @@ impl PlainKernel {
             let settings = declare.settings.ok_or(QueueError::NoQueue)?;
             assert_detached(&settings.stored);
             self.last += 1;
-            let queue = Arc::new(Queue { id: PartitionId(self.last), name: declare.name.clone(), settings });
+            let queue =
+                Arc::new(Queue { id: PartitionId(self.last), name: declare.name.clone(), settings, owner: None });
             let (ready, leased, consumers) = (BTreeMap::new(), BTreeMap::new(), VecDeque::new());
             let line = QueueState { queue, ready, leased, consumers, was_consumed: false };
             self.lines.insert(declare.name.clone(), line);

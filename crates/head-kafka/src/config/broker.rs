@@ -13,6 +13,7 @@ use super::change::ConfigError;
 use super::{Definition, Kind, NO_EFFECT};
 use crate::Settings;
 use crate::wire::ErrorCode;
+use contract::login::Mechanism;
 use std::collections::BTreeMap;
 
 /// Kafka's update mode of a config.
@@ -79,6 +80,7 @@ pub const EFFECTS: &[(&str, &str)] = &[
     ("offsets.retention.check.interval.ms", "Acts. Set by the node's kafka.offsets_check_ms."),
     ("offsets.retention.minutes", "Acts. Set by the node's kafka.offsets_retention_ms."),
     ("producer.id.expiration.ms", "The node's producer.expiry_ms applies; a value set at runtime has no effect."),
+    ("sasl.enabled.mechanisms", "Every listener offers these mechanisms; a value set at runtime has no effect."),
     ("socket.request.max.bytes", "Acts. Set by the node's kafka.request_bytes_max."),
 ];
 
@@ -103,6 +105,7 @@ pub fn values_of(settings: &Settings) -> BTreeMap<&str, String> {
     values.insert("node.id", settings.node_id.to_string());
     values.insert("num.partitions", settings.default_partitions.to_string());
     values.insert("process.roles", "broker,controller".to_owned());
+    values.insert("sasl.enabled.mechanisms", Mechanism::ALL.map(Mechanism::name).join(","));
     values.insert("socket.request.max.bytes", settings.request_bytes_max.to_string());
     // Values from the driver take precedence.
     values.extend(settings.broker_config.iter().map(|(name, value)| (&**name, value.to_string())));
@@ -112,6 +115,12 @@ pub fn values_of(settings: &Settings) -> BTreeMap<&str, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_enabled_mechanisms_are_the_mechanisms_of_the_handshake() {
+        let settings = Settings::default();
+        assert_eq!(values_of(&settings)["sasl.enabled.mechanisms"], "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER");
+    }
 
     #[test]
     fn every_default_is_valid() {

@@ -257,6 +257,7 @@ impl PlainKernel {
             placements.push(Placement { partition, shard: ShardId::META, epoch_base: 0 });
         }
         let topic = Arc::new(Topic {
+            owner: None,
             id: declare.topic,
             namespace: NamespaceId::DEFAULT,
             name: declare.name,

@@ -6,6 +6,7 @@ use super::plain_kernel::EPOCH;
 use super::produce::kafka_uuid;
 use crate::Settings;
 use crate::wire::ApiKey;
+use contract::memory::Budget;
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
@@ -148,6 +149,29 @@ fn metadata(topics: Option<&[&str]>) -> MetadataRequest {
 fn names(answer: &MetadataResponse) -> Vec<(String, i16)> {
     let row = |topic: &MetadataResponseTopic| (topic.name.clone().unwrap().to_string(), topic.error_code);
     answer.topics.iter().map(row).collect()
+}
+
+#[test]
+fn metadata_describes_one_id_once_whatever_names_accompany_the_id() {
+    let mut client = Client::with_topic("t", 2);
+    let mut request = metadata(Some(&["a", "b", "c"]));
+    let id = client.call(12, &metadata(Some(&["t"]))).topics[0].topic_id;
+    request.topics.iter_mut().flatten().for_each(|topic| topic.topic_id = id);
+    assert_eq!(names(&client.call(12, &request)), [("t".to_owned(), 0)]);
+}
+
+#[test]
+fn only_a_large_metadata_response_needs_session_memory() {
+    for large in [metadata(None), metadata(Some(&["large"]))] {
+        let memory = Budget::new(16 * 1024);
+        let mut client = Client::with(Settings { memory: memory.clone(), ..Settings::default() });
+        client.make_topic("small", 200);
+        client.make_topic("large", 1_000);
+        assert_eq!(client.call(12, &metadata(Some(&["small"]))).topics[0].partitions.len(), 200);
+        client.send(12, &large);
+        assert!(client.receive::<MetadataRequest>(12).is_none());
+        assert_eq!(memory.refusal_count(), 1);
+    }
 }
 
 #[test]

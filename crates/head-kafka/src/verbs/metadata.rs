@@ -15,6 +15,7 @@ use crate::wire::messages::metadata::{
 };
 use crate::wire::{ErrorCode, Field, Text, Uuid, Writer};
 use bytes::Bytes;
+use contract::memory::{Charge, SMALL_BYTES_MAX};
 use kernel::auth::Action;
 use kernel::catalog::Topic;
 use kernel::error::{CoordinatorError, DeclareError};
@@ -40,6 +41,8 @@ enum TopicSelection {
 const NO_ID: Uuid = [0; 16];
 /// Topics created per request. The rest are reported as unknown and created when the client retries.
 const CREATIONS_MAX: usize = 1_000;
+/// A topic or a partition of a response under construction: the row, its lists of nodes, and its encoding.
+const ROW_BYTES: usize = 192;
 
 pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outcome> {
     let wanted = match request.topics {
@@ -67,7 +70,8 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
             return Err(running.answer(cx, refused));
         }
         let mut seen = BTreeSet::new();
-        topics.retain(|topic| seen.insert((topic.topic_id, topic.name.clone())));
+        // An id overrides the name, so varying the name must not repeat a large topic in the response.
+        topics.retain(|topic| seen.insert((topic.topic_id, topic.name.clone().filter(|_| topic.topic_id == NO_ID))));
         if cx.settings.auto_create_topics && request.allow_auto_topic_creation {
             for topic in topics.iter().filter(|topic| topic.topic_id == NO_ID) {
                 let Some(name) = &topic.name else { continue };
@@ -89,21 +93,21 @@ pub fn start(cx: &mut Cx<'_>, request: MetadataRequest) -> Result<Running, Outco
         topic_defaults::ask(cx);
         return Ok(running);
     }
-    let TopicSelection::All = running.wanted else {
-        let topics = running.topics(cx);
-        return Err(running.answer(cx, topics));
-    };
+    let TopicSelection::All = running.wanted else { return Err(running.describe(cx)) };
     let told_at = (&cx.settings.advertised_host, cx.settings.advertised_port);
     let operations = [running.include_cluster_operations, running.include_topic_operations];
     let asked = CacheKey::new(cx.who, cx.format, told_at, operations);
     let cache = &cx.settings.metadata_cache;
-    let answer = cache.find(cx.catalog, &asked).unwrap_or_else(|| {
+    let answer = if let Some(answer) = cache.find(cx.catalog, &asked) {
+        answer
+    } else {
+        let _charge = running.charge(cx)?;
         let mut writer = Writer::body();
         running.response(cx, running.topics(cx)).write(&mut writer, cx.format);
         let answer = writer.into_bytes();
         cache.keep(cx.catalog, asked, &answer);
         answer
-    });
+    };
     // A list of existing topics contains no errors.
     Err(cx.answer_written(answer, 0))
 }
@@ -114,8 +118,7 @@ impl Running {
         let Ok(defaults) = topic_defaults::read(result) else {
             let failed = self.creating.iter().map(|name| (name.clone(), ErrorCode::LeaderNotAvailable));
             self.failed.extend(failed);
-            let topics = self.topics(cx);
-            return Some(self.answer(cx, topics));
+            return Some(self.describe(cx));
         };
         let config = TopicConfig::none().under(&defaults);
         for (part, name) in self.creating.iter().enumerate() {
@@ -139,8 +142,31 @@ impl Running {
         if self.replies_left > 0 {
             return None;
         }
-        let topics = self.topics(cx);
-        Some(self.answer(cx, topics))
+        Some(self.describe(cx))
+    }
+
+    fn describe(&self, cx: &Cx<'_>) -> Outcome {
+        match self.charge(cx) {
+            Ok(_charge) => self.answer(cx, self.topics(cx)),
+            Err(close) => close,
+        }
+    }
+
+    /// Pays for a large response while the response is built. A small response passes even when the memory is full.
+    fn charge(&self, cx: &Cx<'_>) -> Result<Charge, Outcome> {
+        let rows_of = |wanted: &MetadataRequestTopic| {
+            let topic = match wanted.name.as_ref().filter(|_| wanted.topic_id == NO_ID) {
+                Some(name) => map::topic_named(cx.catalog, cx.who, name.as_str(), Action::Describe),
+                None => map::topic_with_id(cx.catalog, cx.who, wanted.topic_id, Action::Describe),
+            };
+            topic.map_or(0, |topic| 1 + topic.partitions.len())
+        };
+        let row_count: usize = match &self.wanted {
+            TopicSelection::All => map::topics(cx.catalog, cx.who).map(|topic| 1 + topic.partitions.len()).sum(),
+            TopicSelection::These(topics) => topics.iter().map(rows_of).sum(),
+        };
+        let charge = cx.settings.memory.try_charge((row_count * ROW_BYTES).saturating_sub(SMALL_BYTES_MAX));
+        charge.map_err(|_| Outcome::Close("the memory for sessions is full (memory.session_bytes_max)".to_owned()))
     }
 
     /// Describes the requested topics from the current catalog.

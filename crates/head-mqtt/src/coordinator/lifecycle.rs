@@ -22,7 +22,7 @@ use crate::{errors, record};
 use kernel::coordinator::Acted;
 use kernel::queue::{Bind, BindTo, DeclareQueue, DeclareRoutedTopic, QueueError, RoutedTopicSettings};
 use kernel::routing::{Arguments, Kind};
-use kernel::{Command, Reply};
+use kernel::{Command, Ctx, Reply};
 use model::planted::{Bug, planted};
 use model::random::Random;
 use model::{HolderId, NamespaceId, Ticket, TopicId};
@@ -208,7 +208,7 @@ impl Sessions {
             self.delete_queue(namespace, session.queue());
         }
         let table = if resumes || open.expiry_s > 0 { Table::Durable } else { Table::Volatile };
-        let first = self.declare_queue(namespace, session.queue(), table);
+        let first = self.declare_queue(&request.ctx, session.queue(), table);
         for name in [EXCHANGE, DOLLAR_EXCHANGE, LOG] {
             let settings = Some(Arc::new(RoutedTopicSettings::plain(Kind::Pattern)));
             let id = TopicId::from_random(random.bytes());
@@ -283,9 +283,9 @@ impl Sessions {
         }
     }
 
-    pub(super) fn declare_queue(&mut self, namespace: NamespaceId, name: Arc<str>, table: Table) -> usize {
+    pub(super) fn declare_queue(&mut self, owner: &Ctx, name: Arc<str>, table: Table) -> usize {
         let settings = Some(self.queue_settings[table as usize].clone());
-        self.act(namespace, Command::DeclareQueue(DeclareQueue { name, settings, by_policy: false }))
+        self.act_as(owner.unchecked(), Command::DeclareQueue(DeclareQueue { name, settings, by_policy: false }))
     }
 
     pub(super) fn delete_queue(&mut self, namespace: NamespaceId, name: Arc<str>) {

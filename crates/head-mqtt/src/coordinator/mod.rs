@@ -26,7 +26,7 @@ use crate::Settings;
 use crate::wire::Reason;
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
-use kernel::auth::Principal;
+use kernel::auth::{OriginalOf, Principal};
 use kernel::coordinator::{Act, Acted, Coordinator, Decision, Note};
 use kernel::queue::{Lifetime, QueueSettings};
 use kernel::{Command, Ctx, subscription};
@@ -236,6 +236,10 @@ impl Coordinator for Sessions {
     /// Every user of a namespace may have sessions there. Permissions concern topics.
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
         true
+    }
+
+    fn original_of(&self) -> Option<OriginalOf> {
+        Some(crate::topic::original_of)
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {

@@ -55,10 +55,10 @@ impl Sessions {
         let queue = if subscription.is_shared() { self.open_share(ctx, &subscription.filter) } else { session.queue() };
         let first = self.decision.acts.len();
         if subscription.is_shared() {
-            self.declare_queue(namespace, queue.clone(), Table::Durable);
+            self.declare_queue(ctx, queue.clone(), Table::Durable);
         }
         let (own, foreign) = binds(queue, subscription.pattern());
-        let owner = Ctx { principal: ctx.principal.clone().unchecked(), ..*ctx };
+        let owner = ctx.unchecked();
         let last = self.act_as(owner.clone(), Command::Bind(own));
         if let Some(bind) = foreign
             && ctx.may(Resource::SomeKey { namespace, topic: &bind.source, filter: &bind.key }, Action::Read)

@@ -71,8 +71,12 @@ impl Members {
     }
 
     /// A client that has reconnected may have two connections. The last heartbeat decides.
+    ///
+    /// Anybody can claim an id to catch that id's replies, so an id that two users claim names no client.
     pub fn with_id(&self, namespace: NamespaceId, id: &str) -> Option<ClientKey> {
-        latest(self.named(namespace, Role::Itself, id))
+        let claims = || self.named(namespace, Role::Itself, id);
+        let user = claims().next()?.1.ctx.user();
+        latest(claims()).filter(|_| claims().all(|(_, member)| member.ctx.user() == user))
     }
 
     pub fn consumer(&self, namespace: NamespaceId, group: &str, id: &str) -> Option<ClientKey> {
@@ -295,4 +299,22 @@ fn client_bytes(client: &Client) -> usize {
 
 fn lock_bytes((_, group, topic, _): &LockKey, client_id: &str) -> usize {
     LOCK_BYTES + group.len() + topic.len() + client_id.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kernel::auth::Principal;
+
+    #[test]
+    fn another_user_cannot_catch_replies_by_claiming_a_client_id() {
+        let (mut members, namespace) = (Members::default(), NamespaceId::DEFAULT);
+        for (number, user, addressed) in [(1, "ann", Some(1)), (2, "ann", Some(2)), (3, "eve", None)] {
+            let ctx = Ctx { principal: Principal::with_rules(user, []), namespace, holder: HolderId(number) };
+            let client = Client { id: "app".to_owned(), ..Client::default() };
+            members
+                .insert((ctx.holder, namespace, client.id.clone()), Member { ctx, client, seen_us: number, bytes: 0 });
+            assert_eq!(members.with_id(namespace, "app").map(|key| key.0), addressed.map(HolderId));
+        }
+    }
 }

@@ -29,7 +29,7 @@ use crate::settings::Declared;
 use bytes::Bytes;
 use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
-use kernel::auth::Action;
+use kernel::auth::{Action, OriginalOf};
 use kernel::coordinator::{Acted, Coordinator, Decision, Note};
 use model::{HolderId, Now, Ticket, TopicId};
 use serde::Serialize;
@@ -177,6 +177,10 @@ impl Coordinator for Registry {
 
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
         true
+    }
+
+    fn original_of(&self) -> Option<OriginalOf> {
+        Some(crate::lease::lite::original_of)
     }
 
     fn only_reads(&self, input: &Bytes) -> bool {

@@ -13,7 +13,7 @@ use crate::message::Message;
 use crate::properties::LITE_TOPIC;
 use crate::tasks::Broker;
 use crate::topics::Topic;
-use kernel::auth::Action;
+use kernel::auth::{Action, Original};
 use kernel::catalog::{self, Placement};
 use kernel::command::{AlterTopic, LocateBy, TopicSettings};
 use kernel::lease::{LedgerAction, Start};
@@ -40,6 +40,11 @@ pub enum Position {
 pub fn is_valid(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
+}
+
+/// A denial of the parent also covers the lite topics, which clients can address by their full names.
+pub(crate) fn original_of(full_name: &str) -> Option<Original<'_>> {
+    full_name.strip_prefix("%LMQ%$")?.rsplit_once('$').map(|(parent, _)| Original::Topic(parent))
 }
 
 impl Broker {
@@ -119,7 +124,7 @@ impl Broker {
             stored: Arc::from([(CREATED_MS.into(), self.now().wall_ms.to_string().into())]),
             ..TopicSettings::default()
         };
-        self.as_system().declare(&full_name(parent, name), 1, settings).await?;
+        self.acting_as(self.ctx.unchecked().into()).declare(&full_name(parent, name), 1, settings).await?;
         self.lite_topic(parent, name)
     }
 

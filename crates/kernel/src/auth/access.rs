@@ -12,15 +12,19 @@ use super::facts::{Account, Fact, FactKey, Grant, Namespace};
 use super::quotas::Quotas;
 use super::rights::{Client, Expressions, User};
 use super::rule_set::RuleSet;
-use super::{EVERYONE, Principal, Rule};
+use super::{EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Verdict};
 use model::NamespaceId;
 use rpds::RedBlackTreeMapSync;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A user with this tag may do anything to the node, including managing users.
 pub const ADMINISTRATOR: &str = "administrator";
 /// A user with this tag is an administrator who may also do anything in every namespace, whatever the rules deny.
 pub const SUPERUSER: &str = "superuser";
+
+/// Rules by namespace and user. No set is empty.
+type RuleSets = RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<RuleSet>>;
 
 /// A snapshot of all namespaces, users and grants.
 #[derive(Clone, Debug, Default)]
@@ -29,8 +33,10 @@ pub struct Access {
     pub quotas: Quotas,
     cells: Cells,
     users: RedBlackTreeMapSync<Arc<str>, Arc<Account>>,
-    /// Rules by namespace and user. No set is empty.
-    rules: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<RuleSet>>,
+    rules: RuleSets,
+    /// The rules that deny one named user a topic, from every address.
+    denials: Arc<RuleSets>,
+    pub(super) originals: Arc<[OriginalOf]>,
     grants: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<CompiledGrant>>,
     namespace_next: u64,
 }
@@ -129,15 +135,44 @@ impl Access {
         }
     }
 
+    /// A principal with every right on topics, except for the denials that name the user. `None` without such denials.
+    pub(crate) fn under_denials(&self, namespace: NamespaceId, name: &Arc<str>) -> Option<Principal> {
+        let denials = self.denials.get(&(namespace, name.clone()))?;
+        Some(Principal::User(Arc::new(User {
+            name: name.clone(),
+            is_superuser: self.user(name).is_some_and(|account| is_superuser(account)),
+            expressions: Arc::new(Expressions::everything()),
+            rules: vec![denials.clone()],
+            originals: self.originals.clone(),
+            ..User::default()
+        })))
+    }
+
+    /// The namespaces in which [`Access::under_denials`] may have become stricter.
+    pub(crate) fn namespaces_with_new_denials(&self, before: &Access) -> BTreeSet<NamespaceId> {
+        if Arc::ptr_eq(&self.denials, &before.denials) {
+            return BTreeSet::new();
+        }
+        let sets = self.denials.iter();
+        let changed = sets.filter(|(key, set)| !before.denials.get(*key).is_some_and(|old| Arc::ptr_eq(old, set)));
+        changed.map(|((namespace, _), _)| *namespace).collect()
+    }
+
+    /// True for the name of an [`Original::Unfiltered`] queue.
+    pub(crate) fn is_unfiltered(&self, name: &str) -> bool {
+        self.originals.iter().any(|original_of| original_of(name) == Some(Original::Unfiltered))
+    }
+
     fn admit(&self, namespace: NamespaceId, name: &str, client: Client) -> Option<Principal> {
         let (name, account) = self.users.get_key_value(name)?;
         let granted = self.grants.get(&(namespace, name.clone()));
         let user = User {
             name: name.clone(),
             is_administrator: is_administrator(account),
-            is_superuser: account.tags.iter().any(|tag| **tag == *SUPERUSER),
+            is_superuser: is_superuser(account),
             expressions: granted.map(|granted| granted.expressions.clone()).unwrap_or_default(),
             rules: [&**name, EVERYONE].iter().filter_map(|user| self.rule_set(namespace, user).cloned()).collect(),
+            originals: self.originals.clone(),
             client,
         };
         let has_rights = granted.is_some_and(|granted| granted.grant.names.is_some()) || user.has_allowing_rule();
@@ -146,14 +181,11 @@ impl Access {
     }
 
     fn apply_rule(&mut self, namespace: NamespaceId, rule: Arc<Rule>, exists: bool) {
-        let key = (namespace, rule.user.clone());
-        let before = self.rules.get(&key).cloned().unwrap_or_default();
-        let after = if exists { before.with(rule) } else { before.without(&rule) };
-        if after.count() == 0 {
-            self.rules.remove_mut(&key);
-        } else {
-            self.rules.insert_mut(key, Arc::new(after));
+        if (rule.verdict, rule.kind) == (Verdict::Deny, Kind::Topic) && rule.source.is_none() && *rule.user != *EVERYONE
+        {
+            change_set(Arc::make_mut(&mut self.denials), namespace, rule.clone(), exists);
         }
+        change_set(&mut self.rules, namespace, rule, exists);
     }
 
     /// Stores or removes a fact. Never fails: a fact that does not match its key is ignored.
@@ -212,4 +244,19 @@ impl Access {
 
 pub fn is_administrator(account: &Account) -> bool {
     account.tags.iter().any(|tag| [ADMINISTRATOR, SUPERUSER].contains(&&**tag))
+}
+
+fn is_superuser(account: &Account) -> bool {
+    account.tags.iter().any(|tag| **tag == *SUPERUSER)
+}
+
+fn change_set(sets: &mut RuleSets, namespace: NamespaceId, rule: Arc<Rule>, exists: bool) {
+    let key = (namespace, rule.user.clone());
+    let before = sets.get(&key).cloned().unwrap_or_default();
+    let after = if exists { before.with(rule) } else { before.without(&rule) };
+    if after.count() == 0 {
+        sets.remove_mut(&key);
+    } else {
+        sets.insert_mut(key, Arc::new(after));
+    }
 }

@@ -23,7 +23,7 @@ pub mod views;
 pub use access::Access;
 pub use network::Network;
 pub use pattern::{Pattern, PatternError};
-pub use rights::{Resource, User};
+pub use rights::{Original, OriginalOf, Resource, User};
 pub use rule::{Action, EVERYONE, Kind, Names, Rule, Verdict};
 
 use core::net::IpAddr;

@@ -45,10 +45,8 @@ impl Pattern {
     /// # Errors
     /// The expression is malformed, unsupported or too large.
     pub fn expression(text: &str) -> Result<Pattern, PatternError> {
-        match text {
-            "" | "^$" => return Ok(Pattern::None),
-            _ if Pattern::is_any(text) => return Ok(Pattern::Any),
-            _ => {}
+        if !Pattern::is_compiled(text) {
+            return Ok(if Pattern::is_any(text) { Pattern::Any } else { Pattern::None });
         }
         if text.len() > EXPRESSION_BYTES_MAX {
             return Err(PatternError(format!("the expression exceeds {EXPRESSION_BYTES_MAX} bytes")));
@@ -59,6 +57,11 @@ impl Pattern {
             }
             None => compiled(text).map(Pattern::Expression),
         }
+    }
+
+    /// True if the expression needs the regex engine.
+    pub(super) fn is_compiled(text: &str) -> bool {
+        !matches!(text, "" | "^$") && !Pattern::is_any(text)
     }
 
     /// True for the usual spellings of the expression that matches every name.

@@ -71,6 +71,17 @@ pub enum Party {
     Address = 3,
 }
 
+impl fmt::Display for Party {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Party::User => "user",
+            Party::ClientId => "client id",
+            Party::Namespace => "namespace",
+            Party::Address => "address",
+        })
+    }
+}
+
 /// A party with a name. `None` is the default, which gives each name without a quota its own allowance.
 pub type Part = (Party, Option<Arc<str>>);
 
@@ -98,7 +109,7 @@ pub enum QuotaError {
     Parties,
     Name,
     Address,
-    NamespaceOnly,
+    OwnsNothing,
     NotPositive,
     NotWhole,
 }
@@ -109,7 +120,7 @@ impl fmt::Display for QuotaError {
             QuotaError::Parties => "a quota names a user, a client id, both of these, a namespace or an address",
             QuotaError::Name => "a name has at most 255 bytes and no control characters",
             QuotaError::Address => "the address is not a valid IP address",
-            QuotaError::NamespaceOnly => "only a namespace has this quota",
+            QuotaError::OwnsNothing => "only a namespace or a user has this quota",
             QuotaError::NotPositive => "a rate must be finite and greater than 0",
             QuotaError::NotWhole => "the quota must be a whole number from 0 to 2^63",
         })
@@ -156,8 +167,10 @@ impl Subject {
         let is_positive = value.is_finite() && value > 0.0;
         let is_whole = value.fract() == 0.0 && (0.0..=i64::MAX as f64).contains(&value);
         match measure {
-            Measure::Queues | Measure::DeclaredBytes if !matches!(self.0[..], [(Party::Namespace, _)]) => {
-                Err(QuotaError::NamespaceOnly)
+            Measure::Queues | Measure::DeclaredBytes
+                if !matches!(self.0[..], [(Party::Namespace | Party::User, _)]) =>
+            {
+                Err(QuotaError::OwnsNothing)
             }
             _ if measure.is_rate() && !is_positive => Err(QuotaError::NotPositive),
             Measure::Requests | Measure::BusyPercent | Measure::Declarations => Ok(()),

@@ -15,7 +15,7 @@
 use super::access::Access;
 use super::facts::{Fact, FactKey, Grant};
 use super::rights::Expressions;
-use super::{Action, Resource, Rule};
+use super::{Action, OriginalOf, Pattern, Resource, Rule};
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
 use crate::format::v1::fields::{Fields, put_text};
@@ -34,6 +34,10 @@ const NAME_BYTES_MAX: usize = 255;
 const RULES_PER_USER_MAX: usize = 10_000;
 /// The estimated memory of a rule beside its texts: 400 bytes for rule, tree node and index entry, and its user's set.
 const RULE_BYTES: u64 = 1024;
+/// The estimated memory of a user, a namespace or a grant beside its texts.
+const ROW_BYTES: u64 = 384;
+/// The estimated memory of a short compiled expression.
+const EXPRESSION_BYTES: u64 = 6 * 1024;
 
 /// The new value of one fact. `None` removes the fact.
 pub type Change = (FactKey, Option<Fact>);
@@ -55,8 +59,8 @@ pub enum Changed {
 pub struct Registry {
     access: Arc<Access>,
     facts: usize,
-    /// Ordinary users can get the right to add rules, so rules count as declared memory.
-    rule_bytes: u64,
+    /// The prices of all facts, which count as declared memory.
+    bytes: u64,
     room_bytes: u64,
     shard_count: u32,
 }
@@ -129,13 +133,14 @@ fn read_changes(fields: &mut Fields<'_>) -> Option<Vec<Change>> {
 impl Registry {
     /// Creates an empty registry that places new namespaces round robin on `shard_count` shards.
     pub fn new(shard_count: u32) -> Registry {
-        Registry {
-            access: Arc::default(),
-            facts: 0,
-            rule_bytes: 0,
-            room_bytes: u64::MAX,
-            shard_count: shard_count.max(1),
-        }
+        Registry { access: Arc::default(), facts: 0, bytes: 0, room_bytes: u64::MAX, shard_count: shard_count.max(1) }
+    }
+
+    /// Adds the heads' knowledge of their copies to every principal.
+    #[must_use]
+    pub fn with_originals(mut self, originals: Arc<[OriginalOf]>) -> Registry {
+        Arc::make_mut(&mut self.access).originals = originals;
+        self
     }
 
     /// Decides changes in order; each change sees the effects of the earlier ones.
@@ -172,8 +177,9 @@ impl Registry {
             }
             notes.push(after.note_of(key, fact));
         }
-        if after.rule_bytes.saturating_sub(self.rule_bytes) > self.room_bytes {
-            return Err("the node has no memory for more rules".to_owned());
+        // A full node still takes a new password or a narrower grant.
+        if after.facts > self.facts && after.bytes.saturating_sub(self.bytes) > self.room_bytes {
+            return Err("the node has no memory for more users, namespaces, grants or rules".to_owned());
         }
         match after.facts > FACTS_MAX && after.facts > self.facts {
             true => Err(format!("the limit of {FACTS_MAX} users, namespaces and grants is reached")),
@@ -189,12 +195,9 @@ impl Registry {
     }
 
     fn take(&mut self, key: FactKey, fact: Option<Fact>) {
-        let (existed, exists) = (self.access.fact(&key).is_some(), fact.is_some());
-        self.facts = self.facts + usize::from(exists) - usize::from(existed);
-        if let FactKey::Rule(..) = key {
-            let bytes = RULE_BYTES + key.encode().len() as u64;
-            self.rule_bytes = self.rule_bytes + bytes * u64::from(exists) - bytes * u64::from(existed);
-        }
+        let before = self.access.fact(&key);
+        self.facts = self.facts + usize::from(fact.is_some()) - usize::from(before.is_some());
+        self.bytes = self.bytes + price(&key, fact.as_ref()) - price(&key, before.as_ref());
         Arc::make_mut(&mut self.access).apply(key, fact);
     }
 
@@ -269,10 +272,26 @@ impl Registry {
     }
 }
 
-fn check_grant(user: &str, grant: &Grant) -> Result<(), String> {
+/// The estimated memory of a fact. Quotas are free, because an operator needs them most when the memory is full.
+fn price(key: &FactKey, fact: Option<&Fact>) -> u64 {
+    let fixed_bytes = match fact {
+        None | Some(Fact::Quota(_) | Fact::NamespaceNext(_)) => return 0,
+        Some(Fact::Rule) => RULE_BYTES,
+        Some(Fact::User(_) | Fact::Namespace(_)) => ROW_BYTES,
+        Some(Fact::Grant(grant)) => {
+            ROW_BYTES + EXPRESSION_BYTES * expressions(grant).filter(|text| Pattern::is_compiled(text)).count() as u64
+        }
+    };
+    fixed_bytes + (key.encode().len() + fact.map_or(0, |fact| fact.encode().len())) as u64
+}
+
+fn expressions(grant: &Grant) -> impl Iterator<Item = &Arc<str>> {
     let names = grant.names.iter().flat_map(|names| [&names.change, &names.write, &names.read]);
-    let keys = grant.keys.iter().flat_map(|keys| [&keys.write, &keys.read]);
-    if names.chain(keys).any(|expression| expression.contains(char::is_control)) {
+    names.chain(grant.keys.iter().flat_map(|keys| [&keys.write, &keys.read]))
+}
+
+fn check_grant(user: &str, grant: &Grant) -> Result<(), String> {
+    if expressions(grant).any(|expression| expression.contains(char::is_control)) {
         return Err("the expression contains a control character".to_owned());
     }
     Expressions::compile(user, grant).map(drop).map_err(|error| error.to_string())
@@ -329,7 +348,7 @@ impl Coordinator for Registry {
     }
 
     fn held_bytes(&self) -> u64 {
-        self.rule_bytes
+        self.bytes
     }
 
     fn set_room(&mut self, bytes: u64) {
@@ -496,6 +515,21 @@ mod tests {
         assert!(change(&mut registry, &[second.put(here)]).unwrap_err().contains("no memory"));
         change(&mut registry, &[first.put(here), first.remove(here)]).unwrap();
         assert_eq!(registry.held_bytes(), 0);
+    }
+
+    #[test]
+    fn without_memory_a_grant_can_be_narrowed_but_no_user_can_be_added() {
+        let mut registry = Registry::new(1);
+        let [ann, bob] = ["ann", "bob"].map(|name| (user(name), Some(Fact::User(Account::default()))));
+        change(&mut registry, &[namespace("/")]).unwrap();
+        let bytes_before = registry.held_bytes();
+        change(&mut registry, &[ann, grant(0, "ann", ".*")]).unwrap();
+        registry.set_room(0);
+        assert!(change(&mut registry, &[bob]).unwrap_err().contains("no memory"));
+        change(&mut registry, &[grant(0, "ann", "^mail")]).unwrap();
+        assert!(registry.held_bytes() > EXPRESSION_BYTES);
+        change(&mut registry, &[(user("ann"), None)]).unwrap();
+        assert_eq!(registry.held_bytes(), bytes_before);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! Owns: the answer for each kind of resource. Must not know: how rights are stored or changed.
 //!
 //! 1. A superuser may do anything. An administrator may do anything to the node and to the namespace itself.
-//! 2. A rule that denies wins over everything else.
+//! 2. A rule that denies wins over everything else, and also covers the copies that heads keep ([`Original`]).
 //! 3. A rule that allows, or a matching expression of the user's grant, allows.
 //! 4. Everything else is denied.
 //!
@@ -75,7 +75,29 @@ pub enum Resource<'a> {
     Node,
 }
 
-impl Resource<'_> {
+/// The source of the records that a head copies to or from another name without asking. A wildcard grant matches that
+/// name too, so the limits on the source must follow the copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Original<'a> {
+    Topic(&'a str),
+    /// A queue holds records of any topic and key, and its head asks about each delivery.
+    Unfiltered,
+}
+
+/// Returns the source of a topic or queue that holds copies, and `None` for every other name.
+pub type OriginalOf = fn(&str) -> Option<Original<'_>>;
+
+impl<'a> Resource<'a> {
+    /// The name of the topic or queue.
+    fn topic(self) -> Option<&'a str> {
+        use Resource::{EveryKey, Key, Queue, QueueByKey, Route, SomeKey, Topic};
+        match self {
+            Topic { name, .. } | Route { name, .. } | Queue { name, .. } | QueueByKey { name, .. } => Some(name),
+            Key { topic, .. } | EveryKey { topic, .. } | SomeKey { topic, .. } => Some(topic),
+            _ => None,
+        }
+    }
+
     pub(super) fn namespace(self) -> Option<NamespaceId> {
         match self {
             Resource::Topic { namespace, .. }
@@ -101,13 +123,14 @@ pub struct User {
     pub(super) expressions: Arc<Expressions>,
     /// The user's own rules and the rules for everyone.
     pub(super) rules: Vec<Arc<RuleSet>>,
+    pub(super) originals: Arc<[OriginalOf]>,
     pub(super) client: Client,
 }
 
 /// Equal users get the same verdicts, so their clients can share cached answers. Only rules look at the client.
 impl PartialEq for User {
     fn eq(&self, other: &User) -> bool {
-        let User { name, is_administrator, is_superuser, expressions, rules, client } = self;
+        let User { name, is_administrator, is_superuser, expressions, rules, originals: _, client } = self;
         (name, *is_administrator, *is_superuser) == (&other.name, other.is_administrator, other.is_superuser)
             && (expressions, rules) == (&other.expressions, &other.rules)
             && (rules.is_empty() || *client == other.client)
@@ -161,6 +184,10 @@ impl Expressions {
         Ok(compiled)
     }
 
+    pub fn everything() -> Expressions {
+        Expressions { change: Pattern::Any, write: Pattern::Any, read: Pattern::Any, ..Expressions::default() }
+    }
+
     /// True if an expression that governs `action` passes `test`.
     fn any(&self, action: Action, test: impl Fn(&Pattern) -> bool) -> bool {
         match action {
@@ -193,6 +220,10 @@ impl User {
         if self.is_superuser {
             return true;
         }
+        let may_have_limits = !self.rules.is_empty() || !self.expressions.keys.is_empty();
+        if may_have_limits && resource.topic().is_some_and(|name| self.is_closed_copy(name, action)) {
+            return false;
+        }
         match resource {
             Resource::Topic { name: "", .. } | Resource::Route { name: "", .. } => self.may_use_default_topic(action),
             Resource::Topic { name, .. } => self.may_use_topic(name, action),
@@ -215,6 +246,30 @@ impl User {
     /// True if a rule allows anything at all.
     pub(super) fn has_allowing_rule(&self) -> bool {
         self.rules.iter().flat_map(|set| set.iter()).any(|rule| rule.verdict == Verdict::Allow)
+    }
+
+    fn is_closed_copy(&self, name: &str, action: Action) -> bool {
+        let original = self.originals.iter().find_map(|original_of| original_of(name));
+        match original.filter(|_| matches!(action, Action::Read | Action::Write)) {
+            None => false,
+            Some(Original::Topic(topic)) => self.is_limited_on(topic, action),
+            Some(Original::Unfiltered) => {
+                let limits = |rule: &Rule| match (rule.verdict, &rule.names) {
+                    (Verdict::Deny, _) => true,
+                    (Verdict::Allow, Names::Keys { topic, .. }) => !self.may_use_topic(topic, action),
+                    (Verdict::Allow, _) => false,
+                };
+                self.topic_rules(action).any(limits)
+                    || self.expressions.keys.iter().any(|keys| self.is_limited_on(&keys.topic, action))
+            }
+        }
+    }
+
+    /// True if a denial or a key expression withholds any record of the topic.
+    fn is_limited_on(&self, topic: &str, action: Action) -> bool {
+        self.ruled(Kind::Topic, topic, action) == Some(Verdict::Deny)
+            || self.has_key_rule(Verdict::Deny, topic, Wanted::Some(b"#"), action)
+            || *self.expressions.permitted_keys(topic, action) != Pattern::Any
     }
 
     fn ruled(&self, kind: Kind, name: &str, action: Action) -> Option<Verdict> {

@@ -41,7 +41,7 @@ impl Topics {
         self.delete(lsn, topic.id);
         self.partitions += topic.partitions.len() as u64;
         self.by_log.extend(topic.partitions.first().map(|first| (first.partition, topic.clone())));
-        self.tally.add(topic.namespace, Footprint::of_topic(&topic));
+        self.tally.add(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
         self.catalog.insert(topic);
     }
 
@@ -52,7 +52,7 @@ impl Topics {
             if let Some(first) = topic.partitions.first() {
                 self.by_log.remove(&first.partition);
             }
-            self.tally.remove(topic.namespace, Footprint::of_topic(&topic));
+            self.tally.remove(topic.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic));
         }
     }
 
@@ -107,6 +107,7 @@ pub fn decide_declare(
         name: declare.name.clone(),
         partitions: placements(partition_next, declare.partition_count, shards).collect(),
         settings: declare.settings.clone(),
+        owner: ctx.user().cloned(),
     })
 }
 

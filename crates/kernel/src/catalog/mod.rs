@@ -54,6 +54,8 @@ pub struct Topic {
     pub name: Arc<str>,
     pub partitions: Arc<[Placement]>,
     pub settings: TopicSettings,
+    /// The declaring user, whose quotas the topic counts against.
+    pub owner: Option<Arc<str>>,
 }
 
 /// A partition's location. Placement is stored, never hashed, so that a partition can move.

@@ -222,9 +222,10 @@ impl Cold {
         self.fetch_bytes -= u64::from(range.bytes());
     }
 
-    /// Drops a disconnected holder's queued fetches, and keeps its in-flight reads from setting watches.
+    /// Drops a disconnected holder's queued reads, and keeps its in-flight reads from setting watches.
     pub(super) fn forget(&mut self, holder: HolderId) {
-        self.waiting.retain(|fetch| fetch.holder != holder);
+        // A search holds a slot that only the end of the search frees.
+        self.waiting.retain(|fetch| fetch.holder != holder || matches!(fetch.ask, FetchPurpose::Search { .. }));
         for what in self.under_way.values_mut() {
             if let BlobUse::Fetch(Fetch { holder: of, ask: FetchPurpose::Read(read), .. }) = what
                 && *of == holder

@@ -140,8 +140,10 @@ pub(crate) fn open(
     check_reach(&config, &loaded, &wal)?;
     let Loaded { checkpoints, segments: indexes, missing, leftovers, mut segment_next } = loaded;
 
+    let originals = coordinators.iter().filter_map(|coordinator| coordinator.original_of()).collect();
+    let registry = Registry::new(config.shard_count).with_originals(originals);
     let own: [Box<dyn Coordinator>; _] =
-        [Box::new(Registry::new(config.shard_count)), Box::<Recalls>::default(), Box::new(Outbox::new(wal.epoch))];
+        [Box::new(registry), Box::<Recalls>::default(), Box::new(Outbox::new(wal.epoch))];
     let coordinators = coordinators.into_iter().chain(own);
     let mut state = State::new(Catalog::of_cell(config.shard), coordinators.collect());
     let mut compacted = BTreeMap::new();

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Decides whether the node has memory for another declared object or for more state of a coordinator.
 //!
-//! Owns: the division of the budget, and the namespace quotas on objects. Must not know: the prices (`footprint.rs`).
+//! Owns: the division of the budget, and the quotas on objects. Must not know: the prices (`footprint.rs`).
 //!
 //! Invariants:
 //! - Only growth is refused. Recovery, deletion and the use of existing objects work at any level of the budget.
@@ -30,9 +30,14 @@ impl Journal {
         }
     }
 
-    /// Checks that the objects of a namespace may grow by `more`.
-    pub(crate) fn check_room(&self, namespace: NamespaceId, more: Footprint) -> Result<(), Full> {
-        self.check_quotas(namespace, more)?;
+    /// Checks that the objects of a namespace and an owner may grow by `more`.
+    pub(crate) fn check_room(
+        &self,
+        namespace: NamespaceId,
+        owner: Option<&Arc<str>>,
+        more: Footprint,
+    ) -> Result<(), Full> {
+        self.check_quotas(namespace, owner, more)?;
         let room_bytes = self.free_bytes().saturating_sub(self.config.declared.bytes_max / 8);
         if more.bytes > room_bytes { Err(Full::Memory) } else { Ok(()) }
     }
@@ -53,24 +58,31 @@ impl Journal {
         &mut self.state.queue_tally
     }
 
-    pub(crate) fn set_quotas(&mut self, access: Arc<Access>) {
-        self.state.quota_source = access;
+    /// Returns the previous tables.
+    pub(crate) fn replace_access(&mut self, access: Arc<Access>) -> Arc<Access> {
+        std::mem::replace(&mut self.state.published_access, access)
     }
 
-    fn check_quotas(&self, namespace: NamespaceId, more: Footprint) -> Result<(), Full> {
-        let access = &self.state.quota_source;
+    fn check_quotas(&self, namespace: NamespaceId, owner: Option<&Arc<str>>, more: Footprint) -> Result<(), Full> {
+        let access = &self.state.published_access;
         if access.quotas.is_empty() {
             return Ok(());
         }
-        let Some(name) = access.namespace_name(namespace) else { return Ok(()) };
-        let after = self.tallies().into_iter().map(|tally| tally.of(namespace)).fold(more, Footprint::plus);
-        let exceeded = |measure, part: fn(Footprint) -> u64| {
-            access.quotas.limit(Party::Namespace, name, measure).filter(|max| part(more) > 0 && part(after) > *max)
-        };
-        if let Some(max) = exceeded(Measure::Queues, |footprint| footprint.queue_count) {
-            return Err(Full::Queues { max });
+        let payers = [(Party::Namespace, access.namespace_name(namespace), None), (Party::User, owner, owner)];
+        for (party, name, owner) in payers {
+            let Some(name) = name else { continue };
+            let after = self.tallies().into_iter().map(|tally| tally.of(namespace, owner)).fold(more, Footprint::plus);
+            let exceeded = |measure, part: fn(Footprint) -> u64| {
+                access.quotas.limit(party, name, measure).filter(|max| part(more) > 0 && part(after) > *max)
+            };
+            if let Some(max) = exceeded(Measure::Queues, |footprint| footprint.queue_count) {
+                return Err(Full::Queues { party, max });
+            }
+            if let Some(max) = exceeded(Measure::DeclaredBytes, |footprint| footprint.bytes) {
+                return Err(Full::Bytes { party, max });
+            }
         }
-        exceeded(Measure::DeclaredBytes, |footprint| footprint.bytes).map_or(Ok(()), |max| Err(Full::Bytes { max }))
+        Ok(())
     }
 
     fn free_bytes(&self) -> u64 {

@@ -156,7 +156,9 @@ impl PeerOps<'_> {
         let (topics, next) = (&self.journal.state().topics, self.journal.state().partition_next);
         let shards = self.shards_for(ctx.namespace, &declare.name, &declare.settings);
         let topic = Arc::new(cell::decide_declare(topics, next, shards, ctx, declare)?);
-        self.journal.check_room(ctx.namespace, Footprint::of_topic(&topic)).map_err(DeclareError::Full)?;
+        self.journal
+            .check_room(ctx.namespace, topic.owner.as_ref(), Footprint::of_topic(&topic))
+            .map_err(DeclareError::Full)?;
         let declared = Declared { topic: topic.id, partition_count: declare.partition_count };
         let reply = Reply::Declared(Ok(declared));
         if declare.validate_only {
@@ -209,7 +211,7 @@ impl PeerOps<'_> {
         };
         let topic = cell::decide_alter(topics, next, shards, ctx, alter)?;
         let more = Footprint::of_topic(&topic).beyond(before.as_deref().map(Footprint::of_topic).unwrap_or_default());
-        self.journal.check_room(ctx.namespace, more).map_err(AlterError::Full)?;
+        self.journal.check_room(ctx.namespace, topic.owner.as_ref(), more).map_err(AlterError::Full)?;
         let reply = Reply::Altered(Ok(Altered { topic: topic.id, partition_count: alter.partition_count }));
         let is_same = before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &topic));
         if alter.validate_only || is_same {

@@ -149,7 +149,7 @@ impl State {
     pub(super) fn put_queue(&mut self, lsn: Lsn, namespace: NamespaceId, queue: &Arc<Queue>) {
         self.queue_names.last_lsn = lsn;
         self.untally_queue(queue.id);
-        self.queue_tally.add(namespace, Footprint::of_queue(&queue.name, &queue.settings));
+        self.queue_tally.add(namespace, queue.owner.as_ref(), Footprint::of_queue(&queue.name, &queue.settings));
         let settings = self.queue_settings.shared(queue.settings.clone());
         let queue = &match Arc::ptr_eq(&settings, &queue.settings) {
             true => queue.clone(),
@@ -187,7 +187,11 @@ impl State {
 
     fn untally_queue(&mut self, id: PartitionId) {
         if let Some(LiveQueue { namespace, queue, .. }) = live(&self.partitions, id) {
-            self.queue_tally.remove(*namespace, Footprint::of_queue(&queue.name, &queue.settings));
+            self.queue_tally.remove(
+                *namespace,
+                queue.owner.as_ref(),
+                Footprint::of_queue(&queue.name, &queue.settings),
+            );
         }
     }
 
@@ -224,9 +228,11 @@ impl State {
     /// Loads a queue from a checkpoint.
     pub(super) fn load_queue(&mut self, object: QueueObject, mut partition: Partition) -> Result<(), FormatError> {
         let id = partition.id;
-        self.queue_tally.add(object.namespace, Footprint::of_queue(&object.queue.name, &object.queue.settings));
+        let owner = object.queue.owner.as_ref();
+        self.queue_tally.add(object.namespace, owner, Footprint::of_queue(&object.queue.name, &object.queue.settings));
+        let owner = self.queue_tally.shared_name(object.namespace, owner);
         let settings = self.queue_settings.shared(object.queue.settings);
-        let queue = Arc::new(Queue { settings, ..object.queue });
+        let queue = Arc::new(Queue { settings, owner, ..object.queue });
         let ledger = Ledger::decode(queue.settings.ledger.clone(), &object.ledger)?;
         let live = LiveQueue { expires: object.expires, ..LiveQueue::with(object.namespace, queue, ledger) };
         partition.queue = Some(Box::new(live));

@@ -7,7 +7,7 @@
 //! A binding is durable if both of its ends are. Volatile objects use the same functions but are never logged. Deleting
 //! a topic or queue removes its bindings without separate records. An auto-delete is a decision and has its own record.
 //!
-//! All tables are persistent maps, so a clone copies only the sums by namespace.
+//! All tables are persistent maps, so a clone copies only the tally.
 //!
 //! Invariant: `router` contains exactly the topics in these tables.
 
@@ -121,14 +121,14 @@ impl Routes {
     pub fn apply(&mut self, change: &RouteChange, changed: &mut RoutesChanged) {
         match change {
             RouteChange::Put(namespace, routed_topic) => {
-                let RoutedTopic { id, name, settings } = &**routed_topic;
+                let RoutedTopic { id, name, settings, .. } = &**routed_topic;
                 if settings.life == Lifetime::Durable {
                     changed.routed_topics.insert(*id);
                 }
                 if let Some((_, before)) = self.by_id.get(id) {
-                    self.tally.remove(*namespace, Footprint::of_routed_topic(before));
+                    self.tally.remove(*namespace, before.owner.as_ref(), Footprint::of_routed_topic(before));
                 }
-                self.tally.add(*namespace, Footprint::of_routed_topic(routed_topic));
+                self.tally.add(*namespace, routed_topic.owner.as_ref(), Footprint::of_routed_topic(routed_topic));
                 self.by_name.insert_mut((*namespace, name.clone()), routed_topic.clone());
                 self.by_id.insert_mut(*id, (*namespace, routed_topic.clone()));
                 self.router.put_topic(*id, *namespace, name, settings.kind.clone(), settings.alternate.clone());
@@ -143,7 +143,7 @@ impl Routes {
                 if survived {
                     changed.routed_topics.insert(*id);
                 }
-                self.tally.remove(namespace, Footprint::of_routed_topic(&routed_topic));
+                self.tally.remove(namespace, routed_topic.owner.as_ref(), Footprint::of_routed_topic(&routed_topic));
                 self.by_id.remove_mut(id);
                 self.by_name.remove_mut(&(namespace, routed_topic.name.clone()));
             }
@@ -152,7 +152,7 @@ impl Routes {
                     return;
                 }
                 if let Some((namespace, _)) = self.by_id.get(&binding.source) {
-                    self.tally.add(*namespace, Footprint::of_binding(binding));
+                    self.tally.add(*namespace, binding.user.as_ref(), Footprint::of_binding(binding));
                 }
                 if self.binding_survives(binding.source, binding.destination) {
                     changed.bindings.insert(binding.number, Some(binding.clone()));
@@ -181,7 +181,7 @@ impl Routes {
 
     fn gone(&mut self, binding: &Binding, changed: &mut RoutesChanged) {
         if let Some((namespace, _)) = self.by_id.get(&binding.source) {
-            self.tally.remove(*namespace, Footprint::of_binding(binding));
+            self.tally.remove(*namespace, binding.user.as_ref(), Footprint::of_binding(binding));
         }
         if self.binding_survives(binding.source, binding.destination) {
             changed.bindings.insert(binding.number, None);

@@ -4,7 +4,7 @@
 use super::client::{ask, ask_as, declare, publish, spill};
 use super::system::{System, ctx};
 use crate::catalog::Placement;
-use crate::command::{Compaction, Origin, TopicSettings, Trim};
+use crate::command::{Compaction, Isolation, Locate, LocateBy, Origin, Read, TopicSettings, Trim};
 use crate::find::{Find, FindError, Found, ID_HEADER, KEYS_HEADER, TermKind};
 use crate::format::v1::segment::{SegmentIndex, salvage_index};
 use crate::{Command, Ctx, Reply};
@@ -172,4 +172,21 @@ fn a_search_needs_the_right_to_read_the_topic() {
     let stranger = Ctx { namespace: NamespaceId(7), ..ctx(2) };
     let command = Command::Find(Box::new(query(place, TermKind::Id, "0")));
     assert_eq!(ask_as(&mut system, &stranger, place.shard, command), Reply::Found(Err(FindError::Denied)));
+}
+
+#[test]
+fn a_client_that_leaves_while_its_time_searches_wait_for_the_disk_frees_their_slots() {
+    let (mut system, place) = with_topic(false, None);
+    write(&mut system, place, 0..10, 1, 10);
+    spill(&mut system);
+    let (partition, isolation) = (place.partition, Isolation::High);
+    let read = || Read { partition, from: Offset(0), bytes_max: 1, isolation, leader_epoch: None, watch: None };
+    let search = || Locate { partition, by: LocateBy::Timestamp(EPOCH_MS + 5), isolation, leader_epoch: None };
+    system.hold_blobs = true;
+    (1..100).for_each(|ticket| system.submit(place.shard, 2, ticket, Command::Read(read())));
+    (100..200).for_each(|ticket| system.submit(place.shard, 2, ticket, Command::Locate(search())));
+    system.submit(place.shard, 2, 200, Command::Gone);
+    system.hold_blobs = false;
+    let located = ask(&mut system, place.shard, Command::Locate(search()));
+    assert!(matches!(located, Reply::Located(Ok(located)) if located.offset == Some(Offset(5))));
 }

@@ -8,6 +8,7 @@ use crate::catalog::Placement;
 use crate::command::{Compaction, Origin, TopicSettings, Trim};
 use crate::lease::*;
 use crate::queue::{DeclareQueue, QueueError, Route};
+use crate::shard::ShardConfig;
 use crate::spread_poll::SpreadPoll;
 use crate::{Command, Ctx, Reply};
 use bytes::Bytes;
@@ -347,9 +348,10 @@ fn every_command_needs_rights_on_both_topic_and_group() {
 
 #[test]
 fn one_holder_cannot_take_all_the_room_for_polls() {
-    let (mut system, places) = with_topic(1, 1);
+    let mut system = System::with(1, ShardConfig { lease_bytes_max: 1 << 20, ..ShardConfig::default() });
+    let places = declare(&mut system, "topic", 1, TopicSettings::default());
     let waiting = command(&Acquire { wait_ms: 9_000, ..poll(&places) });
-    (0..10_000).for_each(|_| system.submit(ShardId::META, 1, 1, waiting.clone()));
+    (0..1_000).for_each(|_| system.submit(ShardId::META, 1, 1, waiting.clone()));
     system.submit(ShardId::META, 2, 2, waiting);
     let mut refused = replies(&mut system);
     refused.dedup();

@@ -20,6 +20,7 @@ mod merges;
 mod model_check;
 mod origins;
 mod outbox;
+mod owners;
 mod queue_check;
 mod queue_script;
 mod room;

@@ -282,7 +282,7 @@ fn figures_of_a_million_queues() {
     let before = resident_bytes();
     for number in 0..COUNT {
         let name = format!("reply.queue.of.somebody.{number:08}").into();
-        let queue = Arc::new(Queue { id: PartitionId(number), name, settings: settings.clone() });
+        let queue = Arc::new(Queue { id: PartitionId(number), name, settings: settings.clone(), owner: None });
         state.apply(Lsn(number + 1), &Logged::QueuePut { namespace: NamespaceId::DEFAULT, queue });
         state.touched.clear();
     }

@@ -167,7 +167,7 @@ impl Script {
     pub(super) fn describe(&mut self, holder: u64, reply: &Reply) -> String {
         match reply {
             Reply::Queue(Ok(Declared { object, existed, ready, consumers })) => {
-                let Queue { id, name, settings } = &**object;
+                let Queue { id, name, settings, .. } = &**object;
                 self.seen.insert(name.to_string(), settings.clone());
                 let id = if id.0 >= crate::queue::VOLATILE_FROM { "volatile".to_string() } else { id.to_string() };
                 let how = if *existed { "there" } else { "made" };

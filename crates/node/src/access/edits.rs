@@ -8,7 +8,7 @@ use super::logins::change_access;
 use super::passwords;
 use crate::node::Node;
 use contract::users::{self, Edit, EditError, EditUser};
-use kernel::auth::access::ADMINISTRATOR;
+use kernel::auth::access::{ADMINISTRATOR, SUPERUSER};
 use kernel::auth::facts::{Account, Fact, FactKey};
 use kernel::auth::{Action, Resource};
 use ops::admin::{AdminError, ErrorKind};
@@ -54,7 +54,8 @@ fn apply(keyring: &Keyring, user: &str, account: Option<Account>, edit: &Edit) -
             passwords::retire(&mut account.credentials, *mechanism);
         }
         Edit::SetAdministrator(is_administrator) => {
-            account.tags.retain(|tag| **tag != *ADMINISTRATOR);
+            // A superuser is an administrator too, so a demotion removes both tags.
+            account.tags.retain(|tag| **tag != *ADMINISTRATOR && (*is_administrator || **tag != *SUPERUSER));
             account.tags.extend(is_administrator.then(|| ADMINISTRATOR.into()));
         }
         Edit::Delete => return Ok(None),
@@ -64,4 +65,16 @@ fn apply(keyring: &Keyring, user: &str, account: Option<Account>, edit: &Edit) -
 
 fn edit_error(error: AdminError) -> EditError {
     if error.kind == ErrorKind::Invalid { EditError::Invalid } else { EditError::Unavailable }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_demoted_superuser_keeps_no_privilege() {
+        let account = Account { tags: vec![SUPERUSER.into(), "management".into()], ..Account::default() };
+        let demoted = apply(&Keyring::open(None).unwrap(), "ann", Some(account), &Edit::SetAdministrator(false));
+        assert_eq!(demoted.unwrap().unwrap().tags, [Arc::from("management")]);
+    }
 }

@@ -217,9 +217,8 @@ impl Gate {
         Some(Step::Later(Box::pin(async move {
             match logins::check(&node, peer, &user, &password.0).await {
                 Ok(true) => Checked::RightPassword,
-                Ok(false) => refuse_at(refusal_time).await,
-                // An overloaded node sheds the connection at once.
-                Err(_) => Checked::Refused,
+                // A prompt refusal under overload would let a flood test guesses against the quick check at full speed.
+                Ok(false) | Err(_) => refuse_at(refusal_time).await,
             }
         })))
     }

@@ -196,7 +196,9 @@ async fn admit(
     }
     // A failed login waits without its permit, so that wrong tokens cannot crowd out other requests.
     drop(permit);
-    if let Some(time) = refusal_time.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+    // A full login queue answers 503, and only to a secret that failed the quick check.
+    let is_refused = matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::SERVICE_UNAVAILABLE);
+    if let Some(time) = refusal_time.filter(|_| is_admitted && is_refused) {
         tokio::time::sleep_until(time).await;
     }
     if client.is_listener_full() {

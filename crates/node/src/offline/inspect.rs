@@ -487,7 +487,7 @@ fn object_text(object: &Object) -> String {
             )
         }
         Object::RoutedTopic(namespace, exchange) => {
-            let RoutedTopic { id, name, settings } = exchange;
+            let RoutedTopic { id, name, settings, .. } = exchange;
             format!("{name:?} {id} namespace {namespace}, {:?}", settings.kind)
         }
         Object::Binding(binding) => {

@@ -959,6 +959,7 @@ fn mend_topics(
         let consequence = "recreated from its partitions; only retention, compaction and batch size settings survive";
         report.findings.push(Finding::damage(place, None, what, consequence));
         let topic = Topic {
+            owner: None,
             id,
             namespace: hosted.namespace,
             name: hosted.name.clone(),

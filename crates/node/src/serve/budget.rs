@@ -16,6 +16,8 @@ pub struct Division {
     pub limits: Limits,
     /// Records of volatile queues, which overflow to disk from half of this size.
     pub volatile_bytes_max: u64,
+    /// Polls that wait for a timed lease, and their cache of batches.
+    pub lease_bytes_max: u64,
     pub producers_max: u64,
 }
 
@@ -35,6 +37,7 @@ pub fn divide(settings: &Settings) -> Division {
     Division {
         limits,
         volatile_bytes_max: (4 * limits.tail_bytes_max).min(eighth),
+        lease_bytes_max: (eighth / 2).clamp(12 * MIB, 192 * MIB),
         producers_max: settings.producers_max.unwrap_or((eighth / PRODUCER_BYTES).clamp(1_000, 1_000_000)),
     }
 }

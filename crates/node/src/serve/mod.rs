@@ -140,7 +140,7 @@ fn parts(runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
 /// Derives the memory budgets from the machine's memory limit, and locks the data directory.
 fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
     let settings = &loaded.settings;
-    let budget::Division { limits, volatile_bytes_max, producers_max } = budget::divide(settings);
+    let budget::Division { limits, volatile_bytes_max, lease_bytes_max, producers_max } = budget::divide(settings);
     let storage = Storage::open(&StorageSettings {
         mode: settings.storage.clone(),
         data_dir: settings.data_dir.clone(),
@@ -149,6 +149,7 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
         read_ahead_bytes_max: limits.read_ahead_bytes_max,
         declared_bytes_max: limits.declared_bytes_max,
         volatile_bytes_max,
+        lease_bytes_max,
         slot_bytes: settings.wal_slot_bytes,
         retention_check_ms: settings.retention_check_ms,
         producer_expiry_ms: settings.producer_expiry_ms,

@@ -58,7 +58,7 @@ pub enum Mail {
         message: ShardMessage,
     },
     /// The meta shard has published new access tables.
-    Quotas(Arc<Access>),
+    Access(Arc<Access>),
     Wal(WalDone),
     Blob(BlobTag, BlobDone),
     Blocks(BlobTag, VerifiedBlocks),
@@ -246,7 +246,7 @@ impl ShardCell {
                 match mail {
                     Mail::Command { ctx, ticket, command } => shard.submit(now, &ctx, ticket, command),
                     Mail::Message { from, message } => shard.handle_message(now, from, message),
-                    Mail::Quotas(access) => shard.set_quotas(access),
+                    Mail::Access(access) => shard.set_access(access),
                     Mail::Wal(done) => shard.handle_wal(now, done),
                     Mail::Blob(tag, done) => shard.handle_blob(now, tag, done),
                     Mail::Blocks(tag, got) => shard.handle_blocks(now, tag, got),
@@ -302,8 +302,8 @@ impl ShardCell {
             Effect::Catalog(part) => {
                 let before = node.catalog.rcu(|catalog| catalog.merged(&part));
                 if self.id == ShardId::META && !Arc::ptr_eq(&before.access, &part.access) {
-                    // A shard needs the quotas only for its next command, and that command drains the mailbox.
-                    node.shards.iter().for_each(|cell| cell.put(Mail::Quotas(part.access.clone())));
+                    // A shard needs the tables only for its next command, and that command drains the mailbox.
+                    node.shards.iter().for_each(|cell| cell.put(Mail::Access(part.access.clone())));
                 }
             }
             Effect::Wal(op) => {

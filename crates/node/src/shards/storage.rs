@@ -50,6 +50,7 @@ pub struct StorageSettings {
     pub read_ahead_bytes_max: u64,
     pub declared_bytes_max: u64,
     pub volatile_bytes_max: u64,
+    pub lease_bytes_max: u64,
     pub slot_bytes: Option<u64>,
     pub retention_check_ms: u64,
     pub producer_expiry_ms: u64,
@@ -214,6 +215,7 @@ impl Storage {
             producers_max: (self.settings.producers_max / self.shard_count.max(1)).max(1),
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
+            lease_bytes_max: self.settings.lease_bytes_max / u64::from(self.shard_count.max(1)),
             // Every shard can hold queues, so the shards split both budgets.
             volatile_bytes_max: self.settings.volatile_bytes_max / u64::from(self.shard_count.max(1)),
             scratch_bytes_max: if matches!(self.medium, Medium::Local { .. }) {

@@ -3,6 +3,7 @@
 
 use crate::amqp_client::{AmqpClient, Received};
 use crate::client::Client;
+use crate::mqtt_client::{self, MqttClient};
 use crate::process::{LONG, Node, TestDir, polylog, refused, serve};
 use crate::tls::hear;
 use head_amqp::wire::methods::ConnectionStartOk;
@@ -183,6 +184,20 @@ fn every_wrong_proof_waits_for_the_same_deadline_and_leaves_no_secret_in_the_log
     assert!(is_slow(&mut || !http_admits(&node, "--token", "hunter2")));
     until(|| fs::read_to_string(&log).unwrap().matches("Authentication failed").count() == 8);
     assert!(!fs::read_to_string(&log).unwrap().contains("hunter2"));
+}
+
+#[test]
+fn a_full_login_queue_refuses_no_sooner_than_a_wrong_password() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    let mut clients: Vec<_> = (0..160).map(|_| MqttClient::over(mqtt_client::socket(&node), 5)).collect();
+    let started = Instant::now();
+    for (guess, client) in clients.iter_mut().enumerate() {
+        client.say(&format!("connect id=a name=guest password={guess}"));
+        client.stream.set_nonblocking(true).unwrap();
+    }
+    until(|| clients.iter().any(|client| client.stream.peek(&mut [0]).is_ok()));
+    assert!(started.elapsed() >= Duration::from_millis(250));
 }
 
 #[test]

@@ -140,6 +140,7 @@ async fn add_traffic(scope: &Scope, routes: Vec<&mut Route>) -> Result<()> {
 
 fn default_route() -> Arc<RoutedTopic> {
     Arc::new(RoutedTopic {
+        owner: None,
         id: TopicId::NONE,
         name: "".into(),
         settings: Arc::new(RoutedTopicSettings::plain(Kind::Direct)),

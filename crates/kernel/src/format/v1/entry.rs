@@ -386,12 +386,13 @@ pub(crate) fn put(body: &mut Vec<u8>, record: &Record) {
 
 /// An upper bound on the bytes that [`put`] writes, used to keep a group of records in one frame.
 pub(crate) fn put_bytes(record: &Record) -> usize {
+    let owner_bytes = |owner: &Option<Arc<str>>| owner.as_ref().map_or(0, |name| 10 + name.len());
     let payload = match record {
         Record::Append(append) => append.header.bytes,
         Record::Share(share) => share.first.header.bytes + share.places.len() * SHARE_PLACE_BYTES,
         Record::TopicPut(topic) => {
             let stored: usize = topic.settings.stored.iter().map(|(name, value)| name.len() + value.len() + 10).sum();
-            80 + topic.name.len() + stored + topic.partitions.len() * 16
+            80 + topic.name.len() + owner_bytes(&topic.owner) + stored + topic.partitions.len() * 16
         }
         Record::PartitionPut { hosted, rows } => 80 + hosted.name.len() + rows.len() * 16,
         Record::PartitionDrop { partitions } => partitions.len() * 8,
@@ -402,6 +403,7 @@ pub(crate) fn put_bytes(record: &Record) -> usize {
             let dead_letter = dead_letter.as_ref();
             let key_bytes = |dead: &DeadLetter| dead.key.as_ref().map_or(0, |key| key.len());
             100 + queue.name.len()
+                + owner_bytes(&queue.owner)
                 + stored.len()
                 + dead_letter.map_or(0, |dead| 20 + dead.topic.len() + key_bytes(dead))
         }
@@ -628,7 +630,7 @@ mod tests {
         ];
         let put = Record::QueuePut {
             namespace: NamespaceId(3),
-            queue: Arc::new(Queue { id: queue, name: "q".into(), settings: Arc::new(settings) }),
+            queue: Arc::new(Queue { id: queue, name: "q".into(), settings: Arc::new(settings), owner: None }),
         };
         let outcomes = outcomes.map(|outcome| Record::Outcome { queue, outcome });
         [vec![put], outcomes.into(), vec![Record::QueueDelete(queue)]].concat()
@@ -636,6 +638,7 @@ mod tests {
 
     fn every_kind() -> (Bytes, Vec<Record>) {
         let topic = Arc::new(Topic {
+            owner: None,
             id: TopicId([1; 16]),
             namespace: NamespaceId(0),
             name: "t".into(),

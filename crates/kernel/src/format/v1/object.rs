@@ -29,7 +29,7 @@
 //! kind 10, binding   key: number u64 big-endian
 //!                                    value: a binding (routes.rs)
 //! topic:  id 16 B | namespace u64 | name text | limits | stored settings varint, each { name text, value text }
-//!         | partitions varint, each { id u64, shard u32, epoch base i32 }
+//!         | partitions varint, each { id u64, shard u32, epoch base i32 } | [owner text]
 //! groups: count varint, each a ledger as one delta (ledger.rs)
 //! hosted: id 16 B | namespace u64 | name text | limits
 //! limits: given u8 (1 = retention ms, 2 = compaction, 4 = declared as a queue, topics only, 8 = indexed)
@@ -444,6 +444,7 @@ mod tests {
 
     fn topic() -> Topic {
         Topic {
+            owner: None,
             id: TopicId([7; 16]),
             namespace: NamespaceId(3),
             name: "orders".into(),

@@ -6,8 +6,8 @@
 //!
 //! Layout (little-endian; `text`, `bytes` = varint length, then the bytes; `opt` = u8 0 or 1, then u64):
 //! ```text
-//! queue:    namespace u64 | name text | flags u8 (1 auto-delete, 2 for consumers only) | priority max u8
-//!           | unused ms max opt
+//! queue:    namespace u64 | name text | flags u8 (1 auto-delete, 2 for consumers only, 4 has an owner)
+//!           | [owner text] | priority max u8 | unused ms max opt
 //!           | ledger | dead letter: u8 0, or 1 | topic text | key: u8 0, or 1 | bytes } | stored bytes
 //! ledger:   flags u8 (1 overflow rejects, 2 counts failures, 4 a disconnect is a failure, 8 dead letters,
 //!           16 single active, 32 takes over, 64 overflow dead-letters the rejected record)
@@ -75,7 +75,8 @@ pub(crate) fn put_queue(out: &mut Vec<u8>, namespace: NamespaceId, queue: &Queue
     } = *queue.settings;
     out.extend_from_slice(&namespace.0.to_le_bytes());
     put_text(out, &queue.name);
-    put_flags(out, &[auto_delete, consumers_only]);
+    put_flags(out, &[auto_delete, consumers_only, queue.owner.is_some()]);
+    queue.owner.iter().for_each(|owner| put_text(out, owner));
     out.push(priority_max);
     put_optional_u64(out, unused_ms_max);
     put_ledger(out, ledger);
@@ -92,7 +93,8 @@ pub(crate) fn put_queue(out: &mut Vec<u8>, namespace: NamespaceId, queue: &Queue
 
 pub(crate) fn read_queue(id: PartitionId, fields: &mut Fields<'_>) -> (NamespaceId, Queue) {
     let (namespace, name) = (NamespaceId(fields.u64()), fields.text());
-    let [auto_delete, consumers_only] = read_flags(fields);
+    let [auto_delete, consumers_only, has_owner] = read_flags(fields);
+    let owner = has_owner.then(|| fields.text());
     let (priority_max, unused_ms_max) = (fields.u8(), fields.optional_u64());
     let ledger = Arc::new(read_ledger(fields));
     let [has_dead_letter] = read_flags(fields);
@@ -112,7 +114,7 @@ pub(crate) fn read_queue(id: PartitionId, fields: &mut Fields<'_>) -> (Namespace
         dead_letter,
         stored,
     };
-    (namespace, Queue { id, name, settings: Arc::new(settings) })
+    (namespace, Queue { id, name, settings: Arc::new(settings), owner })
 }
 
 fn put_ledger(out: &mut Vec<u8>, settings: &Settings) {
@@ -258,7 +260,8 @@ mod tests {
                 dead_letter,
                 stored: "as written".into(),
             };
-            let queue = Queue { id: PartitionId(4), name: "q".into(), settings: Arc::new(settings) };
+            let queue =
+                Queue { id: PartitionId(4), name: "q".into(), settings: Arc::new(settings), owner: Some("ann".into()) };
             let mut out = Vec::new();
             put_queue(&mut out, NamespaceId(3), &queue);
             let mut fields = Fields::of(&out);

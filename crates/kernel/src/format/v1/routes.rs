@@ -7,7 +7,8 @@
 //! Layout (little-endian; `text`, `bytes` = varint length, then the bytes):
 //! ```text
 //! topic:    id 16 B | namespace u64 | name text
-//!           | flags u8 (1 deleted with its last binding, 2 internal, 4 delays, 8 has an alternate) | [alternate text]
+//!           | flags u8 (1 deleted with its last binding, 2 internal, 4 delays, 8 has an alternate, 16 has an owner)
+//!           | [alternate text] | [owner text]
 //!           | kind u8 (0 direct, 1 fanout, 2 pattern, 3 headers, 4 hash)
 //!           | [hash of u8 (0 key, 1 header, 2 message id, 3 correlation id, 4 timestamp) | [header bytes]]
 //!           | stored bytes
@@ -29,6 +30,7 @@ const AUTO_DELETE: u8 = 1;
 const INTERNAL: u8 = 2;
 const DELAYS: u8 = 4;
 const HAS_ALTERNATE: u8 = 8;
+const HAS_OWNER: u8 = 16;
 
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     write_u64(out, bytes.len() as u64);
@@ -46,12 +48,15 @@ pub(crate) fn put_routed_topic(out: &mut Vec<u8>, namespace: NamespaceId, routed
     out.extend_from_slice(&routed_topic.id.0);
     out.extend_from_slice(&namespace.0.to_le_bytes());
     put_text(out, &routed_topic.name);
-    let flags = [(*auto_delete, AUTO_DELETE), (*internal, INTERNAL), (*delays, DELAYS)];
+    let flags = [
+        (*auto_delete, AUTO_DELETE),
+        (*internal, INTERNAL),
+        (*delays, DELAYS),
+        (routed_topic.owner.is_some(), HAS_OWNER),
+    ];
     let flags = flags.iter().filter(|(is_set, _)| *is_set).fold(0, |all, (_, flag)| all | flag);
     out.push(flags | if alternate.is_some() { HAS_ALTERNATE } else { 0 });
-    if let Some(alternate) = alternate {
-        put_text(out, alternate);
-    }
+    alternate.iter().chain(&routed_topic.owner).for_each(|name| put_text(out, name));
     match kind {
         Kind::Direct => out.push(0),
         Kind::Fanout => out.push(1),
@@ -77,8 +82,9 @@ pub(crate) fn put_routed_topic(out: &mut Vec<u8>, namespace: NamespaceId, routed
 pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, RoutedTopic) {
     let id = TopicId(fields.id());
     let (namespace, name, flags) = (NamespaceId(fields.u64()), fields.text(), fields.u8());
-    fields.require(flags & !(AUTO_DELETE | INTERNAL | DELAYS | HAS_ALTERNATE) == 0);
+    fields.require(flags & !(AUTO_DELETE | INTERNAL | DELAYS | HAS_ALTERNATE | HAS_OWNER) == 0);
     let alternate = (flags & HAS_ALTERNATE != 0).then(|| fields.text());
+    let owner = (flags & HAS_OWNER != 0).then(|| fields.text());
     let kind = match fields.u8() {
         0 => Kind::Direct,
         1 => Kind::Fanout,
@@ -107,7 +113,7 @@ pub(crate) fn read_routed_topic(fields: &mut Fields<'_>) -> (NamespaceId, Routed
         alternate,
         stored: read_bytes(fields),
     };
-    (namespace, RoutedTopic { id, name, settings: Arc::new(settings) })
+    (namespace, RoutedTopic { id, name, settings: Arc::new(settings), owner })
 }
 
 pub(crate) fn put_binding(out: &mut Vec<u8>, binding: &Binding) {
@@ -167,8 +173,8 @@ pub(crate) fn binding_bytes(binding: &Binding) -> usize {
 pub(crate) fn routed_topic_bytes(routed_topic: &RoutedTopic) -> usize {
     let settings = &routed_topic.settings;
     let header = if let Kind::Hash(HashOf::Header(name)) = &settings.kind { name.len() } else { 0 };
-    let alternate = settings.alternate.as_ref().map_or(0, |name| name.len());
-    100 + routed_topic.name.len() + alternate + header + settings.stored.len()
+    let names: usize = settings.alternate.iter().chain(&routed_topic.owner).map(|name| name.len()).sum();
+    100 + routed_topic.name.len() + names + header + settings.stored.len()
 }
 
 #[cfg(test)]
@@ -198,7 +204,12 @@ pub(crate) mod tests {
                 alternate: is(1).then(|| "other".into()),
                 stored: "as written".into(),
             };
-            RoutedTopic { id: TopicId([number as u8 + 1; 16]), name: "e".into(), settings: Arc::new(settings) }
+            RoutedTopic {
+                id: TopicId([number as u8 + 1; 16]),
+                name: "e".into(),
+                settings: Arc::new(settings),
+                owner: is(2).then(|| "ann".into()),
+            }
         });
         made.collect()
     }

@@ -38,6 +38,7 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: &Topic) {
         out.extend_from_slice(&placement.shard.0.to_le_bytes());
         out.extend_from_slice(&placement.epoch_base.to_le_bytes());
     }
+    topic.owner.iter().for_each(|owner| put_text(out, owner));
 }
 
 pub(crate) fn read_hosted(fields: &mut Fields<'_>) -> Hosted {
@@ -66,7 +67,9 @@ pub(crate) fn read_topic(fields: &mut Fields<'_>) -> Topic {
     let stored = stored.into();
     let settings =
         TopicSettings { retention_ms, retention_bytes, batch_bytes_max, is_indexed, compaction, is_queue, stored };
-    Topic { id, namespace, name, partitions: partitions.into(), settings }
+    let owner = (!fields.is_empty()).then(|| fields.text());
+    fields.require(owner.as_deref() != Some(""));
+    Topic { id, namespace, name, partitions: partitions.into(), settings, owner }
 }
 
 const GIVEN_COMPACTION: u8 = 2;

@@ -41,7 +41,7 @@ use waiting::{Job, Task, Wait, Waiting};
 const TURN_STEPS_MAX: usize = 4_096;
 
 /// The volatile state of a shard's timed leases.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Leases {
     waiting: Waiting,
     cache: BatchCache,
@@ -57,6 +57,10 @@ pub(super) struct LeaseOps<'a> {
 }
 
 impl Leases {
+    pub(super) fn new(bytes_max: usize) -> Leases {
+        Leases { waiting: Waiting::new(bytes_max / 3 * 2), cache: BatchCache::new(bytes_max / 3) }
+    }
+
     pub(super) fn with<'a>(&'a mut self, now: Now, journal: &'a mut Journal, queues: &'a mut Queues) -> LeaseOps<'a> {
         LeaseOps { leases: self, journal, now: queues.time(now), queues, steps_left: TURN_STEPS_MAX }
     }

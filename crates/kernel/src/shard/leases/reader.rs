@@ -19,8 +19,6 @@ use model::compression::Compression;
 use model::{Offset, PartitionId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Beyond this size the cache evicts its oldest spans, but never the latest read.
-const CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Estimated memory of a span without its records.
 const SPAN_BYTES: usize = 320;
 /// Decompressing or passing this many bytes costs about as much as one lookup.
@@ -74,9 +72,15 @@ pub(super) struct BatchCache {
     spans: BTreeMap<(PartitionId, u64), Span>,
     by_age: VecDeque<(PartitionId, u64)>,
     bytes: usize,
+    /// Beyond this size the cache evicts its oldest spans, but never the latest read.
+    bytes_max: usize,
 }
 
 impl BatchCache {
+    pub(super) fn new(bytes_max: usize) -> BatchCache {
+        BatchCache { bytes_max, ..BatchCache::default() }
+    }
+
     /// Stores the result of the read for `offset`. Returns false if the read failed before that offset.
     pub(super) fn put_read(&mut self, range: &BlockRange, offset: u64, checked: &VerifiedBlocks) -> bool {
         self.make_room(checked.bytes());
@@ -97,7 +101,7 @@ impl BatchCache {
     }
 
     fn make_room(&mut self, bytes: usize) {
-        while self.bytes + bytes > CACHE_BYTES_MAX
+        while self.bytes + bytes > self.bytes_max
             && let Some(oldest) = self.by_age.pop_front()
         {
             self.bytes -= self.spans.remove(&oldest).map_or(0, |span| span.content.bytes());

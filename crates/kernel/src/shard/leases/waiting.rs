@@ -6,7 +6,7 @@
 //! An idle poll stands in the line of each of its ledgers. A woken ledger gives its oldest poll a turn. Unless that
 //! poll finds nothing, the ledger wakes again, so one record never stirs a thousand polls.
 //!
-//! Bounds: `BYTES_MAX` for all commands and `HOLDER_BYTES_MAX` for one holder's commands. More are refused.
+//! Bounds: `bytes_max` for all commands, and an eighth of that for one holder's commands. More are refused.
 
 use crate::lease::{Acquire, Resolve, Resolved};
 use crate::shard::leases::reader::Stall;
@@ -16,8 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-const BYTES_MAX: usize = 64 * 1024 * 1024;
-const HOLDER_BYTES_MAX: usize = BYTES_MAX / 8;
 /// Estimated memory of a command, and of each of its sources or receipts.
 const JOB_BYTES: usize = 768;
 const ITEM_BYTES: usize = 128;
@@ -104,16 +102,21 @@ pub(super) struct Waiting {
     polls: BTreeSet<(HolderId, u64, u64)>,
     holder_bytes: BTreeMap<HolderId, usize>,
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl Waiting {
+    pub(super) fn new(bytes_max: usize) -> Waiting {
+        Waiting { bytes_max, ..Waiting::default() }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.parked.is_empty()
     }
 
     pub(super) fn has_room_for(&self, job: &Job) -> bool {
         let own = self.holder_bytes.get(&job.holder).copied().unwrap_or(0);
-        self.bytes + job.bytes() <= BYTES_MAX && own + job.bytes() <= HOLDER_BYTES_MAX
+        self.bytes + job.bytes() <= self.bytes_max && own + job.bytes() <= self.bytes_max / 8
     }
 
     pub(super) fn next_number(&mut self) -> u64 {

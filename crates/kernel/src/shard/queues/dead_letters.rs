@@ -243,7 +243,7 @@ impl QueueOps<'_> {
         why: SettleReason,
         (record, origin): (&Record<'_>, Origin),
     ) -> Option<Letter> {
-        let DeadLetter { topic, key } = queue.settings.dead_letter.as_ref()?;
+        let target @ DeadLetter { topic, key } = queue.settings.dead_letter.as_ref()?;
         let record_meta = RecordMeta::read(record);
         let bare = if record_meta.is_empty() { None } else { Some(record.without_first_header()) };
         let record = match &bare {
@@ -262,10 +262,7 @@ impl QueueOps<'_> {
             record_meta.dead_lettered(death, DeadLetterRoute { topic: topic.clone(), keys: keys.clone() });
         let mut queues =
             self.destinations_of(namespace, Publisher::Shard, topic, &keys, Some(&attributes(&record))).ok()?;
-        if topic.is_empty() && key.is_none() {
-            // The publisher chose these names, and nobody checked the publisher's right to write their logs.
-            queues.retain(|id| self.queue(*id).is_some());
-        }
+        self.keep_permitted((namespace, queue), (target, &keys), &mut queues);
         if why != SettleReason::Rejected {
             queues.retain(|id| {
                 // A log mirrors the queue of the same name, so the same cycle check applies.

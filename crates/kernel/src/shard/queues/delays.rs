@@ -271,7 +271,7 @@ impl QueueOps<'_> {
             ..Settings::default()
         };
         let settings = QueueSettings { auto_delete: is_bucket, ledger: Arc::new(ledger), ..QueueSettings::default() };
-        let (queue, _) = self.make_queue(now, internal, Arc::from(name), Arc::new(settings))?;
+        let (queue, _) = self.make_queue(now, internal, Arc::from(name), Arc::new(settings), None)?;
         // The turn deletes the bucket again if it stays empty.
         self.queue_with_turn(queue.id);
         self.register_bucket(queue.id);

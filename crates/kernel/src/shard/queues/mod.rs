@@ -21,6 +21,7 @@ mod consume;
 mod consumer_table;
 mod dead_letters;
 mod delays;
+mod denials;
 mod dispatch;
 mod fanout;
 mod feeds;
@@ -343,7 +344,7 @@ impl QueueOps<'_> {
     }
 
     fn has_memory_for(&self, ctx: &Ctx, more: Footprint) -> Result<(), QueueError> {
-        self.journal.check_room(ctx.namespace, more).map_err(QueueError::Full)
+        self.journal.check_room(ctx.namespace, ctx.user(), more).map_err(QueueError::Full)
     }
 
     // Creating and deleting queues.
@@ -367,7 +368,7 @@ impl QueueOps<'_> {
                     self.may_dead_letter(ctx, target)?;
                 }
                 self.has_memory_for(ctx, Footprint::of_queue(&declare.name, &settings))?;
-                let (object, lsn) = self.make_queue(now, ctx.namespace, declare.name, settings)?;
+                let (object, lsn) = self.make_queue(now, ctx.namespace, declare.name, settings, ctx.user().cloned())?;
                 let lsn = if planted(Bug::DeclaredBeforeDurable) { Lsn(0) } else { lsn };
                 Ok((Declared { object, existed: false, ready: 0, consumers: 0 }, lsn))
             }
@@ -381,6 +382,7 @@ impl QueueOps<'_> {
         namespace: NamespaceId,
         name: Arc<str>,
         settings: Arc<QueueSettings>,
+        owner: Option<Arc<str>>,
     ) -> Outcome<Arc<Queue>> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(QueueError::TooLarge { bytes_max: NAME_BYTES_MAX as u32 });
@@ -391,11 +393,11 @@ impl QueueOps<'_> {
         let settings = self.journal.intern_settings(settings);
         let (queue, lsn) = if settings.life == Lifetime::Durable {
             self.has_room_for_queues()?;
-            let queue = Arc::new(Queue { id: PartitionId(self.journal.state().partition_next), name, settings });
+            let queue = Arc::new(Queue { id: PartitionId(self.journal.state().partition_next), name, settings, owner });
             let lsn = self.journal.log(Record::QueuePut { namespace, queue: queue.clone() });
             (queue, lsn)
         } else {
-            self.journal.queue_tally().add(namespace, Footprint::of_queue(&name, &settings));
+            self.journal.queue_tally().add(namespace, owner.as_ref(), Footprint::of_queue(&name, &settings));
             let queues = &mut *self.queues;
             let id = PartitionId(VOLATILE_FROM + queues.volatile_next);
             queues.volatile_next += 1;
@@ -403,7 +405,7 @@ impl QueueOps<'_> {
                 queues.consumer_table.holder(holder).owned.insert(id, ());
             }
             queues.volatile_names.entry(namespace).or_default().insert(name.clone(), id);
-            let queue = Arc::new(Queue { id, name, settings });
+            let queue = Arc::new(Queue { id, name, settings, owner });
             let live = LiveQueue::new(namespace, queue.clone());
             queues.volatile.insert(id, Box::new(VolatileQueue { live, held: VolatileRecords::default() }));
             (queue, Lsn(0))
@@ -433,10 +435,11 @@ impl QueueOps<'_> {
         if live.queue.settings != seen {
             return Ok((0, self.queue_lsn(id)));
         }
-        let (namespace, name) = (live.namespace, live.queue.name.clone());
+        let (namespace, name, owner) = (live.namespace, live.queue.name.clone(), live.queue.owner.clone());
         let (before, after) = (Footprint::of_queue(&name, &seen), Footprint::of_queue(&name, &settings));
-        self.has_memory_for(ctx, after.beyond(before))?;
-        let queue = Arc::new(Queue { id, name, settings: self.journal.intern_settings(settings) });
+        self.journal.check_room(namespace, owner.as_ref(), after.beyond(before)).map_err(QueueError::Full)?;
+        let queue =
+            Arc::new(Queue { id, name, settings: self.journal.intern_settings(settings), owner: owner.clone() });
         let lsn = if id.0 < VOLATILE_FROM {
             self.has_room_for_queues()?;
             self.journal.log(Record::QueuePut { namespace, queue })
@@ -444,8 +447,8 @@ impl QueueOps<'_> {
             if let Some(live) = self.queue_for_change(id) {
                 live.set_queue(queue);
             }
-            self.journal.queue_tally().remove(namespace, before);
-            self.journal.queue_tally().add(namespace, after);
+            self.journal.queue_tally().remove(namespace, owner.as_ref(), before);
+            self.journal.queue_tally().add(namespace, owner.as_ref(), after);
             Lsn(0)
         };
         // Existing records may now exceed a limit or TTL.
@@ -474,7 +477,11 @@ impl QueueOps<'_> {
         let (namespace, queue, counted) = (live.namespace, live.queue.clone(), live.counted);
         self.count_change(counted, Counted::default());
         let lsn = if id.0 >= VOLATILE_FROM {
-            self.journal.queue_tally().remove(namespace, Footprint::of_queue(&queue.name, &queue.settings));
+            self.journal.queue_tally().remove(
+                namespace,
+                queue.owner.as_ref(),
+                Footprint::of_queue(&queue.name, &queue.settings),
+            );
             if let Some(queue) = self.queues.volatile.remove(&id) {
                 self.queues.volatile_bytes -= queue.held.row_bytes();
                 queue.held.in_memory().for_each(|batch| self.queues.payloads.release(batch));

@@ -5,7 +5,7 @@
 
 use crate::auth::{Action, Resource};
 use crate::command::Ctx;
-use crate::queue::{Bind, DeadLetter, Denied, QueueError};
+use crate::queue::{DeadLetter, Denied, QueueError};
 use crate::routing::Kind;
 use crate::shard::queues::QueueOps;
 use std::sync::Arc;
@@ -35,13 +35,13 @@ impl QueueOps<'_> {
     }
 
     /// Authorizes the source of a binding.
-    pub(super) fn may_bind_from(&self, ctx: &Ctx, bind: &Bind) -> Result<(), QueueError> {
+    pub(super) fn may_bind_from(&self, ctx: &Ctx, source: &Arc<str>, filter: &[u8]) -> Result<(), QueueError> {
         // Only a pattern topic confines a binding to its filter.
-        if !self.matches_patterns(ctx, &bind.source) {
-            return self.may_use_topic(ctx, &bind.source, Action::Read);
+        if !self.matches_patterns(ctx, source) {
+            return self.may_use_topic(ctx, source, Action::Read);
         }
-        let resource = Resource::EveryKey { namespace: ctx.namespace, topic: &bind.source, filter: &bind.key };
-        self.may_use_key(ctx, resource, (&bind.source, &bind.key), Action::Read)
+        let resource = Resource::EveryKey { namespace: ctx.namespace, topic: source, filter };
+        self.may_use_key(ctx, resource, (source, filter), Action::Read)
     }
 
     /// Authorizes the publishes that a queue will make for the declaring user.

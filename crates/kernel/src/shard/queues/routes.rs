@@ -50,7 +50,7 @@ impl QueueOps<'_> {
             let topic = self.journal.state().topics.catalog.named(ctx.namespace, name);
             let topic = topic.filter(|topic| topic.routed_log().is_some()).ok_or(missing)?;
             let settings = Arc::new(RoutedTopicSettings::plain(Kind::Pattern));
-            Ok(Arc::new(RoutedTopic { id: topic.id, name: topic.name.clone(), settings }))
+            Ok(Arc::new(RoutedTopic { id: topic.id, name: topic.name.clone(), settings, owner: ctx.user().cloned() }))
         })
     }
 
@@ -95,7 +95,8 @@ impl QueueOps<'_> {
             return Err(QueueError::Overloaded { retry_after_ms: None });
         }
         self.has_room_for_queues()?;
-        let routed_topic = Arc::new(RoutedTopic { id, name, settings });
+        let routed_topic =
+            Arc::new(RoutedTopic { id, name, settings, owner: ctx.user().filter(|_| !is_given).cloned() });
         if !is_given {
             self.has_memory_for(ctx, Footprint::of_routed_topic(&routed_topic))?;
         }
@@ -119,8 +120,9 @@ impl QueueOps<'_> {
         let Some(routed_topic) = routed_topic.cloned() else { return Ok((0, self.journal.state().routes.last_lsn)) };
         self.has_room_for_queues()?;
         let before = Footprint::of_routed_topic(&routed_topic);
-        let routed_topic = Arc::new(RoutedTopic { id: routed_topic.id, name: routed_topic.name.clone(), settings });
-        self.has_memory_for(ctx, Footprint::of_routed_topic(&routed_topic).beyond(before))?;
+        let routed_topic = Arc::new(RoutedTopic { settings, ..RoutedTopic::clone(&routed_topic) });
+        let more = Footprint::of_routed_topic(&routed_topic).beyond(before);
+        self.journal.check_room(ctx.namespace, routed_topic.owner.as_ref(), more).map_err(QueueError::Full)?;
         Ok((1, self.journal.change_routes(vec![RouteChange::Put(ctx.namespace, routed_topic)])))
     }
 
@@ -166,10 +168,7 @@ impl QueueOps<'_> {
         }
         let number = router.number_next();
         self.has_room_for_queues()?;
-        let user = match &ctx.principal {
-            Principal::User(user) => Some(user.name.clone()),
-            Principal::Anonymous | Principal::System => None,
-        };
+        let user = ctx.user().cloned();
         let Bind { key, arguments, .. } = bind;
         let binding = Binding { source: source.id, destination, key, arguments, user, number };
         router.check_cost(&binding).map_err(QueueError::Bind)?;
@@ -208,7 +207,7 @@ impl QueueOps<'_> {
                 Destination::Topic(topic.id)
             }
         };
-        self.may_bind_from(ctx, bind)?;
+        self.may_bind_from(ctx, &bind.source, &bind.key)?;
         Ok((self.routed_topic_or_log(ctx, &bind.source)?, destination))
     }
 

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The rows of the matrix for AMQP, and the paths on which the broker acts later for a user.
 
-use super::{Case, OWN_EXCHANGE, OWN_QUEUE, SECRET, add_user, check, create, grant, start};
+use super::{Case, OWN_EXCHANGE, OWN_QUEUE, SECRET, add_user, administer, check, create, grant, start};
 use crate::amqp_client::{AmqpClient, Received};
 use crate::client::Client;
+use crate::mqtt_client::{self, MqttClient};
 use crate::process::Node;
 use bytes::BytesMut;
 use head_amqp::wire::methods::*;
@@ -150,4 +151,62 @@ fn a_dead_letter_enters_no_log_by_a_key_that_its_publisher_chose() {
     publish(&mut ann, OWN_EXCHANGE, "ledger", &json!({}));
     assert!(matches!(reader.hear(), Received::Content(..)), "the default exchange reaches every queue");
     assert_eq!(Client::connect(node.kafka).produce("ledger", &[b"second"]), 1);
+}
+
+#[test]
+fn a_limit_on_a_topic_covers_the_copies_that_other_protocols_keep() {
+    let (_dir, node) = start();
+    let mut session = MqttClient::connect(&node, "id=device");
+    assert_eq!(session.ask("subscribe 1 #:1"), "suback 1 01");
+    for (user, limit, expected) in [
+        ("free", "allow all group", [true, true, true, true]),
+        ("keyed", "no-keys amq.topic", [false, false, false, true]),
+        ("ruled", "deny read topic name=amq.topic keys=secret.#", [false, true, false, true]),
+        ("orphan", "deny read topic name=parent", [true, true, false, false]),
+    ] {
+        add_user(&node, user);
+        grant(&node, user, "permission .* .* .* %2F");
+        grant(&node, user, limit);
+        for name in [OWN_QUEUE, "%LMQ%$parent$lite"] {
+            connect(&node, user).declare(name);
+        }
+        let paths = [
+            ("bind all keys from", "mqtt"),
+            ("publish", "mqtt"),
+            ("queue.purge", "mqtt/device"),
+            ("basic.get", "%LMQ%$parent$lite"),
+        ];
+        let verdicts = paths.map(|(operation, name)| attempt(&Case { node: &node, user, operation, name, own: "" }));
+        assert_eq!(verdicts, expected.map(Ok), "{user}");
+    }
+}
+
+#[test]
+fn a_denial_removes_its_users_binding_but_leaves_the_permitted_part_of_a_subscription() {
+    let (_dir, node) = start();
+    add_user(&node, "ann");
+    grant(&node, "ann", "allow all topic");
+    administer(&node, r#"PUT /v1/users/ann/keys/device {"secret":"key"}"#);
+    let mut session = MqttClient::connect(&node, "id=a name=ann password=key");
+    assert_eq!(session.ask("subscribe 1 #:0"), "suback 1 00");
+    let mut ann = connect(&node, "ann");
+    ann.declare(OWN_QUEUE);
+    assert!(matches!(ann.ask(1, bind("amq.topic", OWN_QUEUE, "#")), Method::QueueBindOk(_)));
+    grant(&node, "ann", "deny read topic name=amq.topic keys=secret.#");
+    for key in ["secret", "public"] {
+        publish(&mut ann, "amq.topic", key, &json!({}));
+        assert_eq!(verdict(ann.hear()), Ok(true));
+    }
+    assert!(session.hear().contains("public"));
+    assert_eq!(ann.get(OWN_QUEUE), None);
+}
+
+#[test]
+fn sessions_and_queues_share_their_users_quota() {
+    let (_dir, node) = start();
+    administer(&node, r#"POST /v1/quotas {"user":"guest","limits":{"queues_max":1}}"#);
+    let _first = MqttClient::connect(&node, "id=a");
+    assert!(MqttClient::over(mqtt_client::socket(&node), 5).ask("connect id=b").contains(" 97"));
+    let refusal = AmqpClient::connect(node.amqp()).ask(1, queue(OWN_QUEUE, &json!({})));
+    assert!(format!("{refusal:?}").contains("the user has reached its quota of 1 queues"), "{refusal:?}");
 }

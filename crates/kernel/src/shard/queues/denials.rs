@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Stops the records that a shard moves for an absent user, once a rule denies that user the path.
+//!
+//! Owns: the effect of a denial on existing bindings and dead-letter targets. Must not know: the precedence of rules.
+//!
+//! Only a denial that names the user counts. A withdrawn grant or a deleted user changes nothing, because deployment
+//! tools and rotating credentials declare routes that other users rely on.
+
+use crate::auth::{Access, Action, Principal, Resource};
+use crate::command::Ctx;
+use crate::queue::{DeadLetter, Queue, VOLATILE_FROM};
+use crate::routing::{Binding, Destination};
+use crate::shard::queues::QueueOps;
+use crate::state::routes::RouteChange;
+use bytes::Bytes;
+use model::{HolderId, NamespaceId, PartitionId};
+use std::sync::Arc;
+
+impl QueueOps<'_> {
+    /// Removes the bindings that new denials forbid their makers. After a start, every denial is new.
+    pub(in crate::shard) fn unbind_denied(&mut self, before: &Access) {
+        if self.journal.has_failed() {
+            return;
+        }
+        let (access, routes) = (&self.journal.state().published_access, &self.journal.state().routes);
+        let mut denied = Vec::new();
+        for namespace in access.namespaces_with_new_denials(before) {
+            for source in routes.of(namespace) {
+                let bindings = routes.router().from(source.id);
+                denied.extend(bindings.filter(|binding| self.is_denied(namespace, &source.name, binding)).cloned());
+            }
+        }
+        for binding in denied {
+            self.journal.change_routes(vec![RouteChange::Unbind(binding)]);
+        }
+    }
+
+    /// Drops the destinations of a dead letter that the queue's owner must not reach.
+    pub(super) fn keep_permitted(
+        &self,
+        (namespace, queue): (NamespaceId, &Queue),
+        (target, keys): (&DeadLetter, &[Bytes]),
+        destinations: &mut Vec<PartitionId>,
+    ) {
+        let owner = self.under_denials(namespace, queue.owner.as_ref());
+        if owner.is_some_and(|owner| self.may_publish(&owner, &target.topic, keys).is_err()) {
+            destinations.clear();
+        } else if target.topic.is_empty() && target.key.is_none() {
+            // The publisher chose these names, and nobody checked the publisher's right to write their logs.
+            destinations.retain(|id| self.queue(*id).is_some());
+        } else if target.topic.is_empty() {
+            destinations.retain(|id| !self.is_forbidden_log(queue, *id));
+        }
+    }
+
+    /// The queue's declaration could ask only about the logs that existed then. Ids grow with time.
+    fn is_forbidden_log(&self, queue: &Queue, id: PartitionId) -> bool {
+        let state = self.journal.state();
+        let may_be_younger = id > queue.id || queue.id.0 >= VOLATILE_FROM;
+        let log = state.topics.of_log(id).filter(|log| may_be_younger && !log.settings.is_queue);
+        let (Some(log), Some(owner)) = (log, &queue.owner) else { return false };
+        let owner = state.published_access.visitor(log.namespace, owner);
+        owner.is_some_and(|owner| !absent(owner, log.namespace).may_topic(&log.name, Action::Write))
+    }
+
+    fn is_denied(&self, namespace: NamespaceId, source: &Arc<str>, binding: &Binding) -> bool {
+        let Some(maker) = self.under_denials(namespace, binding.user.as_ref()) else { return false };
+        let state = self.journal.state();
+        let destination = match binding.destination {
+            Destination::Topic(id) => {
+                state.routes.get(id).map(|topic| Resource::Route { namespace, name: &topic.name })
+            }
+            Destination::Queue(id) => match self.queue(id).map(|live| &live.queue.name) {
+                // The queue's head asks about each delivery, and permits wider bindings for that reason.
+                Some(name) if state.published_access.is_unfiltered(name) => return false,
+                Some(name) => Some(Resource::Queue { namespace, name }),
+                None => state.topics.of_log(id).map(|log| Resource::Topic { namespace, name: &log.name }),
+            },
+        };
+        self.may_bind_from(&maker, source, &binding.key).is_err()
+            || destination.is_some_and(|destination| !maker.may(destination, Action::Write))
+    }
+
+    fn under_denials(&self, namespace: NamespaceId, user: Option<&Arc<str>>) -> Option<Ctx> {
+        Some(absent(self.journal.state().published_access.under_denials(namespace, user?)?, namespace))
+    }
+}
+
+/// The context of a user without a connection, for questions only.
+fn absent(principal: Principal, namespace: NamespaceId) -> Ctx {
+    Ctx { principal, namespace, holder: HolderId(0) }
+}

@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The quotas and the denials that apply to the objects of a user.
+
+use super::client::{ask_as, binding, queue, route, routed_topic, send, spill, topic};
+use super::system::{System, ctx};
+use crate::auth::facts::{Account, Fact, FactKey};
+use crate::auth::quotas::{Amount, Measure, Party, Subject};
+use crate::auth::registry::{self, ACCESS, Change};
+use crate::auth::{Action, EVERYONE, Kind, Names, Principal, Rule, Verdict};
+use crate::command::{Command, Ctx};
+use crate::queue::{DeadLetter, Lifetime, QueueSettings};
+use crate::subscription::Settings;
+use model::{NamespaceId, ShardId, TopicId};
+use std::sync::Arc;
+
+const HERE: NamespaceId = NamespaceId::DEFAULT;
+
+/// Changes the access tables, and hands the tables to the shard as the node does.
+fn change(system: &mut System, changes: &[Change]) {
+    system.call_all([Command::Coordinator { which: ACCESS, input: registry::ask(&[], changes) }]);
+    system.members[0].shard.set_access(system.catalog.access.clone());
+}
+
+/// Sends a command as a user who has every right at that moment, and shows the reply.
+fn call_as(system: &mut System, user: &str, command: Command) -> String {
+    let ctx = Ctx { principal: Principal::with_rules(user, []), ..ctx(1) }.unchecked();
+    format!("{:?}", ask_as(system, &ctx, ShardId::META, command))
+}
+
+fn declare_as(system: &mut System, user: &str, command: Command) {
+    let reply = call_as(system, user, command);
+    assert!(reply.contains("(Ok("), "{reply}");
+}
+
+fn rule(user: &str, verdict: Verdict, action: Action, name: &str) -> Rule {
+    Rule { verdict, ..Rule::allow(user, action, Kind::Topic, Names::Literal(name.into())) }
+}
+
+fn quota(measure: Measure, amount: f64) -> Change {
+    (FactKey::Quota(Subject::new(vec![(Party::User, None)]).unwrap(), measure), Some(Fact::Quota(Amount::of(amount))))
+}
+
+fn plain_queue(name: &str) -> Command {
+    queue(name, QueueSettings::default())
+}
+
+fn delete_queue(name: &str) -> Command {
+    Command::DeleteQueue { name: name.into(), if_unused: false, if_empty: false }
+}
+
+/// Gives ann the queue `own`, which at once sends every record as a dead letter to the name `target`.
+fn with_dead_letters() -> System {
+    let mut system = System::new(1, 1 << 22);
+    change(&mut system, &[(FactKey::User("ann".into()), Some(Fact::User(Account::default())))]);
+    let ledger = Arc::new(Settings { records_max: Some(0), has_dead_letters: true, ..Settings::default() });
+    let dead_letter = Some(DeadLetter { topic: "".into(), key: Some(Arc::from(*b"target")) });
+    declare_as(&mut system, "ann", queue("own", QueueSettings { ledger, dead_letter, ..QueueSettings::default() }));
+    system
+}
+
+#[test]
+fn every_kind_of_object_counts_against_its_owner_until_a_deletion_even_after_restarts() {
+    let kinds: [[fn(&str) -> Command; 2]; 4] = [
+        [plain_queue, delete_queue],
+        [routed_topic, |name| Command::DeleteRoutedTopic { name: name.into(), if_unused: false }],
+        [|name| topic(name, 1), |name| Command::DeleteTopic { topic: TopicId([name.as_bytes()[0]; 16]) }],
+        [
+            |name| Command::Bind(binding("source", &name.to_uppercase())),
+            |name| Command::Unbind(binding("source", &name.to_uppercase())),
+        ],
+    ];
+    for ([declare, delete], bytes_max) in kinds.into_iter().zip([2_000.0, 2_000.0, 2_000.0, 1_000.0]) {
+        let system = &mut System::new(1, 1 << 22);
+        system.call_all(["A", "B", "C"].map(plain_queue).into_iter().chain([routed_topic("source")]));
+        declare_as(system, "ann", declare("a"));
+        // The first start replays the log, and the second start loads a checkpoint.
+        for _ in 0..2 {
+            system.crash(0);
+            change(system, &[quota(Measure::DeclaredBytes, bytes_max)]);
+            assert!(call_as(system, "ann", declare("b")).contains("Full(Bytes { party: User"));
+            spill(system);
+        }
+        declare_as(system, "bob", declare("c"));
+        system.call_all([delete("a")]);
+        declare_as(system, "ann", declare("b"));
+    }
+}
+
+#[test]
+fn a_volatile_queue_counts_against_its_owner() {
+    let system = &mut System::new(1, 1 << 22);
+    change(system, &[quota(Measure::Queues, 1.0)]);
+    declare_as(system, "ann", queue("a", QueueSettings { life: Lifetime::Volatile, ..QueueSettings::default() }));
+    assert!(call_as(system, "ann", plain_queue("b")).contains("Full(Queues { party: User, max: 1 })"));
+    system.call_all([delete_queue("a")]);
+    declare_as(system, "ann", plain_queue("b"));
+}
+
+#[test]
+fn only_a_denial_that_names_the_maker_removes_a_binding() {
+    let deny = |user, action, name| rule(user, Verdict::Deny, action, name);
+    for (denial, stays) in [
+        (deny("ann", Action::Read, "source"), false),
+        (deny("ann", Action::Write, "ann"), false),
+        (deny("ann", Action::Write, "source"), true),
+        (deny(EVERYONE, Action::Read, "source"), true),
+        (Rule { source: Some("10.0.0.1".parse().unwrap()), ..deny("ann", Action::Read, "source") }, true),
+    ] {
+        let system = &mut System::new(1, 1 << 22);
+        system.call_all([topic("source", 1), plain_queue("ann"), plain_queue("bob")]);
+        for user in ["ann", "bob"] {
+            declare_as(system, user, Command::Bind(binding("source", user)));
+        }
+        change(system, &[denial.put(HERE)]);
+        for _ in 0..2 {
+            system.append("source", 0, "secret");
+            assert_eq!(["ann", "bob"].map(|name| system.take_all(name).len()), [usize::from(stays), 1], "{denial:?}");
+            system.crash(0);
+        }
+    }
+}
+
+#[test]
+fn dead_letters_stop_while_a_denial_closes_their_target_to_the_owner() {
+    let system = &mut with_dead_letters();
+    system.call_all([plain_queue("target")]);
+    let denial = rule("ann", Verdict::Deny, Action::Write, "target");
+    for (step, count) in [(denial.put(HERE), 0), (denial.remove(HERE), 1)] {
+        change(system, &[step]);
+        system.call_all([send(route("", "own"))]);
+        assert_eq!(system.take_all("target").len(), count);
+    }
+}
+
+#[test]
+fn a_later_topic_takes_dead_letters_only_from_an_owner_who_may_write_the_topic() {
+    let system = &mut with_dead_letters();
+    system.call_all([topic("target", 1), send(route("", "own"))]);
+    assert!(system.read_all("target", 0).is_empty());
+    change(system, &[rule("ann", Verdict::Allow, Action::Write, "target").put(HERE)]);
+    system.call_all([send(route("", "own"))]);
+    assert_eq!(system.read_all("target", 0), ["own"]);
+}
