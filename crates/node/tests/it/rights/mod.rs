@@ -8,6 +8,7 @@ mod grpc;
 mod http;
 mod kafka;
 mod mqtt;
+mod remoting;
 mod views;
 
 use crate::client::Client;
