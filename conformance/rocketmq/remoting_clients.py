@@ -110,7 +110,8 @@ class Client:
     def run(self, features):
         command, prefix = self.command(self.shared.program(self.name), features), f"{self.name}-{next(self.runs)}-"
         broker = self.broker(prefix, features)
-        command += [broker.address, prefix, *features]
+        # The features that wait longest stand last, and start first.
+        command += [broker.address, prefix, *reversed(features)]
         environment = {**os.environ, "HOME": Served.scratch}
         done = subprocess.run(command, capture_output=True, env=environment, timeout=RUN_S_MAX, check=False)
         expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")

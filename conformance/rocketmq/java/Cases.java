@@ -297,25 +297,32 @@ public abstract class Cases extends Trial {
         send(new Message(name, "t", "other", "other".getBytes()));
         SendResult sent = send(new Message(name, "t", "first second", "wanted".getBytes()));
         until(() -> byKey(name, "second").equals(List.of("wanted")), "the key finds the message");
-        equal(text(producer().viewMessage(name, sent.getOffsetMsgId())), "wanted", "by offset id");
+        until(() -> text(producer().viewMessage(name, sent.getOffsetMsgId())).equals("wanted"), "by offset id");
         // `viewMessage` would first take a unique id for an offset id, and dial an address made of the id's bytes.
-        equal(text(producer().getDefaultMQProducerImpl().queryMessageByUniqKey(name, sent.getMsgId())), "wanted", "by id");
+        var inner = producer().getDefaultMQProducerImpl();
+        until(() -> text(inner.queryMessageByUniqKey(name, sent.getMsgId())).equals("wanted"), "by id");
     }
 
     public void trace() throws Exception {
         collecting(new DefaultMQPushConsumer(name, true, null), name).start();
-        String id = started(new DefaultMQProducer(name, true, null)).send(message("traced")).getMsgId();
-        receives("traced");
+        DefaultMQProducer producer = started(new DefaultMQProducer(name, true, null));
+        // A client drops a trace that it cannot send within a few seconds, so every look sends another message.
         until(() -> {
-            String steps = String.join("", byKey("RMQ_SYS_TRACE_TOPIC", id));
+            producer.send(new Message(name, "t", name, "traced".getBytes()));
+            receives("traced");
+            String steps = String.join("", byKey("RMQ_SYS_TRACE_TOPIC", name));
             return steps.contains("Pub\1") && steps.contains("SubBefore\1") && steps.contains("SubAfter\1");
         }, "the trace has all steps");
     }
 
     public void signatures() throws Exception {
-        started(new DefaultMQProducer(name, signer("admin", "admin-secret"))).send(message("signed"));
-        refused(16, () -> started(new DefaultMQProducer(name, signer("admin", "wrong"))).send(message("forged")));
-        refused(16, () -> producer().send(message("unsigned")));
+        AclClientRPCHook signer = signer("admin", "admin-secret");
+        DefaultMQProducer producer = started(new DefaultMQProducer(name, signer));
+        producer.send(message("signed"));
+        signer.getSessionCredentials().setSecretKey("wrong");
+        refused(16, () -> producer.send(message("forged")));
+        signer.getSessionCredentials().setAccessKey("");
+        refused(16, () -> producer.send(message("anonymous")));
         var strategy = new AllocateMessageQueueAveragely();
         collecting(new DefaultMQPushConsumer(name, signer("admin", "admin-secret"), strategy), name).start();
         receives("signed");

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
 import java.nio.charset.StandardCharsets;
-import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
@@ -37,16 +37,15 @@ public class Trial {
     public static void main(String[] arguments) throws Exception {
         address = arguments[1];
         System.setProperty("rocketmq.namesrv.addr", address);
-        List<Thread> threads = new ArrayList<>();
+        // Each client has dozens of threads. More starts at once would starve a broker on a small machine.
+        ExecutorService pool = Executors.newFixedThreadPool(8);
         for (String feature : Arrays.copyOfRange(arguments, 3, arguments.length)) {
             Trial trial = (Trial) Class.forName(arguments[0]).getConstructor().newInstance();
             trial.name = arguments[2] + feature;
-            threads.add(new Thread(() -> System.out.println("\nCASE " + feature + " " + trial.run(feature))));
+            pool.execute(() -> System.out.println("\nCASE " + feature + " " + trial.run(feature)));
         }
-        threads.forEach(Thread::start);
-        for (Thread thread : threads) {
-            thread.join();
-        }
+        pool.shutdown();
+        pool.awaitTermination(1, TimeUnit.HOURS);
         Runtime.getRuntime().halt(0);
     }
 

@@ -106,7 +106,9 @@ var features = map[string]func(*trial){
 			}
 		}()
 		request := t.consume(everything).receives("ping")
-		reply, replier := must(consumer.CreateReplyMessage(request, []byte("pong"))), t.producer()
+		reply, replier := must(consumer.CreateReplyMessage(request, nil)), t.producer()
+		// This version of CreateReplyMessage drops its body.
+		reply.Body = []byte("pong")
 		// A broker refuses the reply until the requester's first heartbeat.
 		for len(replies) == 0 {
 			if _, err := replier.SendSync(background, reply); err == nil {
