@@ -16,7 +16,7 @@ pub mod remoting;
 mod workload;
 
 use crate::broker::{Broker, BrokerPlan};
-use crate::comparison::{Comparison, POLYLOG, Shows, StartRow};
+use crate::comparison::{Comparison, POLYLOG, StartRow};
 use crate::journal::Journal;
 use crate::process;
 use crate::results::{BoundFigure, Line, RunFigures, StartFigures};
@@ -135,7 +135,7 @@ impl Bench {
     /// Pair 0 is the unrecorded warm-up. The brokers swap places after each pair.
     fn pairs(&mut self, load: Load, mut peers: Vec<Peer>) -> Result<(), String> {
         let (row, size, mut figures) = (load.row(), self.size, Vec::new());
-        let first = u32::from(row.shows == Shows::Latency || size.warm_up.is_zero());
+        let first = u32::from(matches!(load, Load::Paced | Load::Timers) || size.warm_up.is_zero());
         let last = if matches!(load, Load::Timers | Load::FirstMessage) { 1 } else { size.pairs };
         for pair in first..=last {
             for peer in std::mem::take(&mut peers) {

@@ -18,6 +18,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// By default, Apache refuses a send that has waited for 200 ms, which a cold JVM causes.
+const BROKER: &str = "brokerName=broker-a\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\ndiskMaxUsedSpaceRatio=95\n\
+                      waitTimeMillsInSendQueue=10000\n";
 
 pub struct Java {
     pub root: PathBuf,
@@ -38,8 +41,7 @@ impl Java {
     pub fn apache(&self) -> Result<(Peer, [Jvm; 2])> {
         let [names, remoting, replicas, grpc, proxy] = free_addresses()?;
         let listener = |at: SocketAddr| format!("bindAddress=127.0.0.1\nlistenPort={}\n", at.port());
-        let fixed = "brokerName=broker-a\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\ndiskMaxUsedSpaceRatio=95\n";
-        let broker = format!("{fixed}{}haListenPort={}\nnamesrvAddr={names}\n", listener(remoting), replicas.port());
+        let broker = format!("{BROKER}{}haListenPort={}\nnamesrvAddr={names}\n", listener(remoting), replicas.port());
         let proxy = json!({
             "rocketMQClusterName": "DefaultCluster", "namesrvAddr": names, "grpcServerPort": grpc.port(),
             "remotingListenPort": proxy.port(), "localServeAddr": "127.0.0.1", "remotingAccessAddr": "127.0.0.1",

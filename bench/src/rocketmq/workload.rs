@@ -54,11 +54,11 @@ impl Size {
     pub const QUICK: Size = Size {
         pairs: 2,
         run: Duration::from_secs(2),
-        warm_up: Duration::from_secs(6),
+        warm_up: Duration::from_secs(9),
         backlog_count: 150_000,
         timer_count: 20_000,
         timer_lead_ms: 4_000,
-        peer_time_max: Duration::from_secs(200),
+        peer_time_max: Duration::from_secs(220),
         ..Size::FULL
     };
     pub const TRIAL: Size = Size {
