@@ -4,43 +4,15 @@
 //! Each row spells out its request: the code, fields as `name=value`, and a JSON body without spaces.
 
 use super::{Case, SECRET, add_user, check, grant, start};
-use crate::process::{LONG, Node};
-use bytes::BytesMut;
-use head_rocketmq::remoting::wire::{Frame, RESPONSE, code, stored};
+use crate::rocketmq_client::RocketMqClient;
+use head_rocketmq::remoting::wire::{Frame, code, stored};
 use ring::hmac;
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 /// The fields that a row need not repeat.
 const USUAL: &str = "topic=own-topic consumerGroup=own-group group=own-group queueId=0 queueOffset=0 maxMsgNums=1 \
     sysFlag=4 flag=0 bornTimestamp=0 commitOffset=0 timestamp=0 invisibleTime=1000 delayLevel=1 readQueueNums=1 \
     writeQueueNums=1 perm=6 key=k maxNum=1 beginTimestamp=0 endTimestamp=1";
-
-struct Connection(TcpStream, BytesMut);
-
-impl Connection {
-    fn open(node: &Node) -> Connection {
-        let stream = TcpStream::connect(node.ready["rocketmq"][0]["address"].as_str().unwrap()).unwrap();
-        stream.set_read_timeout(Some(LONG)).unwrap();
-        Connection(stream, BytesMut::new())
-    }
-
-    fn call(&mut self, request: &Frame) -> Frame {
-        self.0.write_all(&request.to_bytes()).unwrap();
-        let mut buffer = [0; 4096];
-        loop {
-            while let Some(frame) = Frame::read(&mut self.1).unwrap() {
-                if frame.flag & RESPONSE != 0 {
-                    return frame;
-                }
-            }
-            let count = self.0.read(&mut buffer).unwrap();
-            assert!(count > 0, "the broker closed the connection");
-            self.1.extend_from_slice(&buffer[..count]);
-        }
-    }
-}
 
 /// An empty user leaves the request unsigned.
 fn request(user: &str, row: &str) -> Frame {
@@ -59,11 +31,11 @@ fn request(user: &str, row: &str) -> Frame {
 fn attempt(case: &Case<'_>) -> Result<bool, String> {
     let mut row = case.operation.replace("NAME", case.name);
     if row.contains("PHYSICAL") {
-        let pulled = Connection::open(case.node).call(&request("", &format!("11 topic={}", case.name)));
+        let pulled = RocketMqClient::connect(case.node).call(&request("", &format!("11 topic={}", case.name)));
         row = row.replace("PHYSICAL", &stored::read(&pulled.body).unwrap()[0].place.physical_offset.to_string());
     }
     let request = request(case.user, &row);
-    let response = Connection::open(case.node).call(&request);
+    let response = RocketMqClient::connect(case.node).call(&request);
     match response.code {
         code::SUCCESS if request.code == 206 => Ok(String::from_utf8_lossy(&response.body).contains(case.name)),
         // These codes show that the request passed the check.
@@ -87,7 +59,7 @@ fn a_signature_covers_one_request_with_all_its_fields_and_its_body() {
     add_user(&node, "ann");
     grant(&node, "ann", "allow all topic");
     grant(&node, "guest", "deny all topic");
-    let (mut connection, signed) = (Connection::open(&node), request("ann", "10"));
+    let (mut connection, signed) = (RocketMqClient::connect(&node), request("ann", "10"));
     for forged in [signed.clone().with_body("other"), signed.clone().with("properties", "x"), request("", "10")] {
         assert_eq!(connection.call(&signed).code, code::SUCCESS);
         assert_eq!(connection.call(&forged).code, code::NO_PERMISSION);
