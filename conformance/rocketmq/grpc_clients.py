@@ -27,7 +27,7 @@ import time
 import uuid
 
 from broker import Served
-from brokers import AUTH_CREATE_USER, JAVA
+from brokers import AUTH_CREATE_USER, JAVA, Polylog
 from case import Case, Refused, expect
 from grpc_features import FEATURES
 from wire import Wire
@@ -169,8 +169,8 @@ class Trial:
 
 
 def try_feature(shared, driver, feature):
-    """The clients of the shared broker may not add users."""
-    with shared.kind() if feature.adds_user else contextlib.nullcontext(shared.broker()) as broker:
+    is_alone = feature.own_broker is not None and shared.kind is Polylog
+    with Polylog(feature.own_broker) if is_alone else contextlib.nullcontext(shared.broker()) as broker:
         feature(Trial(broker, driver, feature))
 
 
@@ -190,7 +190,7 @@ def cases_of(shared, name, title, version, parts, command):
         outcomes.pop(case).result()
 
     return [
-        Case(case, title, version, feature.title, functools.partial(run, case), lane=name, peer=not feature.adds_user)
+        Case(case, title, version, feature.title, functools.partial(run, case), lane=name, peer=feature.peer)
         for case, feature in features.items()
     ]
 

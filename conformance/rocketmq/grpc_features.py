@@ -11,11 +11,14 @@ from case import Refused, Skip, equal, expect
 FEATURES = []
 
 
-def feature(title, needs=(), message_type="NORMAL", queues=1, adds_user=False, **group):
-    """`needs` names optional parts of a client. `group` holds settings of the consumer group."""
+def feature(title, needs=(), message_type="NORMAL", queues=1, own_broker=None, peer=True, **group):
+    """`needs` names optional parts of a client. `group` holds settings of the consumer group.
+
+    With `own_broker`, Polylog runs the feature on a new broker that has these settings.
+    """
 
     def register(run):
-        run.title, run.needs, run.adds_user = title, set(needs), adds_user
+        run.title, run.needs, run.own_broker, run.peer = title, set(needs), own_broker, peer
         run.message_type, run.queues, run.group = message_type, queues, group
         FEATURES.append(run)
         return run
@@ -169,7 +172,8 @@ def recall(trial):
     equal(bodies(consumer.take(1)), ["marker"], "the first message")
 
 
-@feature("transaction: commit and rollback", message_type="TRANSACTION")
+# An early check would commit a message before its rollback, and would hide a lost commit.
+@feature("transaction: commit and rollback", (), "TRANSACTION", own_broker={"rocketmq.transaction_timeout_ms": "1h"})
 def transaction(trial):
     consumer = trial.open("simple")
     for ending in ("rollback", "commit"):
@@ -212,7 +216,8 @@ def wrong_type(trial):
     expect("type" in text.lower(), text)
 
 
-@feature("access key", adds_user=True)
+# The clients of the shared broker may not add users.
+@feature("access key", own_broker={}, peer=False)
 def access_key(trial):
     key, secret = trial.make_access_key()
     trial.open("producer", key=key, secret=secret).ask("send", body="signed")
