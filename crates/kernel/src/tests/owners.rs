@@ -60,7 +60,8 @@ fn with_dead_letters() -> System {
 
 #[test]
 fn every_kind_of_object_counts_against_its_owner_until_a_deletion_even_after_restarts() {
-    let kinds: [[fn(&str) -> Command; 2]; 4] = [
+    type Build = fn(&str) -> Command;
+    let kinds: [[Build; 2]; 4] = [
         [plain_queue, delete_queue],
         [routed_topic, |name| Command::DeleteRoutedTopic { name: name.into(), if_unused: false }],
         [|name| topic(name, 1), |name| Command::DeleteTopic { topic: TopicId([name.as_bytes()[0]; 16]) }],

@@ -79,7 +79,8 @@ fn fill(system: &mut System, declare: fn(u8) -> Command) -> u8 {
 
 #[test]
 fn every_kind_of_object_fills_the_budget_until_a_deletion_even_after_restarts() {
-    let kinds: [[fn(u8) -> Command; 2]; 4] = [
+    type Build = fn(u8) -> Command;
+    let kinds: [[Build; 2]; 4] = [
         [|number| queue(number, Lifetime::Durable), delete_queue],
         [route, |number| Command::DeleteRoutedTopic { name: name(number), if_unused: false }],
         [topic, |number| Command::DeleteTopic { topic: TopicId([number; 16]) }],

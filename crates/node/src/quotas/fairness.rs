@@ -48,11 +48,13 @@ const DECREASE: f64 = 0.4;
 const INCREASE: f64 = 1.08;
 const FLOOR: f64 = 0.03;
 
+type UserLoad = (Arc<Share>, Trend);
+
 /// The users who have published lately.
 #[derive(Default)]
 pub struct Fairness {
     is_on: AtomicBool,
-    users: Mutex<HashMap<Arc<str>, (Arc<Share>, Trend)>>,
+    users: Mutex<HashMap<Arc<str>, UserLoad>>,
 }
 
 /// The counters of one user's current round, and that user's limit.
