@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Plugs RocketMQ into a node.
 
-use crate::coordinator::Registry;
+use crate::coordinator::{NUMBER, Registry, Verb};
 use crate::grpc;
 use crate::remoting::Session;
 use crate::settings::{Declared, Settings};
 use contract::settings::Values;
 use contract::{Head, MachineHead, NodeInfo, Peer, Protocol};
+use kernel::Command;
 use kernel::coordinator::Coordinator;
 use std::sync::Arc;
 
@@ -32,6 +33,10 @@ impl Head for RocketMq {
 
     fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
         vec![Box::new(Registry::new(Declared::from_values(values)))]
+    }
+
+    fn purge() -> Option<Command> {
+        Some(Command::Coordinator { which: NUMBER, input: Verb::Purge.encode(&[]) })
     }
 
     fn advertise(&mut self, host: &str, port: u16) {

@@ -190,6 +190,8 @@ impl Broker {
     /// Stores a copy in the group's dead-letter topic. The caller has checked the rights on the group.
     pub async fn dead_letter(&self, group: &str, mut message: Message) -> Result<Sent, Error> {
         clear_timing(&mut message.properties);
+        // This property marks the end of a lease. A resend would go to a queue that no pulling consumer reads.
+        message.properties.remove(properties::DLQ_ORIGIN_TOPIC);
         let topic = self.dead_letter_topic(group).await?;
         let offset = self.append(&topic, 0, &[message]).await?;
         let physical_offset = ids::physical_offset(topic.queue(0)?.partition, offset);

@@ -6,6 +6,8 @@ use crate::traffic::Traffic;
 use contract::NodeInfo;
 use contract::settings::{DAY, GIB, KIB, Kind, MIB, Values};
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
+use model::NamespaceId;
+use std::collections::BTreeSet;
 
 contract::declare_settings! {
     pub struct Declared;
@@ -59,6 +61,8 @@ pub struct Settings {
     pub store_host: SocketAddr,
     /// All listeners share these counts.
     pub traffic: Shared<Traffic>,
+    /// The namespaces whose routes show no write permission after `mqadmin wipeWritePerm`. All listeners share the set.
+    pub wiped: Shared<BTreeSet<NamespaceId>>,
 }
 
 impl Default for Declared {
@@ -81,6 +85,7 @@ impl Settings {
             address: store_host.to_string(),
             store_host,
             traffic: Shared::default(),
+            wiped: Shared::default(),
         }
     }
 

@@ -142,6 +142,12 @@ impl Broker {
         Topic::find(&self.catalog(), &self.ctx, name, action)
     }
 
+    /// The shape as routes show it. An operator can hide the write permission to drain the broker.
+    pub fn routed(&self, shape: Shape) -> Shape {
+        let is_wiped = self.settings.wiped.lock().contains(&self.ctx.namespace);
+        if is_wiped { Shape { perm: shape.perm & !PERM_WRITE, ..shape } } else { shape }
+    }
+
     /// The topics that the caller may describe and that RocketMQ can spell.
     pub fn topics(&self) -> Vec<Topic> {
         let (catalog, system) = (self.catalog(), self.ctx.as_system());

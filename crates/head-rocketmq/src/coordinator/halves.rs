@@ -122,8 +122,7 @@ impl Registry {
         // A producer repeats a send after a timeout. A second half message would be committed by the next check.
         let earlier = self.halves.with_id(namespace, &half.id).next().filter(|(_, old)| old.topic_id == half.topic_id);
         if let Some((number, _)) = earlier
-            && self.half_message(namespace, number).map(|old| old.body)
-                == Message::from_batch(batch).map(|new| new.body)
+            && self.half_message(namespace, number).zip(Message::from_batch(batch)).is_some_and(is_repeat)
         {
             return Ok(number);
         }
@@ -138,9 +137,11 @@ impl Registry {
 
     pub(super) fn decide(&mut self, by: Caller<'_>, id: &str, number: Option<u64>, commits: bool) -> Result<(), Error> {
         let namespace = by.ctx.namespace;
-        let found = self.halves.with_id(namespace, id).find(|(own, _)| number.is_none_or(|number| number == *own));
-        let (number, half) = found.ok_or(Error::NoMessage)?;
-        allowed(by.ctx.may_topic(&half.topic, Action::Write))?;
+        let named = || self.halves.with_id(namespace, id).filter(|(own, _)| number.is_none_or(|number| number == *own));
+        named().next().ok_or(Error::NoMessage)?;
+        // Ids are predictable, so a stranger's half message with the same id must not hide the caller's message.
+        let found = named().find(|(_, half)| by.ctx.may_topic(&half.topic, Action::Write));
+        let (number, half) = found.ok_or_else(Error::denied)?;
         if !commits && !planted(Bug::RollbackCommits) {
             self.remove(key(namespace, number).into_bytes());
             self.out.replies.push((by.ctx.holder, by.ticket, verbs::answer(&(), &[])));
@@ -215,6 +216,12 @@ impl Registry {
         let (_, batch) = verbs::open::<Half>(self.notes.raw(&key(namespace, number).into_bytes())?)?;
         Message::from_batch(&batch)
     }
+}
+
+/// A reused message object keeps its id. Other properties do not count, because tracers change them with each attempt.
+fn is_repeat((old, new): (Message, Message)) -> bool {
+    let is_same = |name| old.properties.get(name) == new.properties.get(name);
+    old.body == new.body && is_same(properties::TAGS) && is_same(properties::KEYS)
 }
 
 fn key(namespace: NamespaceId, number: u64) -> Key {

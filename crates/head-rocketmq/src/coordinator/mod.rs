@@ -16,6 +16,7 @@ mod halves;
 mod inboxes;
 mod members;
 mod notes;
+mod purge;
 mod tunables;
 mod verbs;
 
@@ -45,6 +46,7 @@ pub struct Registry {
     halves: halves::Halves,
     members: members::Members,
     inboxes: inboxes::Inboxes,
+    purges: Vec<purge::Purge>,
     /// The latest time seen, which relates the two clocks. `None` until the first call after a start.
     clock: Option<Now>,
     sweep_us: Option<u64>,
@@ -76,6 +78,7 @@ impl Registry {
             halves: halves::Halves::default(),
             members: members::Members::default(),
             inboxes: inboxes::Inboxes::default(),
+            purges: Vec::new(),
             clock: None,
             sweep_us: None,
             room_bytes: u64::MAX,
@@ -135,6 +138,7 @@ impl Registry {
             Verb::Tune(changes) => now(self.tune(by, &changes)),
             Verb::Values { table } => now(self.values(by, &table)),
             Verb::PutValue { table, key, value } => now(self.put_value(by, &table, &key, value)),
+            Verb::Purge => self.start_purge(by).map(|()| None),
         }
     }
 
@@ -209,12 +213,14 @@ impl Coordinator for Registry {
             self.end_calls(|call| call.due_us <= now.mono_us);
         }
         self.check_halves(now);
+        self.continue_purge();
         self.finish(now)
     }
 
     fn poll_timeout(&self) -> Option<u64> {
         let to_us = |due_ms: u64| self.clock.map_or(0, |now| now.mono_us_after_ms(due_ms.saturating_sub(now.wall_ms)));
-        self.halves.next_check_ms().map(to_us).into_iter().chain(self.sweep_us).min()
+        let purge_us = (!self.purges.is_empty()).then_some(0);
+        self.halves.next_check_ms().map(to_us).into_iter().chain(self.sweep_us).chain(purge_us).min()
     }
 
     fn handle_gone(&mut self, now: Now, holder: HolderId) -> Decision {

@@ -44,6 +44,10 @@ pub(super) struct Notes {
     held_bytes: usize,
 }
 
+impl Kind {
+    pub const ALL: [Kind; 6] = [Kind::Group, Kind::Offset, Kind::Terms, Kind::Tunable, Kind::Value, Kind::Half];
+}
+
 impl Key {
     pub fn new(kind: Kind, namespace: NamespaceId) -> Key {
         Key(vec![kind as u8]).bytes(&namespace.0.to_be_bytes())

@@ -139,6 +139,9 @@ pub enum Verb {
         key: String,
         value: Option<String>,
     },
+
+    /// Removes every note of the namespace. Only the node may ask.
+    Purge,
 }
 
 impl Verb {
@@ -156,6 +159,7 @@ impl Verb {
                 | Verb::Decide { .. }
                 | Verb::Tune(_)
                 | Verb::PutValue { .. }
+                | Verb::Purge
         )
     }
 

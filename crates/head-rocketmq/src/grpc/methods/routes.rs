@@ -11,7 +11,7 @@ use crate::grpc::messages::{
     QueryRouteRequest, QueryRouteResponse, Resource, Status,
 };
 use crate::grpc::status::Code;
-use crate::topics::{PERM_READ, PERM_WRITE, Topic};
+use crate::topics::{PERM_READ, PERM_WRITE, Shape, Topic};
 use kernel::auth::Action;
 use prost::Message;
 
@@ -58,10 +58,11 @@ impl Caller {
         Code::IllegalAccessPoint.unless(bytes <= ROUTE_BYTES_MAX, "the endpoints are too long for so many queues")?;
         let broker = BrokerInfo { name: self.broker.settings.broker_name.to_owned(), endpoints };
         let types = MessageType::accepted_by(topic.message_type());
+        let shape = self.broker.routed(topic.shape);
         let queue = |id| MessageQueue {
             topic: name.clone(),
             id,
-            permission: permission(topic, id) as i32,
+            permission: permission(shape, id) as i32,
             broker: broker.clone(),
             accept_message_types: types.iter().map(|kind| *kind as i32).collect(),
         };
@@ -69,7 +70,7 @@ impl Caller {
     }
 }
 
-fn permission(Topic { shape, .. }: &Topic, id: i32) -> Permission {
+fn permission(shape: Shape, id: i32) -> Permission {
     let allows = |bit: u32, count: u32| shape.perm & bit != 0 && id < count as i32;
     match (allows(PERM_READ, shape.read_queues), allows(PERM_WRITE, shape.write_queues)) {
         (false, false) => Permission::None,

@@ -105,6 +105,16 @@ fn retries_back_off_and_end_in_the_dead_letter_topic() {
 }
 
 #[test]
+fn a_producer_cannot_redirect_the_resend_of_a_dead_letter() {
+    let mut world = World::new();
+    world.ok(send("m", "DLQ_ORIGIN_TOPIC:other", ""));
+    let offset = stored::read(&world.ok(pull("")).body).unwrap()[0].place.physical_offset;
+    world.ok(request(36, &format!("offset={offset} delayLevel=-1")));
+    let letter = stored::read(&world.ok(pull("topic=%DLQ%g")).body).unwrap().remove(0).message;
+    assert_eq!(["DLQ_ORIGIN_TOPIC", "RETRY_TOPIC"].map(|name| letter.properties.get(name)), [None, Some("t")]);
+}
+
+#[test]
 fn an_operator_stops_a_running_group() {
     let mut world = World::new();
     world.ok(send("a", "", ""));

@@ -2,15 +2,27 @@
 //! Sends, delays and transactions.
 
 use super::world::*;
-use crate::ids;
+use crate::coordinator::{NUMBER, Verb};
 use crate::remoting::wire::{Frame, code, stored};
-use kernel::auth::Principal;
+use crate::{RocketMq, ids};
+use contract::{Event, Head, Session, Submission};
+use kernel::auth::{Action, Kind, Names, Principal, Rule};
+use kernel::{Command, Ctx};
+use model::{NamespaceId, Ticket};
 
 const HALF: &str = "TRAN_MSG:true,PGROUP:p";
 
 fn end(sent: &Frame, decision: i32) -> Frame {
     let (number, id) = (ids::physical_offset_in(field(sent, "msgId")).unwrap(), field(sent, "transactionId"));
     request(37, &format!("commitLogOffset={number} msgId={id} commitOrRollback={decision}"))
+}
+
+/// Sends a command to the default namespace's cell, and returns the events for sessions.
+fn submit(world: &mut World, principal: Principal, command: Command) -> Vec<Event> {
+    let ctx = Ctx { principal, ..**world.clients[1].session.ctx() };
+    let shard = world.shards.catalog.cell(NamespaceId::DEFAULT);
+    world.shards.submit(Submission { shard, ctx: ctx.into(), ticket: Ticket(1), command });
+    world.shards.run().into_iter().map(|(_, event)| event).collect()
 }
 
 #[test]
@@ -129,4 +141,55 @@ fn deleting_a_topic_deletes_its_half_messages_and_offsets() {
     world.restart();
     assert_eq!(world.call(0, end(&sent, 8)).code, code::SYSTEM_ERROR);
     assert_eq!(world.call(0, request(14, "setZeroIfNotFound=false")).code, code::QUERY_NOT_FOUND);
+}
+
+#[test]
+fn a_reused_id_and_body_with_other_keys_is_another_half_message() {
+    let mut world = World::new();
+    for sent in ["a", "b"].map(|key| world.ok(send("same", &format!("{HALF},KEYS:{key}"), ""))) {
+        world.ok(end(&sent, 8));
+    }
+    assert_eq!(world.stored(""), "same same");
+}
+
+#[test]
+fn a_strangers_half_message_with_the_same_id_blocks_no_commit() {
+    let mut world = World::new();
+    world.ok(send("id", HALF, "topic=other"));
+    world.ok(send("id", HALF, ""));
+    let rule = Rule::allow("ann", Action::Write, Kind::Topic, Names::Literal("t".into()));
+    let input = Verb::Decide { id: "id".to_owned(), number: None, commits: true }.encode(&[]);
+    submit(&mut world, Principal::with_rules("ann", [rule]), Command::PublishVia { which: NUMBER, input });
+    assert_eq!([world.stored(""), world.stored("topic=other")], ["id", ""]);
+}
+
+#[test]
+fn only_the_node_purges_a_namespace_and_no_note_survives() {
+    let mut world = World::new();
+    let sent = world.ok(send("half", HALF, ""));
+    world.ok(request(15, "commitOffset=7"));
+    world.ok(request(25, "").with_body("autoCreateTopicEnable=false"));
+    world.write(0, (0..1_100).map(|key| request(100, &format!("namespace=n key={key} value=v"))));
+    for (principal, is_kept) in [(Principal::Anonymous, true), (Principal::System, false)] {
+        assert_eq!(submit(&mut world, principal, RocketMq::purge().unwrap()).len(), 1);
+        world.restart();
+        for read in [request(101, "namespace=n key=999"), request(14, "setZeroIfNotFound=false")] {
+            assert_eq!(world.call(0, read).code == 0, is_kept);
+        }
+    }
+    world.ok(request(105, "topic=TBW102"));
+    assert_eq!(world.call(0, request(15, "commitOffset=7")).code, code::SUBSCRIPTION_GROUP_NOT_EXIST);
+    assert_eq!(world.call(0, end(&sent, 8)).code, code::SYSTEM_ERROR);
+}
+
+#[test]
+fn an_operator_wipes_and_restores_the_write_permission_of_routes() {
+    let mut world = World::new();
+    world.clients[1].principal = Principal::with_rules("stranger", []);
+    assert_eq!(world.call(1, request(205, "brokerName=broker-a")).code, code::NO_PERMISSION);
+    for (code, broker, perm) in [(205, "other", 6), (205, "broker-a", 4), (327, "broker-a", 6)] {
+        world.ok(request(code, &format!("brokerName={broker}")));
+        let route: serde_json::Value = serde_json::from_slice(&world.ok(request(105, "")).body).unwrap();
+        assert_eq!(route["queueDatas"][0]["perm"], perm);
+    }
 }

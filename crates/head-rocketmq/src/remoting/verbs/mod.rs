@@ -117,6 +117,7 @@ verbs! {
     202 GET_TOPIC_STATS_INFO: Heavy, statistics::topic;
     203 GET_CONSUMER_CONNECTION_LIST: Heavy, heartbeat::consumer_connections;
     204 GET_PRODUCER_CONNECTION_LIST: Heavy, heartbeat::producer_connections;
+    205 WIPE_WRITE_PERM_OF_BROKER: Heavy, topics::wipe_write_perm;
     206 GET_ALL_TOPIC_LIST_FROM_NAMESERVER: Heavy, topics::names;
     207 DELETE_SUBSCRIPTIONGROUP: Light, groups::delete;
     208 GET_CONSUME_STATS: Heavy, statistics::group;
@@ -139,6 +140,7 @@ verbs! {
     319 GET_NAMESRV_CONFIG: Light, broker::config;
     321 QUERY_CONSUME_QUEUE: Heavy, query::queue_entries;
     323 RESUME_CHECK_HALF_MESSAGE: Heavy, send::resume_check;
+    327 ADD_WRITE_PERM_OF_BROKER: Heavy, topics::add_write_perm;
     328 GET_ALL_PRODUCER_INFO: Heavy, heartbeat::all_producers;
     343 QUERY_TOPICS_BY_CONSUMER: Heavy, statistics::topics_of_group;
     345 QUERY_SUBSCRIPTION_BY_CONSUMER: Heavy, heartbeat::subscription;

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::remoting::refusal::Response;
 use crate::remoting::wire::Frame;
 use crate::topics::{RETRY_PREFIX, Shape, TEMPLATE, TRACE, Topic, UNDECIDED};
-use kernel::auth::Action;
+use kernel::auth::{Action, Resource};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ struct TopicConfig {
 }
 
 pub(super) async fn route(call: Call) -> Response {
-    let shape = routed_shape(&call, call.text("topic")?).await?;
+    let shape = call.broker.routed(routed_shape(&call, call.text("topic")?).await?);
     let queues = json!({
         "brokerName": call.broker.settings.broker_name,
         "readQueueNums": shape.read_queues,
@@ -92,6 +92,29 @@ pub(super) async fn delete(call: Call) -> Response {
 /// A route follows its topic, so the name server has nothing to delete.
 pub(super) async fn delete_route(_call: Call) -> Response {
     Ok(Frame::success())
+}
+
+pub(super) async fn wipe_write_perm(call: Call) -> Response {
+    Ok(Frame::success().with("wipeTopicCount", set_wiped(&call, true)?))
+}
+
+pub(super) async fn add_write_perm(call: Call) -> Response {
+    Ok(Frame::success().with("addTopicCount", set_wiped(&call, false)?))
+}
+
+/// Returns the number of the named broker's topics.
+fn set_wiped(call: &Call, is_wiped: bool) -> Result<usize, Error> {
+    call.needs(Resource::Namespace, Action::AlterSettings)?;
+    let (settings, namespace) = (&call.broker.settings, call.broker.ctx.namespace);
+    if call.text("brokerName")? != settings.broker_name {
+        return Ok(0);
+    }
+    if is_wiped {
+        settings.wiped.lock().insert(namespace);
+    } else {
+        settings.wiped.lock().remove(&namespace);
+    }
+    Ok(call.broker.topics().len())
 }
 
 /// Some names have a route without a stored topic.

@@ -19,7 +19,7 @@ use contract::{
     Activity, Close, Event, Head, Limits, MachineHead, NodeInfo, Peer, Protocol, Served, Session, Stream, Submission,
 };
 use kernel::coordinator::Coordinator;
-use kernel::{Catalog, Ctx};
+use kernel::{Catalog, Command, Ctx};
 use model::Now;
 use server::Server;
 use std::sync::Arc;
@@ -52,6 +52,7 @@ struct Undecided<H> {
     certificate: Option<Arc<str>>,
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default method would hide the head's own")]
 impl<H: MachineHead<Machine: Service>> Head for WithGrpc<H> {
     const PROTOCOL: &'static Protocol = H::PROTOCOL;
     type Stream = Either<H>;
@@ -62,6 +63,10 @@ impl<H: MachineHead<Machine: Service>> Head for WithGrpc<H> {
 
     fn coordinators(values: &Values) -> Vec<Box<dyn Coordinator>> {
         H::coordinators(values)
+    }
+
+    fn purge() -> Option<Command> {
+        H::purge()
     }
 
     fn advertise(&mut self, host: &str, port: u16) {

@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Removes the notes of a deleted namespace, a slice in each decision.
+//!
+//! The answer follows the last slice. The namespace exists until then, so the operator can repeat a broken purge.
+
+use super::notes::{Key, Kind};
+use super::{Caller, Registry, allowed, verbs};
+use crate::error::Error;
+use bytes::Bytes;
+use kernel::auth::Principal;
+use model::{HolderId, NamespaceId, Ticket};
+
+const SLICE_NOTES_MAX: usize = 1024;
+
+#[derive(Clone, Copy)]
+pub(super) struct Purge {
+    namespace: NamespaceId,
+    holder: HolderId,
+    ticket: Ticket,
+}
+
+impl Registry {
+    pub(super) fn start_purge(&mut self, by: Caller<'_>) -> Result<(), Error> {
+        allowed(by.ctx.principal == Principal::System)?;
+        self.purges.push(Purge { namespace: by.ctx.namespace, holder: by.ctx.holder, ticket: by.ticket });
+        self.continue_purge();
+        Ok(())
+    }
+
+    pub(super) fn continue_purge(&mut self) {
+        let Some(&Purge { namespace, holder, ticket }) = self.purges.last() else { return };
+        let notes = Kind::ALL.into_iter().flat_map(|kind| self.notes.under(Key::new(kind, namespace)));
+        let keys: Vec<Bytes> = notes.map(|(key, _)| key.clone()).take(SLICE_NOTES_MAX).collect();
+        if keys.len() < SLICE_NOTES_MAX {
+            self.purges.pop();
+            self.out.replies.push((holder, ticket, verbs::answer(&(), &[])));
+        }
+        keys.into_iter().for_each(|key| self.remove(key));
+    }
+}
