@@ -18,6 +18,9 @@ contract::declare_settings! {
         Some(("rocketmq-grpc", "ADDR")),
         "Second address of the first listener; both take gRPC and Remoting. By default, port 8081 opens beside port \
          9876, on the same host.";
+    vip_bind: Option<SocketAddr> = "rocketmq.vip_bind", Kind::AddressOrOff, "127.0.0.1:9874", None,
+        "Address of the VIP channel, two ports below the first listener. RocketMQ Dashboard and early 4.x clients dial \
+         this address. By default, port 9874 opens beside port 9876.";
     advertise: String = "rocketmq.advertise", Kind::Host, "", None,
         "Host or host:port in the first listener's routes. Empty = the bound address or, for a wildcard, the address \
          that the client connected to.";

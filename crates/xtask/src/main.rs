@@ -51,9 +51,9 @@ cargo xtask COMMAND
   bench fairness [--seconds N]        measure a light user beside a user who publishes at full speed
   bench mqtt [--quick] [--only ROW]   compare with Mosquitto, and measure large fleets
   bench scale [--quick|--large]       measure 100,000 partitions, 10 GB of data, long queues and restarts
-  conformance [kafka|amqp] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer]
+  conformance [SUITE] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer]
                                       test the broker with real clients; results are in docs/compat/;
-                                      --peer tests Apache Kafka or RabbitMQ instead
+                                      --peer tests the original broker instead
   peer rabbitmq [--port N] [--management PORT] [--data DIR]
                                       install RabbitMQ and run it in the foreground (as root)
   readme [PAGE]                       run the code blocks of README.md and docs/user/

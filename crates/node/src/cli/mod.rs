@@ -115,7 +115,7 @@ fn command() -> Command {
     let json = || Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON");
     with_settings(Command::new("polylog"))
         .version(crate::VERSION)
-        .about("A durable message broker for Kafka and AMQP clients. Without a command, it runs `serve`.")
+        .about("A durable broker for Kafka, AMQP, RocketMQ and MQTT clients. Without a command, it runs `serve`.")
         .args_conflicts_with_subcommands(true)
         // The last of a repeated flag wins, so users can override a wrapper script's flags.
         .args_override_self(true)

@@ -55,7 +55,7 @@ impl Bound {
             tls: tls::Offer::new(listener.tls.as_ref(), protocol.setting("grpc_bind").is_some())?,
             login: listener.login.clone(),
             advertised_host: host.or_else(|| (!is_wildcard).then(|| address.ip().to_string())),
-            advertised_port: port.flatten().unwrap_or(address.port()),
+            advertised_port: port.flatten().or(listener.named_port).unwrap_or(address.port()),
         };
         Ok(Bound { socket, endpoint: Arc::new(endpoint) })
     }

@@ -297,6 +297,7 @@ mod tests {
             name: String::new(),
             bind,
             advertise: None,
+            named_port: None,
             is_wanted: true,
             tls: None,
             login: Default::default(),

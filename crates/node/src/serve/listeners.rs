@@ -85,8 +85,9 @@ fn bind(protocol: &'static Protocol, loaded: &Loaded) -> Result<(Listening, Vec<
             Ok(bound) => sockets.push(bound),
             Err(why) if listener.is_wanted => return Err(why),
             Err(why) => {
-                let key = if listener.name == "grpc" { "grpc_bind" } else { "bind" };
-                let flag = protocol.setting(key).and_then(|setting| setting.flag);
+                let key =
+                    if listener.name == "default" { "bind".to_owned() } else { format!("{}_bind", listener.name) };
+                let flag = protocol.setting(&key).and_then(|setting| setting.flag);
                 let setting = flag.map_or_else(|| format!("{}.{key}", protocol.name), |(flag, _)| format!("--{flag}"));
                 let why = format!("{why}; set {setting} to another address, or to off");
                 tracing::warn!("{} clients are not served: {why}", protocol.title);

@@ -82,6 +82,8 @@ pub struct Listener {
     pub advertise: Option<(String, Option<u16>)>,
     /// Whether a failure to bind stops the start.
     pub is_wanted: bool,
+    /// The port that clients are told if `advertise` has none. `None` means the bound port.
+    pub named_port: Option<u16>,
     /// `None` means plaintext.
     pub tls: Option<TlsFiles>,
     pub login: ListenerLogin,
@@ -216,6 +218,7 @@ impl Loaded {
                 name: "default".to_owned(),
                 bind,
                 advertise: None,
+                named_port: None,
                 is_wanted: is_given(setting) || setting.kind == Kind::Address,
                 tls: None,
                 login: ListenerLogin::default(),
@@ -224,18 +227,22 @@ impl Loaded {
         if let Some(advertise) = protocol.setting("advertise").filter(|setting| is_given(setting)) {
             listeners[0].advertise = read_host(&self.values.get::<String>(advertise.name)).ok();
         }
-        listeners.extend(self.grpc_listener(protocol, &listeners[0], is_usual));
+        listeners.extend(self.companion(protocol, "grpc", &listeners[0], is_usual));
+        // A VIP client subtracts 2 from every port that the broker names, so the broker names the first port.
+        let vip = self.companion(protocol, "vip", &listeners[0], is_usual);
+        let named_port = Some(listeners[0].bind.port()).filter(|port| *port != 0);
+        listeners.extend(vip.map(|vip| Listener { named_port, ..vip }));
         self.listeners.append(&mut listeners);
     }
 
-    /// Repeats the first listener at `grpc_bind`. By default, gRPC's usual port accompanies only the usual first port.
-    fn grpc_listener(&self, protocol: &Protocol, first: &Listener, is_usual: bool) -> Option<Listener> {
-        let setting = protocol.setting("grpc_bind")?;
+    /// Repeats the first listener at `NAME_bind`. By default, the second port accompanies only the usual first port.
+    fn companion(&self, protocol: &Protocol, name: &str, first: &Listener, is_usual: bool) -> Option<Listener> {
+        let setting = protocol.setting(&format!("{name}_bind"))?;
         let stated: SocketAddr = self.values.get::<Option<SocketAddr>>(setting.name)?;
         let is_wanted = self.sources[setting.name] != Source::Default;
         let bind =
             if is_wanted { stated } else { is_usual.then(|| SocketAddr::new(first.bind.ip(), stated.port()))? };
-        Some(Listener { name: "grpc".to_owned(), bind, is_wanted, ..first.clone() })
+        Some(Listener { name: name.to_owned(), bind, is_wanted, ..first.clone() })
     }
 
     pub fn listeners_of(&self, protocol: &str) -> impl Iterator<Item = &Listener> {
@@ -311,7 +318,16 @@ fn listeners(file: &file::File, section: &'static str, path: Option<&Path>) -> R
             (None, None) if client_ca.is_some() => return Err(missing("tls_certificate")),
             (None, None) => None,
         };
-        listeners.push(Listener { protocol: section, name, bind, advertise, is_wanted: true, tls, login });
+        listeners.push(Listener {
+            protocol: section,
+            name,
+            bind,
+            advertise,
+            named_port: None,
+            is_wanted: true,
+            tls,
+            login,
+        });
     }
     Ok(listeners)
 }
@@ -404,15 +420,16 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_grpc_port_follows_the_usual_first_listener() {
+    fn the_usual_grpc_and_vip_ports_follow_the_usual_first_listener() {
         let binds = |text: &str| {
             let loaded = load_file(&format!("[rocketmq]\n{text}")).unwrap();
             loaded.listeners_of("rocketmq").map(|listener| listener.bind.to_string()).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(binds("bind = '0.0.0.0:9876'"), "0.0.0.0:9876 0.0.0.0:8081");
+        assert_eq!(binds("bind = '0.0.0.0:9876'"), "0.0.0.0:9876 0.0.0.0:8081 0.0.0.0:9874");
+        assert_eq!(load_file("").unwrap().listeners_of("rocketmq").last().unwrap().named_port, Some(9876));
         assert_eq!(binds("bind = '127.0.0.1:1'"), "127.0.0.1:1");
         assert_eq!(binds("bind = '127.0.0.1:1'\ngrpc_bind = '0.0.0.0:2'"), "127.0.0.1:1 0.0.0.0:2");
-        assert_eq!([binds("grpc_bind = 'off'"), binds("bind = 'off'")], ["127.0.0.1:9876", ""]);
+        assert_eq!([binds("grpc_bind = 'off'\nvip_bind = 'off'"), binds("bind = 'off'")], ["127.0.0.1:9876", ""]);
     }
 
     #[test]
