@@ -67,8 +67,8 @@ impl Subscription {
 /// The subscriptions of one session.
 ///
 /// Filters without wildcards come first, and both parts are sorted. A home automation hub with thousands of exact
-/// filters therefore pays one binary search for a message. The other filters are sorted by [`stem`], so a gateway with
-/// `site/DEVICE/#` for each device pays one search for each level.
+/// filters therefore pays one binary search for a message. The other filters are sorted by pattern, so a gateway with
+/// `site/+/DEVICE/#` for each device pays a few searches for each level.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     rows: Vec<Subscription>,
@@ -126,8 +126,10 @@ impl Subscriptions {
     pub fn matching(&self, consumer: u16, name: &[u8]) -> impl Iterator<Item = &Subscription> {
         let (exact, others) = self.rows.split_at(self.exact_count as usize);
         let found = exact.binary_search_by(|row| row.filter.as_bytes().cmp(name)).ok().filter(|_| consumer == 0);
-        let (scanned, searched) = if others.len() <= SCANNED_MAX { (others, None) } else { (&[][..], Some(others)) };
-        let others = scanned.iter().chain(searched.into_iter().flat_map(move |rows| with_stem_of(name, rows)));
+        let (scanned, searched) = others.split_at(if others.len() <= SCANNED_MAX { others.len() } else { 0 });
+        let mut runs = Vec::new();
+        search(searched, 0, Some(name), &mut runs);
+        let others = scanned.iter().chain(runs.into_iter().flatten());
         let others = others.filter(move |row| row.consumer == consumer);
         let others = others.filter(move |row| topic::matches(row.pattern().as_bytes(), name));
         found.map(|at| &exact[at]).into_iter().chain(others)
@@ -142,24 +144,34 @@ impl Subscriptions {
     }
 }
 
-fn sort_key(filter: &str) -> (Option<&[u8]>, &str) {
-    ((!is_exact(filter)).then(|| stem(filter)), filter)
+fn sort_key(filter: &str) -> (Option<&str>, &str) {
+    ((!is_exact(filter)).then(|| topic::shared(filter).unwrap_or(filter)), filter)
 }
 
-/// The levels before the first wildcard, without a `$share/` prefix. Every matching name begins with these levels.
-fn stem(filter: &str) -> &[u8] {
-    let pattern = topic::shared(filter).unwrap_or(filter).as_bytes();
-    let wildcard = pattern.iter().position(|byte| matches!(byte, b'+' | b'#'));
-    &pattern[..wildcard.map_or(pattern.len(), |at| at.saturating_sub(1))]
+/// Walks the sorted rows like a trie, and adds the rows whose levels fit a name to `runs`.
+///
+/// The patterns share their first `at` bytes. `levels` is the rest of the name, or `None` behind the last level.
+fn search<'a>(rows: &'a [Subscription], at: usize, levels: Option<&[u8]>, runs: &mut Vec<&'a [Subscription]>) {
+    if rows.is_empty() {
+        return;
+    }
+    runs.push(narrow(rows, at, b"#"));
+    let Some(levels) = levels else { return };
+    let level = topic::levels(levels).next().unwrap_or_default();
+    let rest = levels.get(level.len() + 1..);
+    for wanted in [&b"+"[..], level] {
+        let (rows, end) = (narrow(rows, at, wanted), at + wanted.len());
+        if rest.is_none() {
+            runs.push(&rows[..rows.partition_point(|row| row.pattern().len() == end)]);
+        }
+        search(narrow(rows, end, b"/"), end + 1, rest, runs);
+    }
 }
 
-/// The rows whose stems consist of the first levels of `name`.
-fn with_stem_of<'a>(name: &[u8], rows: &'a [Subscription]) -> impl Iterator<Item = &'a Subscription> {
-    let ends = (0..=name.len()).filter(move |end| *end == 0 || name.get(*end).is_none_or(|byte| *byte == b'/'));
-    ends.map(move |end| &name[..end]).flat_map(move |levels| {
-        let first = rows.partition_point(|row| stem(&row.filter) < levels);
-        rows[first..].iter().take_while(move |row| stem(&row.filter) == levels)
-    })
+/// The rows whose patterns continue with `next`. The patterns must share their first `at` bytes.
+fn narrow<'a>(rows: &'a [Subscription], at: usize, next: &[u8]) -> &'a [Subscription] {
+    let rows = &rows[rows.partition_point(|row| row.pattern().as_bytes()[at..] < *next)..];
+    &rows[..rows.partition_point(|row| row.pattern().as_bytes()[at..].starts_with(next))]
 }
 
 fn is_exact(filter: &str) -> bool {
@@ -185,13 +197,19 @@ mod tests {
         ) {
             let subscriptions = subscribed(filters);
             let scanned = subscriptions.iter().filter(|row| topic::matches(row.pattern().as_bytes(), name.as_bytes()));
-            prop_assert!(subscriptions.matching(0, name.as_bytes()).eq(scanned));
+            let mut found: Vec<_> = subscriptions.matching(0, name.as_bytes()).collect();
+            found.sort_by_key(|row| subscriptions.position(&row.filter));
+            prop_assert!(found.into_iter().eq(scanned));
         }
     }
 
     #[test]
     fn a_message_meets_only_the_filter_of_its_own_device() {
-        let subscriptions = subscribed((0..1_000).map(|device| format!("site/{device}/#")));
-        assert_eq!(with_stem_of(b"site/7/state", &subscriptions.rows).count(), 1);
+        for form in ["site/hall/N/#", "site/+/N/state", "+/+/N/#", "$share/g/+/hall/N/+"] {
+            let subscriptions = subscribed((0..1_000).map(|device| form.replace('N', &device.to_string())));
+            let mut runs = Vec::new();
+            search(&subscriptions.rows, 0, Some(b"site/hall/7/state"), &mut runs);
+            assert_eq!(runs.concat(), [Subscription::new(&form.replace('N', "7"), Options(0), 0)]);
+        }
     }
 }
