@@ -125,13 +125,14 @@ fn client(address: &str, ca_file: &str) -> Result<ureq::Agent, Box<dyn Error>> {
     if is_local {
         config = config.proxy(None);
     }
+    let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(crate::net::tls::provider());
     if !ca_file.is_empty() {
         let roots =
             CertificateDer::pem_file_iter(ca_file)?.map(|der| der.map(|der| Certificate::from_der(&der).to_owned()));
         let roots = RootCerts::new_with_certs(&roots.collect::<Result<Vec<_>, _>>()?);
-        config = config.tls_config(TlsConfig::builder().root_certs(roots).build());
+        tls = tls.root_certs(roots);
     }
-    Ok(config.build().into())
+    Ok(config.tls_config(tls.build()).build().into())
 }
 
 impl Key {

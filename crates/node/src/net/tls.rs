@@ -52,7 +52,7 @@ fn self_signed() -> Result<ServerConfig, Box<dyn std::error::Error>> {
 }
 
 #[expect(deprecated, reason = "the other provider has post-quantum keys, and takes three times as long to build")]
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
