@@ -243,6 +243,10 @@ fn authorize(ctx: &Arc<Ctx>, name: &str, action: Action) -> Result<Arc<Ctx>, Err
     // A consumer writes to its retry topic when sending a message back fails.
     let on_group = if action == Action::Write { Action::Read } else { action };
     match name.strip_prefix(RETRY_PREFIX) {
+        // `%RETRY%g+T` holds resent messages of the topic `T`.
+        Some(rest) if rest.split_once('+').is_some_and(|(_, topic)| !ctx.may_topic(topic, action)) => {
+            Err(Error::denied())
+        }
         Some(group) if ctx.may_group(group, on_group) => Ok(Arc::new(ctx.as_system())),
         None if ctx.may_topic(name, action) => Ok(ctx.clone()),
         _ => Err(Error::denied()),

@@ -112,6 +112,10 @@ fn a_leasing_group_shows_its_leases_and_alone_gets_its_dead_letter_back() {
         assert_eq!(counts(&node), [0, 0, 0]);
         assert_eq!(bodies(&client.pop("topic=t consumerGroup=other")), ["a#0"]);
         assert!(client.pop("topic=t consumerGroup=other").body.is_empty());
+        assert_eq!(bodies(&client.pull("topic=%RETRY%g+t")).len(), 2);
+        run(&node, "rule add guest --deny read --topic t").unwrap();
+        let pull = request(11, "consumerGroup=g topic=%RETRY%g+t queueId=0 queueOffset=0 maxMsgNums=1 sysFlag=4");
+        assert_eq!(client.call(&pull).code, head_rocketmq::remoting::wire::code::NO_PERMISSION);
     }
 }
 
