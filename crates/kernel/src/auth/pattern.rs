@@ -24,6 +24,8 @@ pub enum Pattern {
     Any,
     #[default]
     None,
+    /// Names with this beginning. Most permissions have this form, which needs no regex engine.
+    Prefix(Arc<str>),
     Expression(Arc<Regex>),
     /// Names that match the first expression but not the second.
     Except(Arc<Regex>, Arc<Regex>),
@@ -51,6 +53,9 @@ impl Pattern {
         if text.len() > EXPRESSION_BYTES_MAX {
             return Err(PatternError(format!("the expression exceeds {EXPRESSION_BYTES_MAX} bytes")));
         }
+        if let Some(prefix) = literal_prefix(text) {
+            return Ok(Pattern::Prefix(prefix.into()));
+        }
         match exception(text) {
             Some((not, then)) => {
                 Ok(Pattern::Except(compiled(&format!("^(?:{then})"))?, compiled(&format!("^(?:{not})"))?))
@@ -59,7 +64,7 @@ impl Pattern {
         }
     }
 
-    /// True if the expression needs the regex engine.
+    /// True if the expression may need the regex engine.
     pub(super) fn is_compiled(text: &str) -> bool {
         !matches!(text, "" | "^$") && !Pattern::is_any(text)
     }
@@ -73,6 +78,7 @@ impl Pattern {
         match self {
             Pattern::Any => true,
             Pattern::None => false,
+            Pattern::Prefix(prefix) => name.starts_with(prefix.as_bytes()),
             Pattern::Expression(regex) => regex.is_match(name),
             Pattern::Except(then, not) => then.is_match(name) && !not.is_match(name),
         }
@@ -82,6 +88,13 @@ impl Pattern {
 fn compiled(text: &str) -> Result<Arc<Regex>, PatternError> {
     let regex = RegexBuilder::new(text).unicode(false).size_limit(COMPILED_BYTES_MAX).build();
     regex.map(Arc::new).map_err(|error| PatternError(error.to_string()))
+}
+
+/// The literal of `^literal` or `^literal.*`.
+fn literal_prefix(text: &str) -> Option<String> {
+    let body = text.strip_suffix(".*").unwrap_or(text).strip_prefix('^')?;
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_/:%".contains(&byte);
+    body.split(r"\.").flat_map(str::bytes).all(is_plain).then(|| body.replace(r"\.", "."))
 }
 
 /// The two parts of `^(?!not)then`.
@@ -117,6 +130,7 @@ impl PartialEq for Pattern {
     fn eq(&self, other: &Pattern) -> bool {
         match (self, other) {
             (Pattern::Any, Pattern::Any) | (Pattern::None, Pattern::None) => true,
+            (Pattern::Prefix(one), Pattern::Prefix(other)) => one == other,
             (Pattern::Expression(one), Pattern::Expression(other)) => one.as_str() == other.as_str(),
             (Pattern::Except(then, not), Pattern::Except(other_then, other_not)) => {
                 then.as_str() == other_then.as_str() && not.as_str() == other_not.as_str()
@@ -133,6 +147,7 @@ impl fmt::Debug for Pattern {
         match self {
             Pattern::Any => f.write_str("any"),
             Pattern::None => f.write_str("none"),
+            Pattern::Prefix(prefix) => write!(f, "prefix {prefix:?}"),
             Pattern::Expression(regex) => write!(f, "/{}/", regex.as_str()),
             Pattern::Except(then, not) => write!(f, "/{}/ and not /{}/", then.as_str(), not.as_str()),
         }
@@ -155,6 +170,9 @@ mod tests {
             ("^mail", "my.mail.in", false),
             ("^(guest-.*)$", "guest-1", true),
             ("^(guest-.*)$", "a guest-1", false),
+            (r"^sys\.gen.*", "sys.gen-1", true),
+            (r"^sys\.*", "system", true),
+            ("^sys.gen", "sysXgen", true),
             ("^(a|b)$", "ab", false),
             ("^sys\\.gen", "sysXgen", false),
             (r"^(?!sys\.).*", "orders", true),

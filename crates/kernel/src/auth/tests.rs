@@ -175,6 +175,7 @@ fn authorization_adds_at_most_100_ns_to_a_request() {
     let mut slowest_ns = 0f64;
     for (title, who) in [
         ("the expression .*", ann(".*", &[])),
+        ("the expression ^team-", ann("^team-", &[])),
         ("a regular expression", ann(r"^team-\d+\.", &[])),
         ("1,000 literal rules", ann("", &literals)),
         ("1,000 prefix rules", ann("", &prefixes)),
