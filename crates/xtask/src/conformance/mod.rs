@@ -187,7 +187,7 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
             report.check(peer, keep_peer(&place, peer, options, &results));
         }
     } else if options.only.is_none() && !options.quick {
-        page(&place, peer, options, &results, report);
+        page(&place, &python, peer, options, &results, report);
     }
 }
 
@@ -230,10 +230,10 @@ fn count(results: &str, report: &mut Report) {
 }
 
 /// Checks that the page matches the results. Skipped if a client is missing or a case failed.
-fn page(place: &SuiteDirs, peer: &str, options: &Options, results: &Path, report: &mut Report) {
+fn page(place: &SuiteDirs, python: &Path, peer: &str, options: &Options, results: &Path, report: &mut Report) {
     let page = compat(place.workspace, &format!("{}.md", place.name));
     let name = format!("docs/compat/{}.md matches the results", place.name);
-    let mut command = place.script(Path::new("python3"), "page.py");
+    let mut command = place.script(python, "page.py");
     command.arg(results).arg(compat(place.workspace, peer));
     let made = match process::answer(&mut command) {
         Ok(made) => made,
