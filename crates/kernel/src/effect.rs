@@ -60,9 +60,9 @@ pub enum ShardMessage {
     Epoch { epoch: ShardEpoch },
     /// Meta shard to every peer: the cell of each namespace. The peer serves the namespaces whose rows name the peer.
     Cells { epoch: ShardEpoch, cells: Cells },
-    /// An encoded parcel (`outbox.rs`). The receiver must have seen the parcel `previous` of this stage first.
-    Parcel { stage: Stage, previous: u64, number: u64, bytes: bytes::Bytes },
-    /// The effects of all parcels of this stage up to `number` are durable.
+    /// An encoded transfer (`outbox.rs`). The receiver must have seen the transfer `previous` of this stage first.
+    Transfer { stage: Stage, previous: u64, number: u64, bytes: bytes::Bytes },
+    /// The effects of all transfers of this stage up to `number` are durable.
     Confirm { stage: Stage, number: u64 },
 }
 
@@ -75,7 +75,7 @@ impl ShardMessage {
             Self::Unplace { .. }
             | Self::Placed { .. }
             | Self::Epoch { .. }
-            | Self::Parcel { .. }
+            | Self::Transfer { .. }
             | Self::Confirm { .. } => None,
         }
     }

@@ -14,7 +14,7 @@ pub struct ShardFigures {
     pub declared_bytes: u64,
     pub tail_bytes: u64,
     pub tail_batches: u64,
-    /// Memory of the parcels that other shards have not confirmed yet.
+    /// Memory of the transfers that other shards have not confirmed yet.
     pub outbox_bytes: u64,
     pub segment_count: u64,
     /// Includes the WAL slots lent to segments.

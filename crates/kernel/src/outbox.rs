@@ -1,21 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The state of exactly-once delivery between shards: unconfirmed parcels, and the last parcel taken from each peer.
+//! The state of exactly-once delivery between shards: unconfirmed transfers, and the last transfer taken from each
+//! peer.
 //!
-//! Owns: the notes that store this state. Must not know: when parcels leave (`journal/parcels.rs`), or their effects
-//! (`shard/inbox.rs`).
+//! Owns: the notes that store this state. Must not know: when transfers leave (`journal/transfers.rs`), or their
+//! effects (`shard/inbox.rs`).
 //!
 //! ```text
-//! sender:   one frame { the cause, the parcel }    -> durable -> ShardMessage::Parcel
-//! receiver: one frame { the effect, the number }   -> durable -> ShardMessage::Confirm -> the sender drops the parcel
+//! sender:   one frame { the cause, the transfer }    -> durable -> ShardMessage::Transfer
+//! receiver: one frame { the effect, the number }   -> durable -> ShardMessage::Confirm -> the transfer ends
 //!
 //! note key (little-endian)                 value
-//! 0 | peer u32 | stage u8 | number u64     an unconfirmed parcel (`format/v1/parcel.rs`)
-//! 1 | peer u32 | stage u8                  number u64 of the last parcel taken
+//! 0 | peer u32 | stage u8 | number u64     an unconfirmed transfer (`format/v1/transfer.rs`)
+//! 1 | peer u32 | stage u8                  number u64 of the last transfer taken
 //! 2 | topic id 16 B                        1 u8: the topic's owners feed the cell
 //! ```
-//! Invariant: a shard's parcel numbers only grow, even across a salvage, because each number starts with the epoch.
+//! Invariant: a shard's transfer numbers only grow, even across a salvage, because each number starts with the epoch.
 
-pub use crate::format::v1::parcel::{Parcel, Stage};
+pub use crate::format::v1::transfer::{Stage, Transfer};
 
 use crate::command::Ctx;
 use crate::coordinator::{Coordinator, Decision, Note};
@@ -28,14 +29,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// The coordinator number of the outbox, as stored on media.
 pub const OUTBOX: u8 = 130;
 
-/// An upper bound on the frame bytes of a parcel's note without its batch, or of any other note of the outbox.
+/// An upper bound on the frame bytes of a transfer's note without its batch, or of any other note of the outbox.
 pub(crate) const NOTE_BYTES: usize = 384;
-/// The memory of one parcel in the sender's and the receiver's tables.
+/// The memory of one transfer in the sender's and the receiver's tables.
 const ROW_BYTES: u64 = 256;
-/// 44 bits last for 200 days at a million parcels a second, and leave room for a million starts.
+/// 44 bits last for 200 days at a million transfers a second, and leave room for a million starts.
 const COUNT_BITS: u32 = 44;
 
-/// An ordered stream of parcels between this shard and a peer.
+/// An ordered stream of transfers between this shard and a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
     pub peer: ShardId,
@@ -45,7 +46,7 @@ pub struct Link {
 /// The subject of a note.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Key {
-    Parcel(Link, u64),
+    Transfer(Link, u64),
     Taken(Link),
     Feeds(TopicId),
 }
@@ -56,7 +57,7 @@ impl Key {
             [&[kind][..], &link.peer.0.to_le_bytes(), &[link.stage as u8], rest].concat()
         };
         let key = match self {
-            Key::Parcel(link, number) => of_link(0, link, &number.to_le_bytes()),
+            Key::Transfer(link, number) => of_link(0, link, &number.to_le_bytes()),
             Key::Taken(link) => of_link(1, link, &[]),
             Key::Feeds(topic) => [&[2][..], &topic.0].concat(),
         };
@@ -69,7 +70,7 @@ impl Key {
         };
         let mut fields = Fields::of(key);
         let key = match fields.u8() {
-            0 => Key::Parcel(link(&mut fields)?, fields.u64()),
+            0 => Key::Transfer(link(&mut fields)?, fields.u64()),
             1 => Key::Taken(link(&mut fields)?),
             2 => Key::Feeds(TopicId(fields.id())),
             _ => return None,
@@ -78,12 +79,12 @@ impl Key {
     }
 }
 
-/// The unconfirmed parcels of one link. Only `parcels` is durable.
+/// The unconfirmed transfers of one link. Only `transfers` is durable.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    pub parcels: BTreeMap<u64, Bytes>,
+    pub transfers: BTreeMap<u64, Bytes>,
     pub bytes: u64,
-    /// The peer has confirmed the parcels up to this number. They stay until the log has room for their removal.
+    /// The peer has confirmed the transfers up to this number. They stay until the log has room for their removal.
     pub confirmed: u64,
     /// The time of the next probe, unless a confirmation arrives first.
     pub probe_us: Option<u64>,
@@ -91,7 +92,7 @@ pub(crate) struct Backlog {
     pub is_stalled: bool,
 }
 
-/// A reply that waits until the peers have confirmed every `Subscribe` parcel up to `number`.
+/// A reply that waits until the peers have confirmed every `Subscribe` transfer up to `number`.
 #[derive(Debug)]
 pub(crate) struct HeldReply {
     pub number: u64,
@@ -102,7 +103,7 @@ pub(crate) struct HeldReply {
 /// One shard's side of all its links.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    /// Only links with parcels have a backlog.
+    /// Only links with transfers have a backlog.
     pub backlogs: BTreeMap<Link, Backlog>,
     taken: BTreeMap<Link, u64>,
     feeding: BTreeSet<TopicId>,
@@ -117,7 +118,7 @@ impl Outbox {
         Outbox { number_last: u64::from(epoch.0) << COUNT_BITS, ..Outbox::default() }
     }
 
-    /// The number of the last parcel taken from a link, or 0.
+    /// The number of the last transfer taken from a link, or 0.
     pub(crate) fn taken(&self, link: Link) -> u64 {
         self.taken.get(&link).copied().unwrap_or(0)
     }
@@ -128,22 +129,22 @@ impl Outbox {
 
     fn value(&self, key: Key) -> Option<Bytes> {
         match key {
-            Key::Parcel(link, number) => self.backlogs.get(&link)?.parcels.get(&number).cloned(),
+            Key::Transfer(link, number) => self.backlogs.get(&link)?.transfers.get(&number).cloned(),
             Key::Taken(link) => self.taken.get(&link).map(|number| Bytes::copy_from_slice(&number.to_le_bytes())),
             Key::Feeds(topic) => self.feeds(topic).then_some(Bytes::from_static(&[1])),
         }
     }
 
-    fn set_parcel(&mut self, link: Link, number: u64, parcel: Option<&Bytes>) {
+    fn set_transfer(&mut self, link: Link, number: u64, transfer: Option<&Bytes>) {
         let backlog = self.backlogs.entry(link).or_default();
-        if let Some(before) = backlog.parcels.remove(&number) {
+        if let Some(before) = backlog.transfers.remove(&number) {
             backlog.bytes -= before.len() as u64 + ROW_BYTES;
         }
-        if let Some(parcel) = parcel {
-            backlog.bytes += parcel.len() as u64 + ROW_BYTES;
-            backlog.parcels.insert(number, parcel.clone());
+        if let Some(transfer) = transfer {
+            backlog.bytes += transfer.len() as u64 + ROW_BYTES;
+            backlog.transfers.insert(number, transfer.clone());
         }
-        if backlog.parcels.is_empty() {
+        if backlog.transfers.is_empty() {
             self.backlogs.remove(&link);
         }
     }
@@ -166,7 +167,7 @@ impl Coordinator for Outbox {
 
     fn apply(&mut self, note: &Note) {
         match (Key::decode(&note.key), &note.value) {
-            (Some(Key::Parcel(link, number)), parcel) => self.set_parcel(link, number, parcel.as_ref()),
+            (Some(Key::Transfer(link, number)), transfer) => self.set_transfer(link, number, transfer.as_ref()),
             (Some(Key::Taken(link)), Some(number)) => drop(self.taken.insert(link, Fields::of(number).u64())),
             (Some(Key::Feeds(topic)), Some(_)) => drop(self.feeding.insert(topic)),
             (Some(Key::Feeds(topic)), None) => drop(self.feeding.remove(&topic)),
@@ -176,9 +177,10 @@ impl Coordinator for Outbox {
 
     fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
         let backlogs = self.backlogs.iter();
-        let parcels = backlogs.flat_map(|(link, backlog)| backlog.parcels.keys().map(|at| Key::Parcel(*link, *at)));
+        let transfers =
+            backlogs.flat_map(|(link, backlog)| backlog.transfers.keys().map(|at| Key::Transfer(*link, *at)));
         let taken = self.taken.keys().copied().map(Key::Taken);
-        for key in parcels.chain(taken).chain(self.feeding.iter().copied().map(Key::Feeds)) {
+        for key in transfers.chain(taken).chain(self.feeding.iter().copied().map(Key::Feeds)) {
             emit(key.note(self.value(key)));
         }
     }

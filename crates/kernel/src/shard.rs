@@ -8,7 +8,7 @@
 //! ```text
 //! submit -> owner? -> admission -> dispatch -> producers | queues | leases | peers | coordinators
 //!        -> journal: log, reply after the frame
-//! finish -> parcels, parked commands, deliveries, catalog -> journal: close the frame, spill
+//! finish -> transfers, parked commands, deliveries, catalog -> journal: close the frame, spill
 //! handle_wal(Durable) -> journal: watermarks move, watches fire, replies leave
 //! ```
 //! Each part keeps its fields private and borrows the journal for one call. No part sees the `Shard`.
@@ -208,10 +208,10 @@ impl Shard {
         match &message {
             // A refused publish leaves a gap even for a partition that was never placed here.
             ShardMessage::Unplace { partitions } => self.producers.forget_partitions(partitions),
-            ShardMessage::Parcel { stage, previous, number, bytes } => {
+            ShardMessage::Transfer { stage, previous, number, bytes } => {
                 return self.inbox.arrive(&mut self.journal, link(*stage), (*previous, *number), bytes);
             }
-            ShardMessage::Confirm { stage, number } => return self.journal.parcels_confirmed(link(*stage), *number),
+            ShardMessage::Confirm { stage, number } => return self.journal.transfers_confirmed(link(*stage), *number),
             _ => {}
         }
         self.peers().message(from, message);

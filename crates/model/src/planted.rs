@@ -121,12 +121,12 @@ pub enum Bug {
     BindingsLeftOutOfCheckpoint,
     /// A log append reaches the bound queues one frame late.
     FedLater,
-    /// A parcel leaves for another shard before its frame is durable.
-    ParcelSentEarly,
-    /// A parcel is confirmed before its effect is durable.
-    ParcelConfirmedEarly,
-    /// A resent parcel takes effect again.
-    ParcelTakenTwice,
+    /// A transfer leaves for another shard before its frame is durable.
+    TransferSentEarly,
+    /// A transfer is confirmed before its effect is durable.
+    TransferConfirmedEarly,
+    /// A resent transfer takes effect again.
+    TransferTakenTwice,
     /// A binding is answered before the shards of its topic feed the cell.
     BoundBeforeOwnersKnow,
     /// A coordinator's acts are logged one frame after its notes.
@@ -228,9 +228,9 @@ impl Bug {
         Bug::DeadLetterTwice,
         Bug::BindingsLeftOutOfCheckpoint,
         Bug::FedLater,
-        Bug::ParcelSentEarly,
-        Bug::ParcelConfirmedEarly,
-        Bug::ParcelTakenTwice,
+        Bug::TransferSentEarly,
+        Bug::TransferConfirmedEarly,
+        Bug::TransferTakenTwice,
         Bug::BoundBeforeOwnersKnow,
         Bug::ActedLater,
         Bug::SharedUnshifted,
@@ -303,9 +303,9 @@ impl Bug {
             | Bug::PollNotWoken
             | Bug::LeaseDeadLetterTwice
             | Bug::FedLater
-            | Bug::ParcelSentEarly
-            | Bug::ParcelConfirmedEarly
-            | Bug::ParcelTakenTwice
+            | Bug::TransferSentEarly
+            | Bug::TransferConfirmedEarly
+            | Bug::TransferTakenTwice
             | Bug::BoundBeforeOwnersKnow
             | Bug::ActedLater
             | Bug::SharedUnshifted

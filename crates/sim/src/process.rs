@@ -491,7 +491,7 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::Placed { .. } => "placed",
         ShardMessage::Epoch { .. } => "epoch",
         ShardMessage::Cells { .. } => "cells",
-        ShardMessage::Parcel { .. } => "parcel",
+        ShardMessage::Transfer { .. } => "transfer",
         ShardMessage::Confirm { .. } => "confirm",
     }
 }

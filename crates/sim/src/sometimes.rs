@@ -17,7 +17,7 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("death in recovery", FAULTY_DISK),
     ("death while a spill is under way", EVERYWHERE),
     ("death with frames under way", EVERYWHERE),
-    ("death with unconfirmed parcels", &["shards"]),
+    ("death with unconfirmed transfers", &["shards"]),
     ("one shard restarted alone", &["shards"]),
     ("torn tail cut", EVERYWHERE),
     ("frames copied forward", EVERYWHERE),

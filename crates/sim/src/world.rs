@@ -321,7 +321,7 @@ impl World {
         self.paused_until_us = self.paused_until_us.min(self.clock.us());
         if let Some(process) = self.process.take() {
             for figures in process.figures() {
-                self.sightings.saw_if(figures.outbox_bytes > 0, "death with unconfirmed parcels");
+                self.sightings.saw_if(figures.outbox_bytes > 0, "death with unconfirmed transfers");
                 self.sightings.saw_if(figures.spills > 0, "spill");
                 self.sightings.saw_if(figures.scratch_bytes > 0, "records of a volatile queue in a file");
                 self.sightings.saw_if(figures.spill_failures > 0, "spill failed");

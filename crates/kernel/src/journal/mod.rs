@@ -6,7 +6,7 @@
 //!
 //! Every field is private to this folder. A borrower can do three things:
 //! - log a record, which also *folds* (applies) the record into the state (`frame.rs`);
-//! - send an answer, a delivery or a parcel once a frame is durable (`release.rs`, `deliveries.rs`, `parcels.rs`);
+//! - send an answer, a delivery or a transfer once a frame is durable (`release.rs`, `deliveries.rs`, `transfers.rs`);
 //! - read the state and the stored records (`partitions.rs`, `cold.rs`).
 //!
 //! `borrowed.rs` and `ledgers.rs` list the few pieces of state that a borrower may change in place.
@@ -24,7 +24,6 @@ mod finds;
 mod frame;
 mod ledgers;
 mod open;
-mod parcels;
 mod partitions;
 mod read_ahead;
 mod release;
@@ -33,6 +32,7 @@ mod searches;
 pub(crate) mod spill;
 #[cfg(test)]
 mod tests;
+mod transfers;
 mod upkeep;
 mod watches;
 

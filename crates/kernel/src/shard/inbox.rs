@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Takes the parcels of other shards, in order and exactly once.
+//! Takes the transfers of other shards, in order and exactly once.
 //!
-//! Owns: the parcels that have arrived and wait for room. Must not know: why a peer sent them.
+//! Owns: the transfers that have arrived and wait for room. Must not know: why a peer sent them.
 //!
-//! A parcel's effect and its number share one frame, so a repeated parcel is recognized after any crash. A parcel for a
-//! deleted partition has no effect.
+//! A transfer's effect and its number share one frame, so a repeated transfer is recognized after any crash. A transfer
+//! for a deleted partition has no effect.
 //!
-//! Bounds: a waiting parcel is unconfirmed, so the sender's outbox bounds the inbox. One drain takes about
+//! Bounds: a waiting transfer is unconfirmed, so the sender's outbox bounds the inbox. One drain takes about
 //! `DRAIN_BYTES_MAX` from each link.
 
 use crate::command::{Origin, Publish};
 use crate::journal::Journal;
-use crate::outbox::{Link, NOTE_BYTES, Parcel, Stage};
+use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
 use crate::shard::peers::Peers;
 use crate::shard::queues::Queues;
 use bytes::Bytes;
@@ -21,82 +21,91 @@ use std::collections::{BTreeMap, VecDeque};
 
 const DRAIN_BYTES_MAX: usize = 256 * 1024;
 
-/// The waiting parcels of each link, with their numbers.
+/// The waiting transfers of each link, with their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    waiting: BTreeMap<Link, VecDeque<(u64, Option<Parcel>)>>,
-    /// Parcels that could not be decoded. They are skipped, because a copy would be malformed too.
+    waiting: BTreeMap<Link, VecDeque<(u64, Option<Transfer>)>>,
+    /// Transfers that could not be decoded. They are skipped, because a copy would be malformed too.
     pub malformed_count: u64,
 }
 
 impl Inbox {
-    /// Queues the next parcel of a link. Confirms a repeated parcel again, and ignores a parcel behind a gap.
+    /// Queues the next transfer of a link. Confirms a repeated transfer again, and ignores a transfer behind a gap.
     pub(super) fn arrive(&mut self, journal: &mut Journal, link: Link, (previous, number): (u64, u64), bytes: &Bytes) {
         let taken = journal.outbox().taken(link);
         let last = self.waiting.get(&link).and_then(VecDeque::back).map_or(taken, |(last, _)| *last);
-        if previous <= last && (last < number || planted(Bug::ParcelTakenTwice)) {
-            let parcel = Parcel::decode(link.stage, bytes);
-            self.malformed_count += u64::from(parcel.is_none());
-            self.waiting.entry(link).or_default().push_back((number, parcel));
+        if previous <= last && (last < number || planted(Bug::TransferTakenTwice)) {
+            let transfer = Transfer::decode(link.stage, bytes);
+            self.malformed_count += u64::from(transfer.is_none());
+            self.waiting.entry(link).or_default().push_back((number, transfer));
         } else if number <= taken {
-            journal.confirm_parcels(link);
+            journal.confirm_transfers(link);
         }
     }
 
-    /// True if a parcel can be taken now.
+    /// True if a transfer can be taken now.
     pub(super) fn is_ready(&self, journal: &Journal, peers: &Peers) -> bool {
-        self.waiting.values().filter_map(VecDeque::front).any(|(_, parcel)| can_take(journal, peers, parcel.as_ref()))
+        self.waiting
+            .values()
+            .filter_map(VecDeque::front)
+            .any(|(_, transfer)| can_take(journal, peers, transfer.as_ref()))
     }
 
-    /// Carries out the parcels that have room, and confirms them.
+    /// Carries out the transfers that have room, and confirms them.
     pub(super) fn take(&mut self, now: Now, journal: &mut Journal, queues: &mut Queues, peers: &Peers) {
         for (link, waiting) in &mut self.waiting {
             let mut bytes = 0;
             while bytes < DRAIN_BYTES_MAX
-                && let Some((number, parcel)) =
+                && let Some((number, transfer)) =
                     waiting.pop_front_if(|(_, next)| can_take(journal, peers, next.as_ref()))
             {
-                bytes += NOTE_BYTES + parcel.as_ref().map_or(0, |parcel| parcel.batch_bytes().len());
+                bytes += NOTE_BYTES + transfer.as_ref().map_or(0, |transfer| transfer.batch_bytes().len());
                 let mark = |journal: &mut Journal| journal.log_taken(*link, number);
-                match parcel {
-                    Some(parcel) => carry_out(now, journal, queues, parcel, mark),
+                match transfer {
+                    Some(transfer) => carry_out(now, journal, queues, transfer, mark),
                     None => mark(journal),
                 }
             }
             if bytes > 0 {
-                journal.confirm_parcels(*link);
+                journal.confirm_transfers(*link);
             }
         }
         self.waiting.retain(|_, waiting| !waiting.is_empty());
     }
 }
 
-fn can_take(journal: &Journal, peers: &Peers, parcel: Option<&Parcel>) -> bool {
+fn can_take(journal: &Journal, peers: &Peers, transfer: Option<&Transfer>) -> bool {
     let has_room = journal.has_room() && !journal.takes_no_publishes();
-    match parcel {
-        None | Some(Parcel::Subscribe { .. }) => journal.has_room_for_notes(),
-        Some(Parcel::Append { partition, .. }) => has_room && !peers.may_be_placed_later(journal, *partition),
-        Some(Parcel::Feed { .. }) => has_room && journal.has_stage_room(Stage::Append),
-        Some(Parcel::Publish { partition, .. }) => {
+    match transfer {
+        None | Some(Transfer::Subscribe { .. }) => journal.has_room_for_notes(),
+        Some(Transfer::Append { partition, .. }) => has_room && !peers.may_be_placed_later(journal, *partition),
+        Some(Transfer::Feed { .. }) => has_room && journal.has_stage_room(Stage::Append),
+        Some(Transfer::Publish { partition, .. }) => {
             let can_feed = journal.has_stage_room(Stage::Append) && journal.has_stage_room(Stage::Feed);
             has_room && can_feed && !peers.may_be_placed_later(journal, *partition)
         }
     }
 }
 
-/// Logs a parcel's effect, and calls `mark` in the same frame.
-fn carry_out(now: Now, journal: &mut Journal, queues: &mut Queues, parcel: Parcel, mark: impl FnOnce(&mut Journal)) {
-    let (namespace, partition, origin, batch) = match parcel {
-        Parcel::Subscribe { topic, is_on } => {
+/// Logs a transfer's effect, and calls `mark` in the same frame.
+fn carry_out(
+    now: Now,
+    journal: &mut Journal,
+    queues: &mut Queues,
+    transfer: Transfer,
+    mark: impl FnOnce(&mut Journal),
+) {
+    let (namespace, partition, origin, batch) = match transfer {
+        Transfer::Subscribe { topic, is_on } => {
             // Repeating the first entry is harmless, so the two entries need no common frame.
             journal.log_feeds(topic, is_on);
             return mark(journal);
         }
-        Parcel::Feed { namespace, topic, origin, batch } => {
+        Transfer::Feed { namespace, topic, origin, batch } => {
             return queues.with(journal).feed_from_owner(now, (namespace, &topic), (origin, &batch), mark);
         }
-        Parcel::Append { partition, origin, batch } => (None, partition, origin, batch),
-        Parcel::Publish { namespace, partition, batch } => {
+        Transfer::Append { partition, origin, batch } => (None, partition, origin, batch),
+        Transfer::Publish { namespace, partition, batch } => {
             (Some(namespace), partition, Origin::of_stored(batch.header()), batch)
         }
     };

@@ -123,7 +123,7 @@ impl PeerOps<'_> {
             let after = state.topics.last_lsn.max(state.queue_names.last_lsn);
             messages.into_iter().for_each(|message| self.journal.emit_after(after, Effect::Send { shard, message }));
         }
-        self.journal.resend_parcels(shard);
+        self.journal.resend_transfers(shard);
     }
 
     pub(super) fn declare_topic(&mut self, ctx: &Ctx, ticket: Ticket, declare: &DeclareTopic) {
@@ -398,7 +398,7 @@ impl PeerOps<'_> {
             ShardMessage::Placed { epoch, number, topic } if epoch == self.journal.epoch() => {
                 self.placed(from, number, topic)
             }
-            ShardMessage::Placed { .. } | ShardMessage::Parcel { .. } | ShardMessage::Confirm { .. } => {}
+            ShardMessage::Placed { .. } | ShardMessage::Transfer { .. } | ShardMessage::Confirm { .. } => {}
             ShardMessage::Epoch { epoch } => self.peer_epoch(from, epoch),
         }
     }

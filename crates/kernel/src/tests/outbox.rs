@@ -5,7 +5,7 @@ use super::client::{batch, binding, queue, route, send, topic};
 use super::system::{System, ctx};
 use crate::command::Command;
 use crate::error::PublishError;
-use crate::outbox::Parcel;
+use crate::outbox::Transfer;
 use crate::queue::{QueueError, QueueSettings, Route};
 use crate::reply::Reply;
 use model::{NamespaceId, ShardId, TopicId};
@@ -54,8 +54,8 @@ fn every_record_arrives_once_whichever_shard_restarts_at_whichever_step() {
         system.checkpoint();
         system.decide(&ctx(1), [to_partition("u", 2, "acted")]);
         let partition = system.placement("t", 1).partition;
-        let parcel = Parcel::Publish { namespace: NamespaceId::DEFAULT, partition, batch: batch("relayed") };
-        system.members[2].shard.journal_mut().send_parcel(ShardId(1), &parcel);
+        let transfer = Transfer::Publish { namespace: NamespaceId::DEFAULT, partition, batch: batch("relayed") };
+        system.members[2].shard.journal_mut().send_transfer(ShardId(1), &transfer);
         system.call_shard(ShardId(2), Command::Gone);
         restart_after(&mut system, steps, shard);
         assert_eq!(system.read_all("u", 2), ["routed", "acted"], "shard {shard}, step {steps}");
@@ -65,13 +65,13 @@ fn every_record_arrives_once_whichever_shard_restarts_at_whichever_step() {
 }
 
 #[test]
-fn an_owner_that_restarts_alone_catches_up_on_placements_before_it_takes_parcels() {
+fn an_owner_that_restarts_alone_catches_up_on_placements_before_it_takes_transfers() {
     let mut system = unbound();
     system.hold_messages = true;
     system.call_all([Command::DeleteTopic { topic: TopicId([b'u'; 16]) }]);
     assert_eq!(system.call_shard(ShardId::META, topic("v", 4)), None);
     system.crash_alone(1);
-    // These parcels reach the owner before the home learns of the restart.
+    // These transfers reach the owner before the home learns of the restart.
     system.call_all((0..4).map(|index| to_partition("v", index, "early")));
     system.hold_messages = false;
     system.pump();
@@ -98,7 +98,7 @@ fn a_binding_is_answered_once_the_owners_feed_and_an_unbound_topic_stops_feeding
 }
 
 #[test]
-fn a_lost_parcel_is_resent_and_no_later_parcel_overtakes_it() {
+fn a_lost_transfer_is_resent_and_no_later_transfer_overtakes_it() {
     let mut system = bound();
     system.hold_messages = true;
     system.append("t", 1, "lost");
@@ -136,7 +136,7 @@ fn a_full_link_makes_publishes_wait_and_a_stalled_link_refuses_only_its_own() {
 }
 
 #[test]
-fn a_parcel_for_a_deleted_partition_blocks_no_later_parcel() {
+fn a_transfer_for_a_deleted_partition_blocks_no_later_transfer() {
     let mut system = unbound();
     system.hold_messages = true;
     let delete = Command::DeleteTopic { topic: TopicId([b'u'; 16]) };

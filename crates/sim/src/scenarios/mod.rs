@@ -159,9 +159,9 @@ pub fn suited(bug: Bug) -> &'static str {
         Bug::CompactionLosesLast | Bug::TombstoneDroppedEarly | Bug::SupersededKept | Bug::TombstonesKept => {
             "compaction"
         }
-        Bug::ParcelSentEarly
-        | Bug::ParcelConfirmedEarly
-        | Bug::ParcelTakenTwice
+        Bug::TransferSentEarly
+        | Bug::TransferConfirmedEarly
+        | Bug::TransferTakenTwice
         | Bug::BoundBeforeOwnersKnow
         | Bug::ActedLater => "shards",
         Bug::AnnouncedLengthReserved | Bug::LengthUnchecked => "kafka",

@@ -7,11 +7,11 @@ pub(crate) mod fields;
 pub mod head;
 pub(crate) mod ledger;
 pub mod object;
-pub mod parcel;
 pub(crate) mod queue;
 pub(crate) mod routes;
 pub mod segment;
 mod topic;
+pub mod transfer;
 
 /// The largest offset ever assigned, so that adding a batch length to an offset cannot overflow.
 pub const OFFSET_MAX: u64 = i64::MAX as u64;

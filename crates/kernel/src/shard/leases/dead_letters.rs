@@ -11,7 +11,7 @@ use crate::command::Publish;
 use crate::find::StoredRecord;
 use crate::lease::DeadLetters;
 use crate::origin::Origin;
-use crate::outbox::{Link, NOTE_BYTES, Parcel, Stage};
+use crate::outbox::{Link, NOTE_BYTES, Stage, Transfer};
 use model::batch::{self, Batch, Builder, Record};
 use model::limits::BATCH_BYTES_MAX;
 use model::planted::{Bug, planted};
@@ -78,7 +78,7 @@ impl LeaseOps<'_> {
     fn send_and_begin_group(&mut self, namespace: NamespaceId, to: &DeadLetters, batch: Batch) {
         let Some(partition) = self.partition(to.partition).filter(|_| to.shard == self.journal.config().shard) else {
             self.journal.begin_group(batch.bytes().len() + NOTE_BYTES + SETTLE_BYTES);
-            self.journal.send_parcel(to.shard, &Parcel::Publish { namespace, partition: to.partition, batch });
+            self.journal.send_transfer(to.shard, &Transfer::Publish { namespace, partition: to.partition, batch });
             return;
         };
         let place = (partition.next, partition.leader_epoch(self.journal.epoch()));

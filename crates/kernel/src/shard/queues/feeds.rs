@@ -14,14 +14,14 @@
 //! A record is therefore in the queues if and only if it is in the log, and no cursor is needed. Copies that exceed one
 //! frame are logged before the batch. A crash in between can duplicate them, because the producer resends the batch.
 //!
-//! A partition outside the cell logs a parcel in place of the copies, and the cell routes the parcel (`spread.rs`).
+//! A partition outside the cell logs a transfer in place of the copies, and the cell routes the transfer (`spread.rs`).
 //!
 //! Logs do not support transactions yet. Transactional records will have to be fed at commit.
 
 use crate::command::{Origin, Publish};
 use crate::format::v1::entry::entry_bytes;
 use crate::journal::Journal;
-use crate::outbox::{NOTE_BYTES, Parcel, Stage};
+use crate::outbox::{NOTE_BYTES, Stage, Transfer};
 use crate::queue::{Attributes, Route};
 use crate::routing::Set;
 use crate::shard::queues::QueueOps;
@@ -77,7 +77,7 @@ struct Source {
 enum Feed {
     Copies(Vec<QueueCopy>),
     /// Only the meta shard spreads topics, so the meta shard is the cell.
-    ToCell(Parcel),
+    ToCell(Transfer),
 }
 
 impl QueueOps<'_> {
@@ -132,7 +132,7 @@ impl QueueOps<'_> {
         self.log_feed(now, &Feed::Copies(copies), NOTE_BYTES, mark);
     }
 
-    /// True if the outbox has room for the parcels that this publish causes.
+    /// True if the outbox has room for the transfers that this publish causes.
     pub(in crate::shard) fn can_feed(&mut self, now: Now, publish: &Publish) -> bool {
         let reaches_cell = self.journal.has_stage_room(Stage::Feed);
         if reaches_cell && self.journal.has_stage_room(Stage::Append) {
@@ -148,12 +148,12 @@ impl QueueOps<'_> {
     fn log_feed<R>(&mut self, now: Now, feed: &Feed, cause_bytes: usize, cause: impl FnOnce(&mut Journal) -> R) -> R {
         let feed_bytes = match feed {
             Feed::Copies(copies) => copies.iter().map(|copy| self.frame_bytes_of(&copy.queues, copy.load())).sum(),
-            Feed::ToCell(parcel) => parcel.batch_bytes().len() + NOTE_BYTES,
+            Feed::ToCell(transfer) => transfer.batch_bytes().len() + NOTE_BYTES,
         };
         let log = |ops: &mut Self| {
             match feed {
                 Feed::Copies(copies) => copies.iter().for_each(|copy| ops.append_copy(now, copy)),
-                Feed::ToCell(parcel) => drop(ops.journal.send_parcel(ShardId::META, parcel)),
+                Feed::ToCell(transfer) => drop(ops.journal.send_transfer(ShardId::META, transfer)),
             }
             ops.in_one_frame(cause_bytes, |ops| cause(ops.journal))
         };
@@ -177,7 +177,7 @@ impl QueueOps<'_> {
         let hosted = &state.partitions.get(publish.partition)?.hosted;
         if is_owner && self.journal.outbox().feeds(hosted.topic) {
             let (namespace, topic, batch) = (hosted.namespace, hosted.name.clone(), publish.batch.clone());
-            return Some(Feed::ToCell(Parcel::Feed { namespace, topic, origin: publish.origin, batch }));
+            return Some(Feed::ToCell(Transfer::Feed { namespace, topic, origin: publish.origin, batch }));
         }
         let source = self.source(hosted.namespace, &hosted.name, publish.origin)?;
         Some(Feed::Copies(self.copies(now, &source, &publish.batch)))
@@ -192,7 +192,7 @@ impl QueueOps<'_> {
 
     fn source(&self, namespace: NamespaceId, name: &Arc<str>, writer: Origin) -> Option<Source> {
         let routed_topic = self.leads_on(namespace, name)?;
-        // A parcel can outlive its topic. A stream does not join the routed topic of its name.
+        // A transfer can outlive its topic. A stream does not join the routed topic of its name.
         let log = match self.journal.state().topics.catalog.named(namespace, name) {
             Some(topic) => Some(topic.routed_log()?),
             None => None,

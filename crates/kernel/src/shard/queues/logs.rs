@@ -13,7 +13,7 @@
 use crate::auth::Action;
 use crate::catalog::Placement;
 use crate::command::Ctx;
-use crate::outbox::Parcel;
+use crate::outbox::Transfer;
 use crate::queue::{Denied, QueueError, Route};
 use crate::record_meta;
 use crate::shard::queues::QueueOps;
@@ -103,7 +103,7 @@ impl QueueOps<'_> {
             let at = chosen.unwrap_or_else(|| batch::first_key(&batch).map_or(0, |key| place_of(key, count)));
             let Placement { partition, shard, .. } = *topic.partitions.get(at)?;
             if shard != self.journal.config().shard {
-                last = self.journal.send_parcel(shard, &Parcel::Append { partition, origin: load.origin, batch });
+                last = self.journal.send_transfer(shard, &Transfer::Append { partition, origin: load.origin, batch });
                 continue;
             }
             let partition = self.journal.state().partitions.get(partition)?;

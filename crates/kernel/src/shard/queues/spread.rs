@@ -2,7 +2,7 @@
 //! Bindings of *spread* topics, whose partitions lie on other shards than the cell.
 //!
 //! Owns: when the owners of those partitions feed the cell, and whether the outbox has room for a publish.
-//! Must not know: how parcels travel (`outbox.rs`).
+//! Must not know: how transfers travel (`outbox.rs`).
 //!
 //! The first binding subscribes the cell to the topic. The reply waits until every owner has stored the subscription,
 //! so the binding gets every record that is appended after the reply. The cell unsubscribes when a fed record finds

@@ -174,7 +174,7 @@ impl Run {
         Ok(())
     }
 
-    /// Ends the faults without a last restart, which would hide a parcel that only a restart resends.
+    /// Ends the faults without a last restart, which would hide a transfer that only a restart resends.
     fn finish(&mut self) -> Checked {
         self.world.heal();
         self.wait(1_000_000, SETTLE_US_MAX, |run| {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The encoding of a parcel: one message that a shard delivers to another shard exactly once.
+//! The encoding of a transfer: one message that a shard delivers to another shard exactly once.
 //!
-//! Owns: the kinds of parcels and their layout. Must not know: how parcels are numbered and resent (`outbox.rs`).
+//! Owns: the kinds of transfers and their layout. Must not know: how transfers are numbered and resent (`outbox.rs`).
 //!
 //! Layout (little-endian; `text` = varint length, then the bytes). The link's stage gives the kind:
 //! ```text
@@ -18,7 +18,7 @@ use model::batch::Batch;
 use model::{NamespaceId, PartitionId, TopicId};
 use std::sync::Arc;
 
-/// The kind of a parcel. A parcel causes only parcels of lower stages, so full links never wait in a circle.
+/// The kind of a transfer. A transfer causes only transfers of lower stages, so full links never wait in a circle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Stage {
@@ -34,8 +34,8 @@ impl Stage {
 
 /// An order from one shard to another. The sender has checked all permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Parcel {
-    /// Cell to owner: start or stop sending `Feed` parcels for this topic.
+pub enum Transfer {
+    /// Cell to owner: start or stop sending `Feed` transfers for this topic.
     Subscribe { topic: TopicId, is_on: bool },
     /// Cell to owner: store records that the cell has routed.
     Append { partition: PartitionId, origin: Origin, batch: Batch },
@@ -45,40 +45,42 @@ pub enum Parcel {
     Publish { namespace: NamespaceId, partition: PartitionId, batch: Batch },
 }
 
-impl Parcel {
+impl Transfer {
     pub fn stage(&self) -> Stage {
         match self {
-            Parcel::Subscribe { .. } => Stage::Subscribe,
-            Parcel::Append { .. } => Stage::Append,
-            Parcel::Feed { .. } => Stage::Feed,
-            Parcel::Publish { .. } => Stage::Publish,
+            Transfer::Subscribe { .. } => Stage::Subscribe,
+            Transfer::Append { .. } => Stage::Append,
+            Transfer::Feed { .. } => Stage::Feed,
+            Transfer::Publish { .. } => Stage::Publish,
         }
     }
 
     pub fn batch_bytes(&self) -> &[u8] {
         match self {
-            Parcel::Subscribe { .. } => &[],
-            Parcel::Append { batch, .. } | Parcel::Feed { batch, .. } | Parcel::Publish { batch, .. } => batch.bytes(),
+            Transfer::Subscribe { .. } => &[],
+            Transfer::Append { batch, .. } | Transfer::Feed { batch, .. } | Transfer::Publish { batch, .. } => {
+                batch.bytes()
+            }
         }
     }
 
     pub fn encode(&self) -> Bytes {
         let mut head = Vec::new();
         match self {
-            Parcel::Subscribe { topic, is_on } => {
+            Transfer::Subscribe { topic, is_on } => {
                 head.extend_from_slice(&topic.0);
                 head.push(u8::from(*is_on));
             }
-            Parcel::Append { partition, origin, .. } => {
+            Transfer::Append { partition, origin, .. } => {
                 head.extend_from_slice(&partition.0.to_le_bytes());
                 head.push(origin.0);
             }
-            Parcel::Feed { namespace, topic, origin, .. } => {
+            Transfer::Feed { namespace, topic, origin, .. } => {
                 head.extend_from_slice(&namespace.0.to_le_bytes());
                 put_text(&mut head, topic);
                 head.push(origin.0);
             }
-            Parcel::Publish { namespace, partition, .. } => {
+            Transfer::Publish { namespace, partition, .. } => {
                 head.extend_from_slice(&namespace.0.to_le_bytes());
                 head.extend_from_slice(&partition.0.to_le_bytes());
             }
@@ -87,25 +89,25 @@ impl Parcel {
     }
 
     /// Returns `None` for malformed bytes. The batch is a slice of `bytes`.
-    pub fn decode(stage: Stage, bytes: &Bytes) -> Option<Parcel> {
+    pub fn decode(stage: Stage, bytes: &Bytes) -> Option<Transfer> {
         let batch = |fields: &mut Fields<'_>| Batch::check(bytes.slice_ref(fields.rest()), usize::MAX).ok();
         let mut fields = Fields::of(bytes);
-        let parcel = match stage {
-            Stage::Subscribe => Parcel::Subscribe { topic: TopicId(fields.id()), is_on: fields.u8() != 0 },
+        let transfer = match stage {
+            Stage::Subscribe => Transfer::Subscribe { topic: TopicId(fields.id()), is_on: fields.u8() != 0 },
             Stage::Append => {
                 let (partition, origin) = (PartitionId(fields.u64()), Origin(fields.u8()));
-                Parcel::Append { partition, origin, batch: batch(&mut fields)? }
+                Transfer::Append { partition, origin, batch: batch(&mut fields)? }
             }
             Stage::Feed => {
                 let (namespace, topic, origin) = (NamespaceId(fields.u64()), fields.text(), Origin(fields.u8()));
-                Parcel::Feed { namespace, topic, origin, batch: batch(&mut fields)? }
+                Transfer::Feed { namespace, topic, origin, batch: batch(&mut fields)? }
             }
             Stage::Publish => {
                 let (namespace, partition) = (NamespaceId(fields.u64()), PartitionId(fields.u64()));
-                Parcel::Publish { namespace, partition, batch: batch(&mut fields)? }
+                Transfer::Publish { namespace, partition, batch: batch(&mut fields)? }
             }
         };
-        fields.end().ok().map(|()| parcel)
+        fields.end().ok().map(|()| transfer)
     }
 }
 
@@ -115,18 +117,18 @@ mod tests {
     use model::batch::{NewRecord, Numbering, build};
 
     #[test]
-    fn a_parcel_decodes_whole_or_not_at_all() {
+    fn a_transfer_decodes_whole_or_not_at_all() {
         let batch = || build(&[NewRecord::default()], Numbering::NONE);
         let (namespace, partition, origin) = (NamespaceId(3), PartitionId(5), Origin(7));
-        for parcel in [
-            Parcel::Subscribe { topic: TopicId([1; 16]), is_on: true },
-            Parcel::Append { partition, origin, batch: batch() },
-            Parcel::Feed { namespace, topic: "t".into(), origin, batch: batch() },
-            Parcel::Publish { namespace, partition, batch: batch() },
+        for transfer in [
+            Transfer::Subscribe { topic: TopicId([1; 16]), is_on: true },
+            Transfer::Append { partition, origin, batch: batch() },
+            Transfer::Feed { namespace, topic: "t".into(), origin, batch: batch() },
+            Transfer::Publish { namespace, partition, batch: batch() },
         ] {
-            let bytes = parcel.encode();
-            assert!((0..bytes.len()).all(|end| Parcel::decode(parcel.stage(), &bytes.slice(..end)).is_none()));
-            assert_eq!(Parcel::decode(parcel.stage(), &bytes), Some(parcel));
+            let bytes = transfer.encode();
+            assert!((0..bytes.len()).all(|end| Transfer::decode(transfer.stage(), &bytes.slice(..end)).is_none()));
+            assert_eq!(Transfer::decode(transfer.stage(), &bytes), Some(transfer));
         }
     }
 }

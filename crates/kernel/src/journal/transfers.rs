@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Sends parcels to other shards until those shards confirm them.
+//! Sends transfers to other shards until those shards confirm them.
 //!
-//! Owns: when a parcel is sent, resent and dropped, and the bound of each link.
-//! Must not know: why a parcel is sent. `outbox.rs` has the protocol.
+//! Owns: when a transfer is sent, resent and dropped, and the bound of each link.
+//! Must not know: why a transfer is sent. `outbox.rs` has the protocol.
 //!
-//! A shard resends a whole backlog when either end of the link has restarted. A silent link gets its first parcel again
-//! every `PROBE_MS`, and the rest after the next confirmation.
+//! A shard resends a whole backlog when either end of the link has restarted. A silent link gets its first transfer
+//! again every `PROBE_MS`, and the rest after the next confirmation.
 //!
 //! Bound: the links of one stage share an eighth of the tail limit; the last command may exceed that share. Publishes
 //! wait while a link is full. Once a full link stalls, only the publishes that need the link are refused.
@@ -13,7 +13,7 @@
 use crate::effect::{Effect, ShardMessage};
 use crate::format::v1::entry::Record;
 use crate::journal::Journal;
-use crate::outbox::{Backlog, HeldReply, Key, Link, OUTBOX, Outbox, Parcel, Stage};
+use crate::outbox::{Backlog, HeldReply, Key, Link, OUTBOX, Outbox, Stage, Transfer};
 use crate::reply::{Reply, log_failed};
 use bytes::Bytes;
 use model::planted::{Bug, planted};
@@ -68,41 +68,41 @@ impl Journal {
         self.any_full_link(|_, backlog| !backlog.is_stalled)
     }
 
-    /// Logs a parcel, which leaves once its frame is durable. The caller has checked [`Journal::has_outbox_room`].
-    pub(crate) fn send_parcel(&mut self, peer: ShardId, parcel: &Parcel) -> Lsn {
-        let (stage, bytes) = (parcel.stage(), parcel.encode());
+    /// Logs a transfer, which leaves once its frame is durable. The caller has checked [`Journal::has_outbox_room`].
+    pub(crate) fn send_transfer(&mut self, peer: ShardId, transfer: &Transfer) -> Lsn {
+        let (stage, bytes) = (transfer.stage(), transfer.encode());
         let link = Link { peer, stage };
         let outbox = self.outbox_mut();
         outbox.number_last += 1;
         let number = outbox.number_last;
-        let last = outbox.backlogs.get(&link).and_then(|backlog| backlog.parcels.last_key_value());
+        let last = outbox.backlogs.get(&link).and_then(|backlog| backlog.transfers.last_key_value());
         let previous = last.map_or(0, |(previous, _)| *previous);
-        let lsn = self.log_outbox(Key::Parcel(link, number), Some(bytes.clone()));
-        let after = if planted(Bug::ParcelSentEarly) { Lsn(0) } else { lsn };
-        let message = ShardMessage::Parcel { stage, previous, number, bytes };
+        let lsn = self.log_outbox(Key::Transfer(link, number), Some(bytes.clone()));
+        let after = if planted(Bug::TransferSentEarly) { Lsn(0) } else { lsn };
+        let message = ShardMessage::Transfer { stage, previous, number, bytes };
         self.emit_after(after, Effect::Send { shard: peer, message });
         lsn
     }
 
-    /// Resends every parcel for a peer.
-    pub(crate) fn resend_parcels(&mut self, peer: ShardId) {
+    /// Resends every transfer for a peer.
+    pub(crate) fn resend_transfers(&mut self, peer: ShardId) {
         Stage::ALL.into_iter().for_each(|stage| self.resend(Link { peer, stage }, usize::MAX));
     }
 
     fn resend(&mut self, link: Link, count_max: usize) {
         let Some(backlog) = self.outbox().backlogs.get(&link) else { return };
-        let parcels = backlog.parcels.range(backlog.confirmed + 1..).take(count_max);
-        let parcels: Vec<(u64, Bytes)> = parcels.map(|(number, bytes)| (*number, bytes.clone())).collect();
+        let transfers = backlog.transfers.range(backlog.confirmed + 1..).take(count_max);
+        let transfers: Vec<(u64, Bytes)> = transfers.map(|(number, bytes)| (*number, bytes.clone())).collect();
         let mut previous = 0;
-        for (number, bytes) in parcels {
-            let message = ShardMessage::Parcel { stage: link.stage, previous, number, bytes };
+        for (number, bytes) in transfers {
+            let message = ShardMessage::Transfer { stage: link.stage, previous, number, bytes };
             self.emit_after(self.outbox_lsn(), Effect::Send { shard: link.peer, message });
             previous = number;
         }
     }
 
-    /// Handles a peer's confirmation of all parcels up to `number`.
-    pub(crate) fn parcels_confirmed(&mut self, link: Link, number: u64) {
+    /// Handles a peer's confirmation of all transfers up to `number`.
+    pub(crate) fn transfers_confirmed(&mut self, link: Link, number: u64) {
         let Some(backlog) = self.outbox_mut().backlogs.get_mut(&link) else { return };
         if number > backlog.confirmed {
             (backlog.confirmed, backlog.probe_us) = (number, None);
@@ -112,7 +112,7 @@ impl Journal {
         }
     }
 
-    /// Runs in every drain: drops confirmed parcels, probes silent links, and releases held replies.
+    /// Runs in every drain: drops confirmed transfers, probes silent links, and releases held replies.
     pub(crate) fn tend_outbox(&mut self, now: Now) {
         if self.config.shard_count == 1 {
             return;
@@ -132,23 +132,23 @@ impl Journal {
     fn drop_confirmed(&mut self, link: Link) {
         while self.has_room_for_notes()
             && let Some(backlog) = self.outbox().backlogs.get(&link)
-            && let Some((number, _)) = backlog.parcels.range(..=backlog.confirmed).next()
+            && let Some((number, _)) = backlog.transfers.range(..=backlog.confirmed).next()
         {
-            self.log_outbox(Key::Parcel(link, *number), None);
+            self.log_outbox(Key::Transfer(link, *number), None);
         }
     }
 
     // The receiver's side.
 
-    /// Logs that the open frame holds the effect of a parcel.
+    /// Logs that the open frame holds the effect of a transfer.
     pub(crate) fn log_taken(&mut self, link: Link, number: u64) {
         self.log_outbox(Key::Taken(link), Some(Bytes::copy_from_slice(&number.to_le_bytes())));
     }
 
-    /// Confirms the parcels taken from a link, once their effects are durable.
-    pub(crate) fn confirm_parcels(&mut self, link: Link) {
+    /// Confirms the transfers taken from a link, once their effects are durable.
+    pub(crate) fn confirm_transfers(&mut self, link: Link) {
         let message = ShardMessage::Confirm { stage: link.stage, number: self.outbox().taken(link) };
-        let after = if planted(Bug::ParcelConfirmedEarly) { Lsn(0) } else { self.outbox_lsn() };
+        let after = if planted(Bug::TransferConfirmedEarly) { Lsn(0) } else { self.outbox_lsn() };
         self.emit_after(after, Effect::Send { shard: link.peer, message });
     }
 
@@ -164,7 +164,7 @@ impl Journal {
             self.begin_group(0);
             self.log_feeds(topic, is_on);
             for peer in self.peers() {
-                self.send_parcel(peer, &Parcel::Subscribe { topic, is_on });
+                self.send_transfer(peer, &Transfer::Subscribe { topic, is_on });
             }
             self.end_group();
         }
@@ -181,7 +181,7 @@ impl Journal {
     /// Releases the held replies whose wait is over. After a failure of the log, every held reply fails.
     pub(crate) fn release_held(&mut self) {
         let links = self.outbox().backlogs.iter().filter(|(link, _)| link.stage == Stage::Subscribe && !self.failed);
-        let firsts = links.filter_map(|(_, backlog)| backlog.parcels.range(backlog.confirmed + 1..).next());
+        let firsts = links.filter_map(|(_, backlog)| backlog.transfers.range(backlog.confirmed + 1..).next());
         let unconfirmed = firsts.map(|(number, _)| *number).min().unwrap_or(u64::MAX);
         while let Some(held) = self.outbox_mut().held.pop_front_if(|held| held.number < unconfirmed) {
             let (holder, ticket, reply) = held.reply;
