@@ -322,7 +322,8 @@ fn start(shell: &mut Command, workspace: &Workspace) -> Result<Child, String> {
     let errors = file.try_clone().map_err(|why| why.to_string())?;
     let mut child = shell.stdout(file).stderr(errors).spawn().map_err(|why| why.to_string())?;
     let deadline = Instant::now() + Duration::from_secs(SERVER_READY_S_MAX);
-    while TcpStream::connect(SERVER_ADDRESS).is_err() {
+    // The first port opens before the other ports. The broker prints this line after the last port.
+    while !std::fs::read_to_string(&log).is_ok_and(|output| output.contains(" is ready.")) {
         let ended = child.try_wait().map_err(|why| why.to_string())?;
         if ended.is_some() || Instant::now() > deadline {
             return Err(format!(
