@@ -32,6 +32,8 @@ use std::sync::Arc;
 
 /// A session keeps this much of its client id; the protocol allows 32 KiB.
 const CLIENT_ID_CHARS_MAX: usize = 255;
+/// A refused client stays connected this long. kafka-python discards a response that arrives together with the close.
+const LINGER_MS: u64 = 100;
 /// A client that still owes credentials may have this much in flight. More closes the connection.
 const STRANGER_BYTES_MAX: usize = 64 * 1024;
 /// The state and the part of the response that one item of a request causes.
@@ -68,6 +70,8 @@ pub struct Session {
     /// Time of the last request or response.
     active_us: u64,
     closing: Option<Close>,
+    /// The driver learns of `closing` only at this time. No request starts meanwhile.
+    linger_until_us: Option<u64>,
 }
 
 struct Queued {
@@ -151,6 +155,7 @@ impl contract::Session for Session {
 
     fn handle_timeout(&mut self, now: Now, catalog: &Catalog) {
         if self.closing.is_some() {
+            self.linger_until_us.take_if(|until_us| *until_us <= now.mono_us);
             return;
         }
         if let Some(at) = self.running_fetch() {
@@ -210,7 +215,7 @@ impl contract::Session for Session {
 
     fn poll_timeout(&self) -> Option<u64> {
         if self.closing.is_some() {
-            return None;
+            return self.linger_until_us;
         }
         let fetch = self.running_fetch().and_then(|at| match &self.queue[at].state {
             State::Running(Running::Fetch(fetch)) => fetch.deadline_us(),
@@ -222,7 +227,7 @@ impl contract::Session for Session {
     }
 
     fn poll_close(&self) -> Option<Close> {
-        self.closing.clone()
+        self.closing.clone().filter(|_| self.linger_until_us.is_none())
     }
 
     fn wants_input(&self) -> bool {
@@ -279,6 +284,7 @@ impl Session {
             arriving: None,
             active_us: now.mono_us,
             closing: None,
+            linger_until_us: None,
         }
     }
 
@@ -487,6 +493,7 @@ impl Session {
         let (pieces, error_code) = match outcome {
             Outcome::Answer { pieces, error_code } => (pieces, error_code),
             Outcome::Farewell { pieces, error_code, reason } => {
+                self.linger_until_us = Some(now.mono_us_after_ms(LINGER_MS));
                 self.close(reason);
                 (pieces, error_code)
             }

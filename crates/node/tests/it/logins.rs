@@ -386,3 +386,13 @@ fn only_a_current_token_of_the_configured_provider_logs_in() {
     until(|| bearer(&node, &second).is_some());
     assert!(bearer(&node, &first).is_none(), "the provider has retired this key");
 }
+
+#[test]
+fn a_refused_client_has_time_to_read_the_refusal_but_gets_no_further_answer() {
+    let dir = TestDir::new();
+    let node = Node::start(&dir.data());
+    let (mut client, started) = (Client::connect(node.kafka), Instant::now());
+    assert_eq!(handshake(&mut client, "GSSAPI"), 33);
+    assert_eq!(topics(&mut client), None);
+    assert!(started.elapsed() >= Duration::from_millis(90));
+}
