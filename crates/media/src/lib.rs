@@ -4,6 +4,7 @@
 //! Owns: WAL frames and slots, WAL recovery, blob files, and the data directory's identity and lock.
 //! Must not know: the contents of a frame body or a blob.
 
+pub mod bucket;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
 pub mod disk;

@@ -6,7 +6,7 @@ use super::source::{code_only, find_word, without_tests};
 use super::{Findings, Text};
 
 /// Folders that are fenced. A head is any `crates/head-…`.
-const FENCED: &[&str] = &["crates/model/", "crates/kernel/", "crates/contract/", "crates/head-"];
+const FENCED: &[&str] = &["crates/model/", "crates/kernel/", "crates/cluster/", "crates/contract/", "crates/head-"];
 
 /// Forbidden names and their replacements.
 const FORBIDDEN: &[(&str, &str)] = &[

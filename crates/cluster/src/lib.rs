@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Many nodes over one bucket, as state machines without I/O: membership, placement and forwarding.
+//!
+//! Must not know: sockets, threads, clocks or any client protocol.
+//!
+//! Nothing here decides about data. The claims and fences of `media::bucket` keep each shard's log safe, whatever the
+//! nodes believe about each other.

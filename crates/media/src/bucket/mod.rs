@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Storage in an S3-compatible bucket, as state machines without I/O.
+//!
+//! Must not know: HTTP, credentials, threads or clocks. `node` and `sim` carry out the requests.
+
+pub mod store;

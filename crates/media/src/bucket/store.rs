@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The requests that Polylog sends to an object store, and the meaning of each answer.
+//!
+//! Must not know: the names or contents of objects.
+//!
+//! A driver sends each request once and answers each request once, in any order. Machines own all retries, because only
+//! a machine knows whether a repetition is safe. Keys are relative to the configured prefix.
+
+use bytes::Bytes;
+use std::fmt;
+
+/// A state machine that talks to the store. Times are monotonic microseconds that include suspensions of the machine.
+///
+/// After any input, the driver drains [`StoreClient::poll_request`] and rereads [`StoreClient::poll_timeout`].
+pub trait StoreClient {
+    /// The next request that is due. The driver sends the request after `now_us`, never before.
+    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)>;
+    /// Takes the outcome of a request.
+    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome);
+    /// The time at which the driver must poll for requests again, even without an outcome.
+    fn poll_timeout(&self) -> Option<u64>;
+}
+
+/// One machine's number for one attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(pub u64);
+
+/// An operation on the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Put-if-absent. Answers `Done` or `Taken`.
+    Create { key: String, parts: Vec<Bytes> },
+    /// An unconditional put. Answers `Done`.
+    Overwrite { key: String, parts: Vec<Bytes> },
+    /// Answers `Object` or `Missing`.
+    Get { key: String, span: Span },
+    /// Answers `Listed` with all keys below a prefix that ends in `/`, or only with the keys after `after`.
+    List { prefix: String, after: Option<String> },
+    /// Answers `Done`, also for missing objects.
+    Delete { keys: Vec<String> },
+}
+
+/// The part of an object to read. The object's end cuts a span short.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Span {
+    Whole,
+    Range { at: u64, len: u32 },
+    End { len: u32 },
+}
+
+/// The store's answer, or the reason why no answer came.
+pub type Outcome = Result<Answer, StoreError>;
+
+/// A definite answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Done,
+    /// Status 412: the key has an object, possibly from an earlier attempt of the same put.
+    Taken,
+    /// The bytes are unverified, and may be short or damaged. `object_len` is the length of the whole object.
+    Object {
+        bytes: Bytes,
+        object_len: u64,
+    },
+    /// The bucket exists and has no such key.
+    Missing,
+    /// Keys with their lengths, sorted by key.
+    Listed(Vec<(String, u64)>),
+}
+
+/// A request without a definite answer. The request may have taken effect, and may still take effect much later.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreError {
+    /// Status 409: the put raced with another request. The key may or may not have an object.
+    Conflict,
+    /// A timeout, a broken connection, or status 429 or 5xx. A retry will probably succeed soon.
+    Unavailable(String),
+    /// The credentials or the bucket are wrong. The text tells the operator what to do.
+    Refused(String),
+}
+
+impl fmt::Display for StoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StoreError::Conflict => f.write_str("the request raced with another request for the same key"),
+            StoreError::Unavailable(why) | StoreError::Refused(why) => f.write_str(why),
+        }
+    }
+}
+
+impl std::error::Error for StoreError {}
