@@ -3,4 +3,10 @@
 //!
 //! Must not know: HTTP, credentials, threads or clocks. `node` and `sim` carry out the requests.
 
+pub mod blobs;
+pub mod identity;
+pub mod memory;
+pub mod names;
+pub mod probe;
+pub mod retry;
 pub mod store;

@@ -8,6 +8,7 @@
 
 use bytes::Bytes;
 use std::fmt;
+use std::ops::Range;
 
 /// A state machine that talks to the store. Times are monotonic microseconds that include suspensions of the machine.
 ///
@@ -38,6 +39,47 @@ pub enum Request {
     List { prefix: String, after: Option<String> },
     /// Answers `Done`, also for missing objects.
     Delete { keys: Vec<String> },
+    /// One step of a multipart upload, for an object that is too large to buffer.
+    Upload { key: String, step: UploadStep },
+}
+
+/// A step of a multipart upload. `Part` and `Finish` answer `Missing` once the upload is finished or aborted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UploadStep {
+    /// Answers `Receipt` with the upload's id.
+    Begin,
+    /// Answers `Receipt`. Indexes start at 0. All parts except the last must have one size of at least 5 MiB.
+    Part { upload: String, index: u32, parts: Vec<Bytes> },
+    /// Makes the object from the parts, unconditionally. Answers `Done`.
+    Finish { upload: String, receipts: Vec<String> },
+    /// Answers `Done`, also for an unknown upload.
+    Abort { upload: String },
+}
+
+impl Request {
+    /// The request's key, prefix or first key.
+    pub fn key(&self) -> &str {
+        match self {
+            Request::Create { key, .. }
+            | Request::Overwrite { key, .. }
+            | Request::Get { key, .. }
+            | Request::Upload { key, .. }
+            | Request::List { prefix: key, .. } => key,
+            Request::Delete { keys } => keys.first().map_or("", String::as_str),
+        }
+    }
+
+    /// The number of object bytes that the request carries.
+    pub fn body_bytes(&self) -> u64 {
+        match self {
+            Request::Create { parts, .. }
+            | Request::Overwrite { parts, .. }
+            | Request::Upload { step: UploadStep::Part { parts, .. }, .. } => {
+                parts.iter().map(|part| part.len() as u64).sum()
+            }
+            Request::Get { .. } | Request::List { .. } | Request::Delete { .. } | Request::Upload { .. } => 0,
+        }
+    }
 }
 
 /// The part of an object to read. The object's end cuts a span short.
@@ -46,6 +88,17 @@ pub enum Span {
     Whole,
     Range { at: u64, len: u32 },
     End { len: u32 },
+}
+
+impl Span {
+    /// The positions that a complete answer holds, for an object of `object_len` bytes.
+    pub fn within(self, object_len: u64) -> Range<u64> {
+        match self {
+            Span::Whole => 0..object_len,
+            Span::Range { at, len } => at.min(object_len)..at.saturating_add(len.into()).min(object_len),
+            Span::End { len } => object_len.saturating_sub(len.into())..object_len,
+        }
+    }
 }
 
 /// The store's answer, or the reason why no answer came.
@@ -66,6 +119,8 @@ pub enum Answer {
     Missing,
     /// Keys with their lengths, sorted by key.
     Listed(Vec<(String, u64)>),
+    /// The store's opaque name for an upload or a part.
+    Receipt(String),
 }
 
 /// A request without a definite answer. The request may have taken effect, and may still take effect much later.

@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The two values that all nodes of a bucket share for ever: the identity and the master key.
+//!
+//! ```text
+//! identity     64 bytes, like the data directory's file
+//! master.key   0 key 32 B | 32 crc u32 of bytes 0..32
+//! ```
+//! Must not know: whether the bucket's value suits this node.
+//! Invariants:
+//! - The first put-if-absent decides, and every node returns the value that the node read from the bucket.
+//! - A bucket with claims never gets a new identity, because the existing log would then look like a stranger's.
+
+use super::names;
+use super::retry::Retrier;
+use super::store::{Answer, Outcome, Request, RequestId, Span, StoreClient, StoreError};
+use crate::identity::{self, Identity};
+use bytes::Bytes;
+use model::ShardId;
+use model::crc::crc32c;
+use std::fmt;
+
+/// A read may be damaged on its way, so only this many invalid reads show a damaged object.
+const READS_MAX: u32 = 16;
+
+/// Reads or creates the bucket's identity.
+pub type Identify = Agreement<Identity>;
+/// Reads or creates the bucket's master key.
+pub type MasterKey = Agreement<[u8; 32]>;
+
+/// Why a shared value is not known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SetupError {
+    /// The object does not exist, and the caller proposed no value.
+    Absent,
+    /// The object existed once, and somebody deleted the object.
+    Deleted,
+    /// The object is damaged, a stranger's, or from another version.
+    Invalid(String),
+    Store(StoreError),
+}
+
+impl fmt::Display for SetupError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SetupError::Absent => f.write_str("the object does not exist"),
+            SetupError::Deleted => f.write_str("the object was deleted"),
+            SetupError::Invalid(why) => f.write_str(why),
+            SetupError::Store(error) => error.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for SetupError {}
+
+/// A value with a fixed key and a checksum.
+pub trait Shared: Copy {
+    const KEY: &str;
+    /// Whether every node stores this value before the node's first claim.
+    const PRECEDES_CLAIMS: bool;
+    fn encode(self) -> Bytes;
+    fn decode(bytes: &[u8]) -> Result<Self, String>;
+}
+
+impl Shared for Identity {
+    const KEY: &str = names::IDENTITY;
+    const PRECEDES_CLAIMS: bool = true;
+
+    fn encode(self) -> Bytes {
+        identity::encode(Identity { made: true, ..self })
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Identity, String> {
+        identity::decode(bytes).map_err(|error| error.to_string())
+    }
+}
+
+impl Shared for [u8; 32] {
+    const KEY: &str = names::MASTER_KEY;
+    const PRECEDES_CLAIMS: bool = false;
+
+    fn encode(self) -> Bytes {
+        [&self[..], &crc32c(&self).to_le_bytes()].concat().into()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<[u8; 32], String> {
+        let key = bytes.first_chunk::<32>().copied().filter(|key| key.encode() == bytes);
+        key.ok_or_else(|| "the length or the checksum is wrong".to_owned())
+    }
+}
+
+/// Reads a shared value, and creates the value if the bucket has none.
+pub struct Agreement<T> {
+    requests: Retrier<()>,
+    proposal: Option<T>,
+    /// A claim or a put has shown that the object was written.
+    must_exist: bool,
+    reads: u32,
+    done: Option<Result<T, SetupError>>,
+}
+
+impl<T: Shared> Agreement<T> {
+    /// Without a `proposal`, the machine writes nothing.
+    pub fn new(seed: u64, patience_us: u64, proposal: Option<T>) -> Agreement<T> {
+        let requests = Retrier::new(seed, patience_us);
+        let mut agreement = Agreement { requests, proposal, must_exist: false, reads: 0, done: None };
+        agreement.read();
+        agreement
+    }
+
+    /// Yields the bucket's value once. That value may differ from the proposal.
+    pub fn poll_done(&mut self) -> Option<Result<T, SetupError>> {
+        self.done.take()
+    }
+
+    fn read(&mut self) {
+        self.reads += 1;
+        // A stranger's object may have any size.
+        self.requests.send((), Request::Get { key: T::KEY.to_owned(), span: Span::Range { at: 0, len: 4096 } });
+    }
+
+    fn propose(&mut self) -> Result<(), SetupError> {
+        let parts = vec![self.proposal.ok_or(SetupError::Absent)?.encode()];
+        self.requests.send((), Request::Create { key: T::KEY.to_owned(), parts });
+        Ok(())
+    }
+
+    fn advance(&mut self, outcome: Outcome) -> Result<Option<T>, SetupError> {
+        match outcome.map_err(SetupError::Store)? {
+            Answer::Object { bytes, .. } => match T::decode(&bytes) {
+                Ok(value) => return Ok(Some(value)),
+                Err(_) if self.reads < READS_MAX => self.read(),
+                Err(why) => return Err(SetupError::Invalid(why)),
+            },
+            Answer::Missing if self.must_exist => return Err(SetupError::Deleted),
+            Answer::Missing if T::PRECEDES_CLAIMS => {
+                self.requests.send((), Request::List { prefix: names::shard(ShardId::META), after: None });
+            }
+            Answer::Missing => self.propose()?,
+            Answer::Listed(objects) if objects.is_empty() => self.propose()?,
+            // Listed objects may come from a node that created the value after the first read.
+            Answer::Listed(_) | Answer::Done | Answer::Taken | Answer::Receipt(_) => {
+                self.must_exist = true;
+                self.read();
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl<T: Shared> StoreClient for Agreement<T> {
+    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+        self.requests.poll_request(now_us)
+    }
+
+    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+        if let Some(settled) = self.requests.handle_outcome(now_us, id, outcome) {
+            self.done = self.advance(settled.outcome).transpose();
+        }
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        self.requests.poll_timeout()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bucket::memory::{MemoryStore, run};
+    use crate::bucket::retry::FOREVER;
+    use model::ShardEpoch;
+    use model::random::Random;
+
+    fn cluster(number: u8) -> Identity {
+        Identity { cluster_id: [number; 16], shard_count: 4, made: true }
+    }
+
+    fn agree<T: Shared>(proposal: Option<T>, store: impl FnMut(Request) -> Outcome) -> Result<T, SetupError> {
+        run(&mut Agreement::new(1, FOREVER, proposal), &mut 0, store, Agreement::poll_done)
+    }
+
+    fn claim(store: &mut MemoryStore) {
+        store.objects.insert(names::claim(ShardId::META, ShardEpoch(1)), Bytes::new());
+    }
+
+    #[test]
+    fn two_nodes_agree_wherever_one_overtakes_the_other() {
+        for overtaken_at in 0..4 {
+            let (mut store, mut steps, mut rival) = (MemoryStore::new(), 0.., None);
+            let mine = agree(Some(cluster(1)), |request| {
+                if steps.next() == Some(overtaken_at) {
+                    rival = agree(Some(cluster(2)), |request| Ok(store.apply(request))).ok();
+                    claim(&mut store);
+                }
+                Ok(store.apply(request))
+            });
+            assert_eq!(mine, Ok(rival.unwrap()));
+        }
+    }
+
+    #[test]
+    fn the_first_master_key_survives_lost_answers_and_damaged_reads() {
+        for seed in 0..100 {
+            let (mut store, mut random) = (MemoryStore::new(), Random::new(seed));
+            let mut agree = |proposal| agree(proposal, |request| store.apply_unreliably(request, &mut random));
+            assert_eq!(agree(None), Err(SetupError::Absent));
+            for proposal in [Some([1; 32]), Some([2; 32]), None] {
+                assert_eq!(agree(proposal), Ok([1; 32]), "seed {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_deleted_or_foreign_identity_is_never_replaced() {
+        let mut store = MemoryStore::new();
+        claim(&mut store);
+        assert_eq!(agree(Some(cluster(1)), |request| Ok(store.apply(request))), Err(SetupError::Deleted));
+        assert_eq!(store.objects.insert(names::IDENTITY.into(), "hello".into()), None);
+        assert!(matches!(agree(Some(cluster(1)), |request| Ok(store.apply(request))), Err(SetupError::Invalid(_))));
+        assert_eq!(store.objects[names::IDENTITY], "hello");
+    }
+}
