@@ -188,6 +188,12 @@ pub enum Event {
     Disconnect(Arc<str>),
     /// Other clients wait for memory. The session should send the records that it is accumulating.
     MemoryPressure,
+    /// A shard that the session has used changed its owner, or the link to that owner broke.
+    ///
+    /// The shard has forgotten the session, as after [`Command::Gone`]: its watches, consumers and exclusive queues.
+    /// Error replies to the lost commands precede this event. `NotOwner` means that a command had no effect, and
+    /// `LogFailed` or `Storage` that its outcome is unknown. Later commands reach the next owner.
+    ShardLost(ShardId),
 }
 
 /// The reason why a session ended.

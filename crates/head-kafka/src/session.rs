@@ -140,6 +140,7 @@ impl contract::Session for Session {
             Event::Wake(watch) => self.handle_wake(now, catalog, watch),
             Event::MemoryPressure => self.answer_fetch_early(now, catalog),
             Event::Disconnect(reason) => self.close(reason.to_string()),
+            Event::ShardLost(shard) => self.close(format!("shard {shard} has changed its owner")),
             // Kafka clients consume from no queue.
             Event::Records(_) | Event::Notice(_) => {}
             Event::Certificate(_) => self.login.is_stranger = false,

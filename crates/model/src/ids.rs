@@ -22,6 +22,10 @@ number!(
     ShardId(u32)
 );
 number!(
+    /// A node of a cluster. At most `i32::MAX`, because clients read the id as a signed number.
+    NodeId(u32)
+);
+number!(
     /// Grows at every open of a shard, so that a later run fences an earlier one.
     ShardEpoch(u32)
 );

@@ -18,6 +18,7 @@ pub mod error;
 pub mod ids;
 pub mod limits;
 pub mod media;
+pub mod nodes;
 pub mod partitioner;
 pub mod planted;
 pub mod random;
@@ -26,7 +27,7 @@ pub mod varint;
 
 pub use error::{Corrupt, ErrorKind};
 pub use ids::{
-    HolderId, LeaderEpoch, Lsn, NamespaceId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch, ShardId,
-    Ticket, TopicId,
+    HolderId, LeaderEpoch, Lsn, NamespaceId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, ShardEpoch,
+    ShardId, Ticket, TopicId,
 };
 pub use time::Now;

@@ -74,6 +74,7 @@ impl contract::Session for Connection {
                 self.session.handle_forced_close(now, "access to the vhost was withdrawn");
             }
             Event::Disconnect(reason) => self.session.handle_forced_close(now, &reason),
+            Event::ShardLost(_) => self.session.handle_forced_close(now, "the vhost moves to another node"),
             // Deliveries never wait for more records.
             Event::MemoryPressure => {}
         }

@@ -446,6 +446,9 @@ impl Session for Connection {
             Event::Disconnect(_) => {
                 outcome = Err(Reason::ADMINISTRATIVE_ACTION.because("an operator closed the connection"))
             }
+            Event::ShardLost(_) => {
+                outcome = Err(Reason::SERVER_SHUTTING_DOWN.because("the vhost moves to another node"))
+            }
             Event::Notice(Notice::Late { .. }) | Event::Wake(_) | Event::MemoryPressure => {}
         }
         if was_waiting {

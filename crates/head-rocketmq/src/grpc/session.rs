@@ -140,6 +140,7 @@ impl contract::Session for Session {
             Event::Access(Ok(ctx)) => self.ctx = ctx,
             Event::Access(Err(_)) => self.close = Some(Close::Fault("the user has lost access".to_owned())),
             Event::Disconnect(reason) => self.close = Some(Close::Fault(reason.to_string())),
+            Event::ShardLost(shard) => self.close = Some(Close::Fault(format!("shard {shard} has changed its owner"))),
             Event::Records(_) | Event::Notice(_) | Event::Certificate(_) | Event::MemoryPressure => {}
         }
         self.run(now, catalog);

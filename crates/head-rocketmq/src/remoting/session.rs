@@ -323,6 +323,7 @@ impl contract::Session for Session {
             Event::Access(Ok(ctx)) => self.login.ctx = ctx,
             Event::Access(Err(why)) => self.close = Some(Close::Fault(format!("access has ended: {why:?}"))),
             Event::Disconnect(reason) => self.close = Some(Close::Fault(reason.to_string())),
+            Event::ShardLost(shard) => self.close = Some(Close::Fault(format!("shard {shard} has changed its owner"))),
             Event::Records(_) | Event::Notice(_) | Event::Certificate(_) | Event::MemoryPressure => {}
         }
         self.run_tasks(now);

@@ -13,6 +13,7 @@ pub mod meta;
 
 use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::command::{Ctx, TopicSettings};
+use model::nodes::NodeTable;
 use model::{LeaderEpoch, NamespaceId, PartitionId, ShardEpoch, ShardId, TopicId};
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use std::ops::Bound;
@@ -42,6 +43,8 @@ pub struct Catalog {
     other_cells: RedBlackTreeMapSync<ShardId, Arc<Catalog>>,
     /// The epoch of each shard, by number.
     shard_epochs: Arc<[ShardEpoch]>,
+    /// Only [`Catalog::with_nodes`] fills this table.
+    nodes: Arc<NodeTable>,
     /// Namespaces, users and permissions.
     pub access: Arc<Access>,
 }
@@ -101,7 +104,18 @@ impl Catalog {
             ShardId::META => (published, self.other_cells.clone()),
             shard => (self, self.other_cells.insert(shard, Arc::new(published.clone()))),
         };
-        Catalog { edition: Edition::default(), other_cells, ..meta.clone() }
+        Catalog { edition: Edition::default(), other_cells, nodes: self.nodes.clone(), ..meta.clone() }
+    }
+
+    /// Returns the heads' view after the cluster's nodes or owners have changed. [`Catalog::merged`] keeps the table.
+    #[must_use]
+    pub fn with_nodes(&self, nodes: Arc<NodeTable>) -> Catalog {
+        Catalog { edition: Edition::default(), nodes, ..self.clone() }
+    }
+
+    /// The nodes of the cluster, and the owner of each shard.
+    pub fn nodes(&self) -> &Arc<NodeTable> {
+        &self.nodes
     }
 
     /// Returns the cell that keeps this catalog.
@@ -149,7 +163,7 @@ impl Catalog {
             .filter(|topic| describable(ctx, topic))
     }
 
-    /// The catalog's version, which changes with every change of a topic or an epoch.
+    /// The catalog's version, which changes with every change of a topic, an epoch or a node.
     pub fn edition(&self) -> &Edition {
         &self.edition
     }
@@ -172,7 +186,10 @@ impl Catalog {
 
     /// The epoch clients see for a partition.
     pub fn leader_epoch(&self, placement: &Placement) -> LeaderEpoch {
-        let shard_epoch = self.shard_epochs.get(placement.shard.0 as usize).copied().unwrap_or_default();
+        let shard = placement.shard.0 as usize;
+        // The table of nodes learns of a new owner even while the meta shard has no owner.
+        let announced = self.nodes.shards.get(shard).map(|entry| entry.epoch);
+        let shard_epoch = self.shard_epochs.get(shard).copied().max(announced).unwrap_or_default();
         LeaderEpoch(placement.epoch_base.saturating_add(shard_epoch.0 as i32))
     }
 

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The nodes of a cluster as clients may see them: addresses, zones, and the owner of each shard.
+//!
+//! Must not know: how nodes find each other, or any particular protocol.
+//!
+//! The table is only a hint for clients. A stale table costs a hop or a retry, and never decides who owns a shard.
+
+use crate::{NodeId, ShardEpoch, ShardId};
+use std::sync::Arc;
+
+/// One node's view of its cluster. The default table is empty, and stands for a node outside any cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeTable {
+    /// The node that holds this table.
+    pub local: NodeId,
+    /// The live nodes, sorted by id, including the local node.
+    pub nodes: Vec<NodeEntry>,
+    /// One entry for each shard, by number.
+    pub shards: Vec<ShardEntry>,
+}
+
+/// One live node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeEntry {
+    pub id: NodeId,
+    pub zone: Option<Arc<str>>,
+    /// The node is draining or stopping, so clients should prefer other nodes.
+    pub is_leaving: bool,
+    pub listeners: Vec<Advertised>,
+}
+
+/// The address under which clients reach one listener of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advertised {
+    pub protocol: Arc<str>,
+    /// The listener's name in the settings. A client is sent only to listeners with the name of its own listener.
+    pub listener: Arc<str>,
+    /// A name or an IP address without brackets, and never a wildcard.
+    pub host: Arc<str>,
+    pub port: u16,
+}
+
+/// The last known ownership of one shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShardEntry {
+    /// `None` while no live node serves the shard.
+    pub owner: Option<NodeId>,
+    /// The highest epoch under which the shard is known to have opened. The value never falls.
+    pub epoch: ShardEpoch,
+}
+
+impl NodeTable {
+    pub fn is_cluster(&self) -> bool {
+        !self.nodes.is_empty()
+    }
+
+    pub fn node(&self, id: NodeId) -> Option<&NodeEntry> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Returns the live node that serves `shard`. `None` also outside a cluster.
+    pub fn owner(&self, shard: ShardId) -> Option<&NodeEntry> {
+        self.node(self.shards.get(shard.0 as usize)?.owner?)
+    }
+}
+
+impl NodeEntry {
+    /// Returns the address of one listener, if the node has that listener.
+    pub fn address(&self, protocol: &str, listener: &str) -> Option<&Advertised> {
+        self.listeners.iter().find(|address| *address.protocol == *protocol && *address.listener == *listener)
+    }
+}
