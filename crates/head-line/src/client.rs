@@ -103,7 +103,9 @@ impl Session for Client {
                 };
                 self.settle(now, CallId(call), outcome);
             }
-            Event::Wake(_) | Event::ShardLost(_) => self.state.subscriptions.values_mut().for_each(|subscription| subscription.is_due = true),
+            Event::Wake(_) | Event::ShardLost(_) => {
+                self.state.subscriptions.values_mut().for_each(|subscription| subscription.is_due = true)
+            }
             Event::Access(Ok(ctx)) => self.ctx = ctx,
             Event::Access(Err(revocation)) => self.close = Some(Close::Fault(named(revocation))),
             Event::Disconnect(reason) => self.close = Some(Close::Fault(reason.to_string())),

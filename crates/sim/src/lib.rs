@@ -10,6 +10,7 @@
 //! `docs/internals/simulation.md`.
 
 pub mod actors;
+pub mod bucket;
 pub mod calls;
 pub mod clock;
 pub mod disk;

@@ -122,6 +122,10 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("damage refused at the start", ROT),
     ("damage reported to a reader", ROT),
     ("damage without effect", ROT),
+    ("request landed after its timeout", STORE),
+    ("request landed despite an error", STORE),
+    ("request landed twice", STORE),
+    ("object misread", STORE),
     (BETTER_NEVER, &[]),
 ];
 
@@ -143,6 +147,7 @@ const AMQP: &[&str] = &["amqp"];
 const ROCKETMQ: &[&str] = &["rocketmq"];
 const MQTT: &[&str] = &["mqtt"];
 const QUEUES: &[&str] = &["queues"];
+const STORE: &[&str] = &["bucket", "cluster"];
 const ROT: &[&str] = &["rot"];
 
 /// The paths that a scenario should reach over many seeds.
