@@ -15,6 +15,8 @@ pub const SHARED_BYTES_MIN: u64 = 16 * 1024;
 pub struct ShardConfig {
     pub shard: ShardId,
     pub shard_count: u32,
+    /// The blobs are in an object store, where round trips are slow and no write is ever torn.
+    pub is_in_bucket: bool,
     /// Size limit of the memory tail, the unspilled WAL. A spill starts at half of the limit, and pacing at three
     /// quarters.
     pub tail_bytes_max: u64,
@@ -45,6 +47,7 @@ impl Default for ShardConfig {
         ShardConfig {
             shard: ShardId::META,
             shard_count: 1,
+            is_in_bucket: false,
             tail_bytes_max: 256 * 1024 * 1024,
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
@@ -75,7 +78,8 @@ impl DeclaredBudget {
         DeclaredBudget { bytes_max, used_bytes_by_shard: (0..shard_count).map(|_| AtomicU64::new(0)).collect() }
     }
 
-    pub(crate) fn report(&self, shard: ShardId, bytes: u64) {
+    /// Records a shard's usage. A driver reports 0 when the shard leaves the node.
+    pub fn report(&self, shard: ShardId, bytes: u64) {
         // Skipping an equal value keeps the cache line shared between the shards' threads.
         if let Some(used) = self.used_bytes_by_shard.get(shard.0 as usize)
             && used.load(Ordering::Relaxed) != bytes

@@ -27,7 +27,7 @@ pub use crate::config::{DeclaredBudget, SHARED_BYTES_MIN, ShardConfig};
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
 pub use crate::figures::{Churn, ShardFigures};
-pub use crate::journal::Loaded;
+pub use crate::journal::{Loaded, Loader};
 
 use crate::auth::Access;
 use crate::catalog::Catalog;
@@ -62,6 +62,8 @@ pub struct Shard {
     leases: Leases,
     peers: Peers,
     inbox: Inbox,
+    /// A hand-over has begun, so the shard starts no work of its own.
+    is_quiescing: bool,
 }
 
 impl Shard {
@@ -82,6 +84,7 @@ impl Shard {
             leases: Leases::new(journal.config().lease_bytes_max as usize),
             peers: Peers::default(),
             inbox: Inbox::default(),
+            is_quiescing: false,
             journal,
         };
         shard.queues().start_queues(now);
@@ -122,6 +125,12 @@ impl Shard {
         let Some(holder) = self.queues().continue_fanout(now) else { return };
         while let Some((ctx, ticket, command)) = self.queues.fanouts.resume(holder) {
             self.admit(now, &ctx, ticket, command);
+        }
+    }
+
+    fn end_fanouts(&mut self, now: Now) {
+        while !self.queues.fanouts.is_empty() {
+            self.continue_fanout(now);
         }
     }
 
@@ -218,12 +227,13 @@ impl Shard {
     }
 
     /// Handles a WAL completion.
+    ///
+    /// After `Failed`, each command that waits for the log gets the error for an unknown outcome. `MediaError::Lost`
+    /// emits no [`Effect::Fatal`]. A driver that then drops the shard answers open reads and coordinator waits itself.
     pub fn handle_wal(&mut self, now: Now, done: WalDone) {
         self.journal.handle_wal(done);
         if self.journal.has_failed() {
-            while !self.queues.fanouts.is_empty() {
-                self.continue_fanout(now);
-            }
+            self.end_fanouts(now);
             self.unpark(now);
             self.peers().fail_peers();
             self.leases(now).serve();
@@ -261,7 +271,7 @@ impl Shard {
 
     /// Handles the deadline from `poll_timeout`.
     pub fn handle_timeout(&mut self, now: Now) {
-        if self.journal.has_failed() {
+        if self.journal.has_failed() || self.is_quiescing {
             return;
         }
         for alarm in self.journal.expire(now) {
@@ -281,6 +291,9 @@ impl Shard {
     /// The decisions since the last call form one frame, or several beyond the size target. An idle WAL gets the frame
     /// immediately; otherwise the frame keeps collecting until the WAL is idle.
     pub fn finish(&mut self, now: Now) {
+        if self.is_quiescing {
+            return self.wind_down(now);
+        }
         if !self.journal.has_failed() {
             // The spill goes first, because it makes the room that parked commands wait for.
             self.journal.spill_step();
@@ -300,6 +313,30 @@ impl Shard {
         self.producers.forget_partitions(&self.journal.take_dropped());
     }
 
+    /// Ends a drain during a hand-over: completes the commands that have begun, and sends the others back.
+    fn wind_down(&mut self, now: Now) {
+        self.end_fanouts(now);
+        self.gate.turn_away(&mut self.journal);
+        if !self.journal.has_failed() {
+            self.queues().dispatch(now);
+        }
+        self.peers().publish_catalog();
+        self.journal.close_frame();
+    }
+
+    /// Begins a hand-over: timers stop, no spill starts, and parked commands get `NotOwner`.
+    ///
+    /// The driver submits no further commands, and passes completions until [`Shard::is_quiet`].
+    pub fn quiesce(&mut self) {
+        self.is_quiescing = true;
+    }
+
+    /// True if every decision is durable, or if the WAL has failed. Unlike `idle`, this waits for no spill or peer.
+    pub fn is_quiet(&self) -> bool {
+        let is_decided = self.gate.is_empty() && self.queues.fanouts.is_empty() && self.producers.is_idle();
+        self.journal.has_failed() || (is_decided && self.journal.is_flushed())
+    }
+
     /// The next effect.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.journal.poll_effect()
@@ -307,7 +344,7 @@ impl Shard {
 
     /// The next deadline for `handle_timeout`, in monotonic microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
-        if self.journal.has_failed() {
+        if self.journal.has_failed() || self.is_quiescing {
             return None;
         }
         let coordinators =

@@ -54,6 +54,11 @@ pub enum WalDone {
     /// Answers each [`WalOp::Lend`] exactly once, in order. The WAL MUST NOT write to a lent slot until it is returned,
     /// regardless of trims.
     Lent { slots: Vec<LentSlot> },
+    /// The WAL could start another write now, although earlier frames are not durable. The caller SHOULD append its
+    /// open frame. Only a WAL with concurrent writes reports this.
+    Free,
+    /// The WAL has so many pieces that recovery would be slow. The caller SHOULD checkpoint and trim.
+    SpillWanted,
 }
 
 /// A lent WAL file, with the number and body position of each frame in ascending order. Read it as a
@@ -207,13 +212,17 @@ pub enum MediaError {
     Io { name: String, why: String },
     /// The medium was closed or has failed before.
     Closed,
+    /// The shard has another owner, or was released. The medium is sound, and the process may go on.
+    Lost,
 }
 
 impl MediaError {
     /// Classifies the error by who must act.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            MediaError::NoSpace { .. } | MediaError::Io { .. } | MediaError::Closed => ErrorKind::Storage,
+            MediaError::NoSpace { .. } | MediaError::Io { .. } | MediaError::Closed | MediaError::Lost => {
+                ErrorKind::Storage
+            }
             MediaError::Exists { .. } => ErrorKind::Invalid,
             MediaError::Missing { .. } => ErrorKind::NotFound,
             MediaError::Corrupt(_) => ErrorKind::Corrupt,
@@ -230,6 +239,7 @@ impl fmt::Display for MediaError {
             MediaError::Corrupt(corrupt) => corrupt.fmt(f),
             MediaError::Io { name, why } => write!(f, "{name}: {why}"),
             MediaError::Closed => f.write_str("the medium is closed after an earlier failure"),
+            MediaError::Lost => f.write_str("this node no longer owns the shard"),
         }
     }
 }

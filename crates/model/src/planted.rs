@@ -167,11 +167,55 @@ pub enum Bug {
     WillAfterDisconnect,
     /// A delayed will is published at once.
     WillDelayIgnored,
+    /// An owner deletes objects without looking for a later claim.
+    DeletedWithoutLook,
+    /// A look that was sent before the checkpoint became durable permits the checkpoint's deletes.
+    LookedBeforeCheckpoint,
+    /// A trim deletes the fences of earlier epochs.
+    FenceCollected,
+    /// A trim deletes the log object that holds the checkpoint's last frame.
+    LastLogObjectCollected,
+    /// A successor fences only the epoch just before its own.
+    OnlyLastEpochFenced,
+    /// A successor lists the checkpoints before its claim has landed.
+    CheckpointListedBeforeClaim,
+    /// A successor serves before its open object has landed.
+    ServedBeforeOpen,
+    /// A log object is acknowledged while an earlier log object is still in flight.
+    AckedAcrossGap,
+    /// The retry of a log object takes newly staged frames along.
+    OtherBytesOnRetry,
+    /// An owner mistakes the earlier attempt of its own put for a fence.
+    OwnPutTakenForFence,
+    /// Status 409 counts as proof that an earlier attempt of the put has landed.
+    ConflictTakenForTaken,
+    /// A put that timed out counts as not stored, so its frames go into the next log object as well.
+    TimeoutTakenForFailure,
+    /// A new epoch continues the segment and checkpoint numbers of its predecessor.
+    NameUsedAgain,
+    /// An owner counts its lease from the store's answer instead of the request.
+    LeaseFromAnswer,
+    /// An owner keeps answering after its lease has expired.
+    SleeperDelivers,
+    /// A successor answers before its predecessor's lease has expired.
+    SuccessorAnswersEarly,
+    /// An owner releases its shard while log objects are in flight.
+    ReleasedWithPutsUnderWay,
+    /// A segment loses its local copy before the bucket has the segment.
+    EvictedBeforeCopied,
+    /// A checkpoint reaches the bucket before the segments that the checkpoint names.
+    CheckpointCopiedBeforeSegments,
+    /// A cloned data directory uses the bucket although another directory has claimed its epoch.
+    EpochOfCloneAccepted,
+    /// An unconfirmed placement is not sent again to a shard's next owner.
+    PendingPlaceForgotten,
+    /// The producers' dedupe windows do not reach a shard's next owner.
+    DedupeLostInHandOver,
 }
 
 impl Bug {
     /// All planted bugs.
-    pub const ALL: [Bug; 79] = [
+    pub const ALL: [Bug; 101] = [
         Bug::LostSync,
         Bug::SyncLeftOut,
         Bug::TornFrameAccepted,
@@ -251,6 +295,28 @@ impl Bug {
         Bug::WillLostAtTakeOver,
         Bug::WillAfterDisconnect,
         Bug::WillDelayIgnored,
+        Bug::DeletedWithoutLook,
+        Bug::LookedBeforeCheckpoint,
+        Bug::FenceCollected,
+        Bug::LastLogObjectCollected,
+        Bug::OnlyLastEpochFenced,
+        Bug::CheckpointListedBeforeClaim,
+        Bug::ServedBeforeOpen,
+        Bug::AckedAcrossGap,
+        Bug::OtherBytesOnRetry,
+        Bug::OwnPutTakenForFence,
+        Bug::ConflictTakenForTaken,
+        Bug::TimeoutTakenForFailure,
+        Bug::NameUsedAgain,
+        Bug::LeaseFromAnswer,
+        Bug::SleeperDelivers,
+        Bug::SuccessorAnswersEarly,
+        Bug::ReleasedWithPutsUnderWay,
+        Bug::EvictedBeforeCopied,
+        Bug::CheckpointCopiedBeforeSegments,
+        Bug::EpochOfCloneAccepted,
+        Bug::PendingPlaceForgotten,
+        Bug::DedupeLostInHandOver,
     ];
 
     /// The matching anomaly number from `docs/reliability.md`. `None` if the bug breaks a guarantee that is not on that
@@ -263,18 +329,36 @@ impl Bug {
             | Bug::CompactionLosesLast
             | Bug::RetentionTakesLive
             | Bug::LentSlotRecycled
-            | Bug::SlotsGivenBackEarly => Some("A1"),
-            Bug::DuplicateAfterRestart | Bug::DedupeWindowLost => Some("A2"),
+            | Bug::SlotsGivenBackEarly
+            | Bug::DeletedWithoutLook
+            | Bug::LookedBeforeCheckpoint
+            | Bug::LastLogObjectCollected
+            | Bug::CheckpointListedBeforeClaim
+            | Bug::OtherBytesOnRetry
+            | Bug::NameUsedAgain
+            | Bug::ReleasedWithPutsUnderWay
+            | Bug::EvictedBeforeCopied
+            | Bug::CheckpointCopiedBeforeSegments => Some("A1"),
+            Bug::DuplicateAfterRestart
+            | Bug::DedupeWindowLost
+            | Bug::TimeoutTakenForFailure
+            | Bug::DedupeLostInHandOver => Some("A2"),
             Bug::PackedOutOfOrder => Some("A3"),
             Bug::OffsetReuse => Some("A4"),
             Bug::SequenceGapAccepted | Bug::ColdReadSkips => Some("A5"),
-            Bug::AckBeforeDurable => Some("A6"),
+            Bug::AckBeforeDurable | Bug::AckedAcrossGap | Bug::ConflictTakenForTaken => Some("A6"),
             Bug::ReadBeforeDurable | Bug::RecoveredUnsynced => Some("A7"),
             Bug::TornFrameAccepted | Bug::StaleFrameAccepted => Some("A8"),
             Bug::LostSync | Bug::SyncLeftOut => Some("A9"),
             Bug::RottenBlockServed => Some("A10"),
-            Bug::StartForgotten => Some("A11"),
-            Bug::LockLeftOut => Some("A14"),
+            Bug::StartForgotten | Bug::LeaseFromAnswer | Bug::SleeperDelivers | Bug::SuccessorAnswersEarly => {
+                Some("A11")
+            }
+            Bug::LockLeftOut
+            | Bug::FenceCollected
+            | Bug::OnlyLastEpochFenced
+            | Bug::ServedBeforeOpen
+            | Bug::EpochOfCloneAccepted => Some("A14"),
             Bug::LeaseGivenTwice => Some("A25"),
             Bug::AckForgotten => Some("A26"),
             Bug::HeldRecordsDropped => Some("A27"),
@@ -286,7 +370,7 @@ impl Bug {
             Bug::SingleActiveIgnored => Some("A32"),
             Bug::DeclaredBeforeDurable => Some("A33"),
             Bug::KnownOutcomeUnknown | Bug::ValidOffsetOutOfRange => Some("A35"),
-            Bug::WakeLost | Bug::ParkedForgotten => Some("A37"),
+            Bug::WakeLost | Bug::ParkedForgotten | Bug::OwnPutTakenForFence | Bug::PendingPlaceForgotten => Some("A37"),
             Bug::RecoveryReadsAll => Some("A38"),
             Bug::AnnouncedLengthReserved => Some("A39"),
             Bug::LengthUnchecked => Some("A40"),

@@ -37,6 +37,8 @@ pub(super) struct OpenFrame {
     last_bytes: usize,
     /// Number of nested atomic groups that keep the frame open.
     group_depth: u32,
+    /// The WAL has offered another write since the last frame was closed.
+    pub(super) is_awaited: bool,
 }
 
 impl OpenFrame {
@@ -72,9 +74,9 @@ impl Journal {
     }
 
     /// True if the frame may stay open while the WAL syncs an earlier frame. Small batches then share one header and
-    /// one page. The WAL's completion closes the frame, so this adds no latency.
+    /// one page. The WAL's next `Durable` or `Free` closes the frame, so this adds no latency.
     pub(super) fn may_hold_frame(&self) -> bool {
-        self.release.is_log_busy() && self.frame.body.len() < HELD_BYTES_MAX && !self.failed
+        self.release.is_log_busy() && !self.frame.is_awaited && self.frame.body.len() < HELD_BYTES_MAX && !self.failed
     }
 
     /// Closes the open frame if `bytes` more would exceed the size target.
@@ -193,6 +195,7 @@ impl Journal {
         let mut body = std::mem::take(&mut self.frame.body);
         assert!(body.len() <= FRAME_BODY_BYTES_MAX, "a group of records is bounded before it is logged");
         self.frame.last_bytes = body.len();
+        self.frame.is_awaited = false;
         // The body stays in memory until it is spilled, so limit its unused capacity to a quarter.
         if body.capacity() - body.len() > body.len() / 4 + PAGE_BYTES {
             body.shrink_to_fit();

@@ -23,6 +23,7 @@ mod find_line;
 mod finds;
 mod frame;
 mod ledgers;
+mod load;
 mod open;
 mod partitions;
 mod read_ahead;
@@ -40,7 +41,7 @@ pub(crate) use borrowed::LoggedRecords;
 pub(crate) use cold::{LedgerEvent, QueueIo, QueueRead, ScratchFile};
 pub(crate) use deliveries::{RecordBytes, RecordPlace};
 pub(crate) use ledgers::LedgerSource;
-pub use open::Loaded;
+pub use load::{Loaded, Loader};
 pub(crate) use open::open;
 pub(crate) use upkeep::Alarm;
 
@@ -147,6 +148,8 @@ impl Journal {
             WalDone::Failed(error) => self.fail(error),
             WalDone::Room { is_there } => self.is_log_short = !is_there,
             WalDone::Lent { slots } => self.slots_lent(&slots),
+            WalDone::Free => self.frame.is_awaited = true,
+            WalDone::SpillWanted => self.spill.request(),
         }
     }
 
@@ -191,10 +194,14 @@ impl Journal {
         self.spill.request();
     }
 
+    /// Every decision is durable, and no effect waits for a frame.
+    pub(crate) fn is_flushed(&self) -> bool {
+        self.frame.is_empty() && self.release.is_idle()
+    }
+
     /// Every frame is durable, and no read or spill is under way.
     pub(crate) fn is_idle(&self) -> bool {
-        self.frame.is_empty()
-            && self.release.is_idle()
+        self.is_flushed()
             && self.cold.is_idle()
             && self.searches.is_idle()
             && self.finds.is_idle()

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Recovery: loads the checkpoint, then the segment indexes, then replays the WAL.
+//! Recovery: takes the checkpoint and the segment indexes from `load.rs`, then replays the WAL.
 //!
 //! Owns: the consistency checks between these three, and the errors when they fail.
 //! Must not know: how any of them is stored.
@@ -27,6 +27,7 @@ use crate::format::v1::object::{Compacted, Object};
 use crate::format::v1::segment::SegmentIndex;
 use crate::journal::Journal;
 use crate::journal::cold::Cold;
+use crate::journal::load::Loaded;
 use crate::journal::release::Release;
 use crate::journal::spill::Spill;
 use crate::journal::spill::compaction::Compaction;
@@ -34,101 +35,14 @@ use crate::log::partition::RunRef;
 use crate::log::tail::Tail;
 use crate::outbox::Outbox;
 use crate::recalls::Recalls;
-use crate::spill::checkpoint::{self, LoadedCheckpoints};
+use crate::spill::checkpoint::LoadedCheckpoints;
 use crate::spill::segments::Segments;
-use crate::spill::{read_blob, segment_index};
 use crate::state::State;
 use crate::timer::Wheel;
-use model::media::{BlobKind, BlobName, Blobs, WalOpened};
+use model::media::{BlobKind, BlobName, WalOpened};
 use model::planted::{Bug, planted};
-use model::{Corrupt, Lsn, Now, PartitionId, ShardEpoch, ShardId};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-/// The first step of recovery: the newest checkpoint, which determines where WAL replay starts.
-pub struct Loaded {
-    checkpoints: LoadedCheckpoints,
-    /// Indexes of the live segments, ascending by number.
-    segments: Vec<SegmentIndex>,
-    /// Segments that the checkpoint lists but that do not exist. The WAL must record their release.
-    missing: BTreeSet<u64>,
-    /// Unreferenced blobs.
-    leftovers: Vec<BlobName>,
-    segment_next: u64,
-}
-
-impl Loaded {
-    /// Loads the shard's newest valid checkpoint. A damaged newest checkpoint is skipped; `Shard::open` then verifies
-    /// that the WAL reaches back to its predecessor.
-    pub fn load(config: &ShardConfig, blobs: &mut dyn Blobs) -> Result<Loaded, OpenError> {
-        let shard = config.shard;
-        let checkpoints = checkpoint::load(blobs, shard)?;
-        let kind = BlobKind::Segment;
-        let listed = read_blob::list(blobs, shard, kind)?;
-        let mut missing: BTreeSet<u64> = checkpoints.segments.iter().copied().collect();
-        let (live, unnamed): (Vec<_>, Vec<_>) =
-            listed.iter().copied().partition(|(name, _)| missing.remove(&name.number));
-        let segments = segment_index::load_all(blobs, &live)?;
-        check_lent(shard, &segments)?;
-        let mut leftovers: Vec<BlobName> = unnamed.into_iter().map(|(name, _)| name).collect();
-        let passed_over = checkpoints.passed_over.iter().map(|passed_over| passed_over.number);
-        let checkpoint = |number| BlobName { shard, kind: BlobKind::Checkpoint, number };
-        leftovers.extend(checkpoints.leftovers.iter().copied().chain(passed_over).map(checkpoint));
-        let segment_next = listed.iter().map(|(name, _)| name.number.saturating_add(1)).max().unwrap_or(1);
-        Ok(Loaded { checkpoints, segments, missing, leftovers, segment_next })
-    }
-
-    /// The first frame to replay. Pass it to the WAL's `open`.
-    pub fn wal_from(&self) -> Lsn {
-        self.checkpoints.lsn.next()
-    }
-
-    /// The WAL slots lent to segments, which the WAL's `open` must not touch.
-    pub fn lent_slots(&self) -> BTreeSet<u32> {
-        self.segments.iter().flat_map(|index| &index.slots).map(|lent| lent.slot).collect()
-    }
-
-    /// Number of objects in the checkpoint.
-    pub fn objects(&self) -> usize {
-        self.checkpoints.objects.len()
-    }
-
-    /// Number of live segments.
-    pub fn segments(&self) -> usize {
-        self.segments.len()
-    }
-
-    /// Number of runs in the live segments.
-    pub fn runs(&self) -> usize {
-        self.segments.iter().map(|index| index.runs.len()).sum()
-    }
-
-    /// The damage in a skipped newest checkpoint. This is the root cause if the WAL does not reach back far enough.
-    pub fn passed_over(&self) -> Option<&Corrupt> {
-        self.checkpoints.passed_over.as_ref().map(|passed_over| &passed_over.corrupt)
-    }
-
-    /// The checkpoint's epoch, which the new epoch must exceed. Pass it to the WAL's `open`, because a salvaged WAL has
-    /// lost its epoch.
-    pub fn epoch(&self) -> ShardEpoch {
-        self.checkpoints.epoch
-    }
-}
-
-/// Checks that no two segments claim one slot, which would mean that the slot was overwritten while lent.
-fn check_lent(shard: ShardId, segments: &[SegmentIndex]) -> Result<(), OpenError> {
-    let mut lent_to = BTreeMap::new();
-    for index in segments {
-        for lent in &index.slots {
-            if let Some(other) = lent_to.insert(lent.slot, index.number) {
-                let name = BlobName { shard, kind: BlobKind::Segment, number: index.number }.to_string();
-                let other = BlobName { shard, kind: BlobKind::Segment, number: other };
-                let why = format!("the segment has records in log slot {}, which belongs to {other}", lent.slot);
-                return Err(OpenError::Corrupt(Corrupt { name, at: 0, why }));
-            }
-        }
-    }
-    Ok(())
-}
+use model::{Corrupt, Now, PartitionId, ShardId};
+use std::collections::{BTreeMap, VecDeque};
 
 pub(crate) fn open(
     config: ShardConfig,

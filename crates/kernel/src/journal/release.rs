@@ -236,7 +236,9 @@ impl Journal {
         if std::mem::replace(&mut self.failed, true) {
             return;
         }
-        self.effects.push_back(Effect::Fatal(error));
+        if error != MediaError::Lost {
+            self.effects.push_back(Effect::Fatal(error));
+        }
         for waiting in std::mem::take(&mut self.release.waiting) {
             self.answer_failed(waiting.what.effect());
         }

@@ -12,6 +12,7 @@ use crate::command::{Command, Ctx};
 use crate::journal::{Alarm, Journal};
 use crate::queue::{Lifetime, VOLATILE_FROM};
 use crate::quota::{Admission, Admit, Parked, Refusal, batch_bytes};
+use crate::reply::Reply;
 use crate::shard::producers;
 use crate::shard::queues::Queues;
 use model::{HolderId, Now, Ticket};
@@ -145,6 +146,15 @@ impl Gate {
             self.set_alarm(now, journal);
         }
         Some((parked?, None))
+    }
+
+    /// Answers every parked command with `NotOwner`, in order. A parked command has had no effect.
+    pub(super) fn turn_away(&mut self, journal: &mut Journal) {
+        while let Some(Parked { ctx, ticket, command, .. }) = self.line.take() {
+            if let Some(reply) = Reply::not_owner(&command) {
+                journal.reply_now(ctx.holder, ticket, reply);
+            }
+        }
     }
 
     /// The first parked command does not fit into the tail.

@@ -8,8 +8,8 @@ use crate::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::checkpoint::{self, CheckpointState, ObjectKey};
 use crate::format::v1::head::HEAD_BYTES;
-use crate::spill::read_blob::{self, Range};
-use model::media::{BlobKind, BlobName, Blobs};
+use crate::spill::read_blob::{self, READS_MAX, Range, Reader, Reading};
+use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use model::{Corrupt, Lsn, ShardEpoch, ShardId};
 use std::collections::BTreeMap;
 
@@ -51,53 +51,93 @@ pub struct SkippedCheckpoint {
 /// # Errors
 /// `Corrupt`: a file that is not the newest is damaged or missing from the chain. `Newer`: written by a newer version.
 pub fn load(blobs: &mut dyn Blobs, shard: ShardId) -> Result<LoadedCheckpoints, OpenError> {
-    let listed: BTreeMap<u64, u64> = read_blob::list(blobs, shard, BlobKind::Checkpoint)?
-        .into_iter()
-        .map(|(name, length)| (name.number, length))
-        .collect();
-    let Some(&highest_number) = listed.keys().next_back() else { return Ok(LoadedCheckpoints::default()) };
-    let name_of = |number| BlobName { shard, kind: BlobKind::Checkpoint, number };
-    let whole = |number| Range { name: name_of(number), at: 0, bytes: listed[&number] };
-    let mut read_one = |number| decode(name_of(number), &read_blob::read(blobs, whole(number))?);
-    let (newest, passed_over) = match read_one(highest_number) {
-        Ok(newest) => (newest, None),
-        Err(OpenError::Corrupt(corrupt)) => {
-            let passed_over = Some(SkippedCheckpoint { number: highest_number, corrupt });
-            match listed.keys().rev().nth(1) {
-                Some(predecessor) => (read_one(*predecessor)?, passed_over),
-                None => return Ok(LoadedCheckpoints { highest_number, passed_over, ..LoadedCheckpoints::default() }),
+    blobs.submit(BlobTag(0), BlobOp::List { shard, kind: BlobKind::Checkpoint });
+    let mut files = CheckpointFiles::new(&read_blob::listing(blobs.wait_done().1)?);
+    files.run(blobs);
+    files.finish()
+}
+
+/// Reads all listed checkpoints in one round. Errors in files outside the newest chain do not count.
+pub(crate) struct CheckpointFiles {
+    /// File lengths by number.
+    listed: BTreeMap<u64, u64>,
+    reader: Reader<BlobName>,
+    decoded: Decoded,
+}
+
+type Decoded = BTreeMap<BlobName, Result<OneCheckpoint, OpenError>>;
+
+impl CheckpointFiles {
+    pub(crate) fn new(listed: &[(BlobName, u64)]) -> CheckpointFiles {
+        let mut reader = Reader::new(READS_MAX);
+        listed.iter().for_each(|&(name, bytes)| reader.push(name, Range { name, at: 0, bytes }));
+        let listed = listed.iter().map(|(name, bytes)| (name.number, *bytes)).collect();
+        let mut files = CheckpointFiles { listed, reader, decoded: Decoded::new() };
+        files.decode_arrived();
+        files
+    }
+
+    fn decode_arrived(&mut self) {
+        self.decoded.extend(std::iter::from_fn(|| self.reader.poll_decoded(decode)));
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.reader.is_done()
+    }
+
+    /// Merges the newest chain. Fails as [`load`] does.
+    pub(crate) fn finish(mut self) -> Result<LoadedCheckpoints, OpenError> {
+        let Some((highest, newest)) = self.decoded.pop_last() else { return Ok(LoadedCheckpoints::default()) };
+        let (newest, passed_over) = match newest {
+            Err(OpenError::Corrupt(corrupt)) => {
+                let predecessor = self.decoded.pop_last().map(|(_, decoded)| decoded).transpose()?;
+                (predecessor, Some(SkippedCheckpoint { number: highest.number, corrupt }))
             }
-        }
-        Err(error) => return Err(error),
-    };
+            newest => (Some(newest?), None),
+        };
+        Ok(merge(chain_of(newest, self.decoded)?, &self.listed, passed_over))
+    }
+}
 
-    // The chain lies between the base and the newest checkpoint, so one round of reads fetches every link.
-    // Failed writes may have left other files in between. Their errors do not count.
-    let between = newest.state.base_number..newest.state.name.number;
-    let ranges: Vec<Range> = listed.keys().copied().filter(|number| between.contains(number)).map(whole).collect();
-    let mut files = BTreeMap::new();
-    read_blob::read_each(blobs, &ranges, |index, read| drop(files.insert(ranges[index].name, read)));
+impl Reading for CheckpointFiles {
+    fn poll_op(&mut self) -> Option<(BlobTag, BlobOp)> {
+        self.reader.poll_op()
+    }
 
+    fn handle(&mut self, tag: BlobTag, done: BlobDone) {
+        self.reader.handle(tag, done);
+        self.decode_arrived();
+    }
+}
+
+/// Returns the base and the deltas up to `newest`.
+fn chain_of(newest: Option<OneCheckpoint>, mut files: Decoded) -> Result<Vec<OneCheckpoint>, OpenError> {
     // Newest first, down to the base.
-    let mut chain = vec![newest];
+    let mut chain = Vec::from_iter(newest);
     while let Some(above) = chain.last()
         && !above.state.is_base
     {
         let (name, lsn, base_number) = (above.state.name, above.state.lsn, above.state.base_number);
         let broken = |why: String| FormatError::damaged(HEAD_BYTES as u64, why).named(name);
         // The decoder guarantees that a delta has a lower-numbered predecessor.
-        let previous = name_of(above.state.previous.unwrap_or(0));
-        let Some(read) = files.remove(&previous) else {
+        let previous = BlobName { number: above.state.previous.unwrap_or(0), ..name };
+        let Some(below) = files.remove(&previous).transpose()? else {
             return Err(broken(format!("the delta builds on {previous}, which is missing")));
         };
-        let below = decode(previous, &read?)?;
         if below.state.lsn > lsn || below.state.base_number != base_number {
             return Err(broken(format!("the delta builds on {previous}, which belongs to another chain")));
         }
         chain.push(below);
     }
     chain.reverse();
+    Ok(chain)
+}
 
+fn merge(
+    chain: Vec<OneCheckpoint>,
+    listed: &BTreeMap<u64, u64>,
+    passed_over: Option<SkippedCheckpoint>,
+) -> LoadedCheckpoints {
     let file_bytes = |number: u64| listed.get(&number).copied().unwrap_or(0);
     let numbers: Vec<u64> = chain.iter().map(|part| part.state.name.number).collect();
     let passed_number = passed_over.as_ref().map(|passed: &SkippedCheckpoint| passed.number);
@@ -105,7 +145,7 @@ pub fn load(blobs: &mut dyn Blobs, shard: ShardId) -> Result<LoadedCheckpoints, 
         number: numbers.last().copied(),
         base_bytes: numbers.first().map_or(0, |number| file_bytes(*number)),
         delta_bytes: numbers.iter().skip(1).map(|number| file_bytes(*number)).sum(),
-        highest_number,
+        highest_number: listed.keys().next_back().copied().unwrap_or(0),
         leftovers: listed
             .keys()
             .copied()
@@ -119,7 +159,7 @@ pub fn load(blobs: &mut dyn Blobs, shard: ShardId) -> Result<LoadedCheckpoints, 
         (loaded.lsn, loaded.epoch, loaded.segments) = (part.state.lsn, part.state.epoch, part.state.segments);
         fold(&mut loaded.objects, part.objects);
     }
-    Ok(loaded)
+    loaded
 }
 
 struct OneCheckpoint {

@@ -8,66 +8,105 @@ use crate::error::OpenError;
 use crate::format::FormatError;
 use crate::format::v1::head::{FileHead, HEAD_BYTES};
 use crate::format::v1::segment::{self, SegmentIndex, Trailer};
-use crate::spill::read_blob::{self, Range};
-use model::media::{BlobName, Blobs};
+use crate::spill::read_blob::{READS_MAX, Range, Reader, Reading};
+use model::media::{BlobDone, BlobName, BlobOp, BlobTag, Blobs};
 use model::planted::{Bug, planted};
 use std::collections::BTreeMap;
 
 /// The first read covers this many bytes at the end, which usually includes the whole footer.
 const TAIL_BYTES: u64 = 64 * 1024;
+/// The most reads in flight in a bucket. At 50 ms a read, a start opens 5,000 segments a second.
+const BUCKET_READS_MAX: usize = 256;
 
 /// Reads and verifies the header, trailer and footer of a segment of `length` bytes, but not its records.
 ///
 /// # Errors
 /// `Corrupt` names the file and position of damage. `Newer` names an unknown feature.
 pub fn load(blobs: &mut dyn Blobs, name: BlobName, length: u64) -> Result<SegmentIndex, OpenError> {
-    Ok(load_all(blobs, &[(name, length)])?.remove(0))
+    let mut indexes = SegmentIndexes::new(&[(name, length)], false);
+    indexes.run(blobs);
+    Ok(indexes.finish()?.remove(0))
 }
 
-/// Loads the indexes of segments, given as names and lengths, and returns the indexes in the same order.
-///
-/// One round of concurrent reads fetches all heads and tails. A second round fetches footers that exceed their tails.
-///
-/// # Errors
-/// As [`load`], for the first segment in `files` that fails.
-pub fn load_all(blobs: &mut dyn Blobs, files: &[(BlobName, u64)]) -> Result<Vec<SegmentIndex>, OpenError> {
-    let mut ends = Vec::new();
-    for &(name, length) in files {
-        if planted(Bug::RecoveryReadsAll) {
-            read_blob::read(blobs, Range { name, at: 0, bytes: length })?;
-        }
-        ends.push(Range { name, at: 0, bytes: length.min(HEAD_BYTES as u64) });
-        ends.push(Range { name, at: length.saturating_sub(TAIL_BYTES), bytes: length.min(TAIL_BYTES) });
-    }
-    // Each answer is decoded on arrival, so memory holds only the tails in flight.
-    let (mut heads, mut indexes) = (BTreeMap::new(), BTreeMap::new());
-    let (mut trailers, mut footers) = (Vec::new(), Vec::new());
-    read_blob::read_each(blobs, &ends, |end, read| {
-        let (file, is_head) = (end / 2, end % 2 == 0);
-        let (name, length) = files[file];
-        let named = |error: FormatError| error.named(name);
-        if is_head {
-            heads.insert(file, read.and_then(|head| FileHead::decode_named(&head, name).map_err(named)));
-            return;
-        }
-        match read.and_then(|tail| decode_tail(&tail, name, length).map_err(named)) {
-            Ok(Footer::Decoded(index)) => drop(indexes.insert(file, Ok(index))),
-            Ok(Footer::Longer(trailer)) => {
-                let (at, bytes) = trailer.footer();
-                footers.push(Range { name, at, bytes });
-                trailers.push((file, trailer));
+/// Loads the indexes of many segments concurrently. Only a footer that exceeds its tail needs a second round trip.
+pub(crate) struct SegmentIndexes {
+    /// Each read carries its segment's name and length.
+    reader: Reader<(BlobName, u64, Part)>,
+    indexes: BTreeMap<BlobName, Result<SegmentIndex, OpenError>>,
+}
+
+#[derive(Clone, Copy)]
+enum Part {
+    Head,
+    Tail,
+    Footer(Trailer),
+}
+
+impl SegmentIndexes {
+    pub(crate) fn new(files: &[(BlobName, u64)], is_in_bucket: bool) -> SegmentIndexes {
+        let mut reader = Reader::new(if is_in_bucket { BUCKET_READS_MAX } else { READS_MAX });
+        for &(name, length) in files {
+            // The trailer repeats the head's name, version and features, so a bucket saves that request.
+            if !is_in_bucket {
+                let bytes = if planted(Bug::RecoveryReadsAll) { length } else { length.min(HEAD_BYTES as u64) };
+                reader.push((name, length, Part::Head), Range { name, at: 0, bytes });
             }
-            Err(error) => drop(indexes.insert(file, Err(error))),
+            let bytes = length.min(TAIL_BYTES);
+            reader.push((name, length, Part::Tail), Range { name, at: length - bytes, bytes });
         }
-    });
-    read_blob::read_each(blobs, &footers, |footer, read| {
-        let (file, trailer) = trailers[footer];
-        let (name, length) = files[file];
-        let decode =
-            |footer: &[u8]| segment::decode_footer(&trailer, footer, length).map_err(|error| error.named(name));
-        indexes.insert(file, read.and_then(|footer| decode(&footer)));
-    });
-    heads.into_values().zip(indexes.into_values()).map(|(head, index)| head.and(index)).collect()
+        let mut indexes = SegmentIndexes { reader, indexes: BTreeMap::new() };
+        indexes.decode_arrived();
+        indexes
+    }
+
+    /// Decodes each answer on arrival, so that memory holds only the tails in flight.
+    fn decode_arrived(&mut self) {
+        while let Some(((name, length, part), decoded)) = self.reader.poll_decoded(decode) {
+            let index = match decoded {
+                Ok(None) => continue,
+                Ok(Some(Footer::Longer(trailer))) => {
+                    let (at, bytes) = trailer.footer();
+                    self.reader.push((name, length, Part::Footer(trailer)), Range { name, at, bytes });
+                    continue;
+                }
+                Ok(Some(Footer::Decoded(index))) => Ok(index),
+                Err(error) => Err(error),
+            };
+            // The head's error wins, whichever answer arrives first.
+            if matches!(part, Part::Head) || !self.indexes.contains_key(&name) {
+                self.indexes.insert(name, index);
+            }
+        }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.reader.is_done()
+    }
+
+    /// The indexes, ascending by number. Fails as [`load`] does, for the first segment that fails.
+    pub(crate) fn finish(self) -> Result<Vec<SegmentIndex>, OpenError> {
+        self.indexes.into_values().collect()
+    }
+}
+
+impl Reading for SegmentIndexes {
+    fn poll_op(&mut self) -> Option<(BlobTag, BlobOp)> {
+        self.reader.poll_op()
+    }
+
+    fn handle(&mut self, tag: BlobTag, done: BlobDone) {
+        self.reader.handle(tag, done);
+        self.decode_arrived();
+    }
+}
+
+fn decode((name, length, part): (BlobName, u64, Part), bytes: &[u8]) -> Result<Option<Footer>, OpenError> {
+    let decoded = match part {
+        Part::Head => FileHead::decode_named(bytes, name).map(|_| None),
+        Part::Tail => decode_tail(bytes, name, length).map(Some),
+        Part::Footer(trailer) => segment::decode_footer(&trailer, bytes, length).map(Footer::Decoded).map(Some),
+    };
+    decoded.map_err(|error| error.named(name))
 }
 
 enum Footer {

@@ -15,7 +15,7 @@ pub fn declared() -> System {
     declared_with_tail(1 << 20)
 }
 
-fn declared_with_tail(tail_bytes_max: u64) -> System {
+pub fn declared_with_tail(tail_bytes_max: u64) -> System {
     let mut system = System::new(1, tail_bytes_max);
     let declare = DeclareTopic {
         topic: TopicId([1; 16]),

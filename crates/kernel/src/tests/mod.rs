@@ -12,6 +12,7 @@ mod faults;
 mod feeds;
 mod figures;
 mod finds;
+mod hand_over;
 mod leases;
 mod leftovers;
 mod lending;

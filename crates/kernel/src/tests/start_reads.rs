@@ -4,9 +4,10 @@
 use super::system::TestBlobs;
 use crate::format::v1::checkpoint::{self, CheckpointState};
 use crate::format::v1::segment::SegmentWriter;
-use crate::shard::{Loaded, ShardConfig};
+use crate::shard::{Loaded, OpenError, ShardConfig};
 use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use model::{Lsn, Offset, PartitionId, ShardEpoch, ShardId};
+use std::collections::BTreeSet;
 
 /// Answers all pending operations in one round trip, the last operation first.
 #[derive(Default)]
@@ -15,10 +16,19 @@ struct SlowStore {
     answers: Vec<(BlobTag, BlobDone)>,
     /// The number of operations in each round trip.
     trips: Vec<usize>,
+    /// If set, the first read of each range has a flipped bit. The set holds the ranges read so far.
+    garbled: Option<BTreeSet<(BlobName, u64)>>,
 }
 
 impl Blobs for SlowStore {
     fn submit(&mut self, tag: BlobTag, op: BlobOp) {
+        if let (Some(garbled), &BlobOp::Get { name, at, len }) = (&mut self.garbled, &op)
+            && garbled.insert((name, at))
+        {
+            let mut bytes = self.blobs.files[&name][at as usize..][..len as usize].to_vec();
+            bytes[len as usize - 1] ^= 1;
+            return self.answers.push((tag, BlobDone::Got(Ok(bytes.into()))));
+        }
         self.blobs.submit(tag, op);
     }
 
@@ -35,8 +45,8 @@ impl Blobs for SlowStore {
     }
 }
 
-/// Loads the worst case: a full chain, a torn newest checkpoint, and footers that need a second read.
-fn trips_of_a_start(segment_count: u64) -> Vec<usize> {
+/// Stores the worst case: a full chain, and footers that need a second read.
+fn stored(segment_count: u64) -> SlowStore {
     let mut store = SlowStore::default();
     let (shard, epoch) = (ShardId(0), ShardEpoch(1));
     for number in 1..=segment_count {
@@ -60,7 +70,20 @@ fn trips_of_a_start(segment_count: u64) -> Vec<usize> {
         };
         store.blobs.files.insert(state.name, checkpoint::encode(&state, std::iter::empty()).concat());
     }
-    store.blobs.files.insert(name(33), b"torn".to_vec());
+    store
+}
+
+fn with_torn_checkpoint(mut store: SlowStore) -> SlowStore {
+    store.blobs.files.insert(BlobName { shard: ShardId(0), kind: BlobKind::Checkpoint, number: 33 }, b"torn".to_vec());
+    store
+}
+
+fn load_from_bucket(store: &mut SlowStore) -> Result<usize, OpenError> {
+    Loaded::load(&ShardConfig { is_in_bucket: true, ..ShardConfig::default() }, store).map(|loaded| loaded.segments())
+}
+
+fn trips_of_a_start(segment_count: u64) -> Vec<usize> {
+    let mut store = with_torn_checkpoint(stored(segment_count));
     let loaded = Loaded::load(&ShardConfig::default(), &mut store).expect("only the newest checkpoint is damaged");
     assert_eq!((loaded.segments() as u64, loaded.runs() as u64), (segment_count, segment_count + 5 * 7_999));
     store.trips
@@ -75,4 +98,22 @@ fn a_start_reads_64_pieces_at_a_time_and_waits_for_an_answer_at_most_10_times() 
         assert!(dependent <= 10, "{dependent} dependent reads for {segment_count} segments");
         assert_eq!(trips.iter().max(), Some(&64));
     }
+}
+
+#[test]
+fn a_start_from_a_bucket_with_500_segments_takes_four_round_trips() {
+    let mut store = stored(500);
+    assert_eq!(load_from_bucket(&mut store), Ok(500));
+    assert_eq!(store.trips, [1, 33, 256, 249]);
+}
+
+#[test]
+fn a_damaged_newest_checkpoint_in_a_bucket_is_not_passed_over() {
+    let Err(OpenError::Corrupt(corrupt)) = load_from_bucket(&mut with_torn_checkpoint(stored(1))) else { panic!() };
+    assert_eq!(corrupt.name, "ckpt/00/00000000-00000021");
+}
+
+#[test]
+fn a_start_rereads_bytes_that_were_damaged_in_transit() {
+    assert_eq!(load_from_bucket(&mut SlowStore { garbled: Some(BTreeSet::new()), ..stored(6) }), Ok(6));
 }

@@ -430,7 +430,11 @@ impl System {
 
     pub fn fail_wal(&mut self, index: usize) {
         let error = MediaError::Io { name: "wal".into(), why: "a failed sync".into() };
-        self.members[index].shard.handle_wal(self.now, WalDone::Failed(error));
+        self.tell_wal(index, WalDone::Failed(error));
+    }
+
+    pub fn tell_wal(&mut self, index: usize, done: WalDone) {
+        self.members[index].shard.handle_wal(self.now, done);
         self.drain(index);
     }
 

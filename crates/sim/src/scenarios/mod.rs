@@ -192,6 +192,25 @@ pub fn suited(bug: Bug) -> &'static str {
         | Bug::WillLostAtTakeOver
         | Bug::WillAfterDisconnect
         | Bug::WillDelayIgnored => "mqtt",
+        Bug::DeletedWithoutLook
+        | Bug::LookedBeforeCheckpoint
+        | Bug::FenceCollected
+        | Bug::LastLogObjectCollected
+        | Bug::OnlyLastEpochFenced
+        | Bug::CheckpointListedBeforeClaim
+        | Bug::ServedBeforeOpen
+        | Bug::AckedAcrossGap
+        | Bug::OtherBytesOnRetry
+        | Bug::OwnPutTakenForFence
+        | Bug::ConflictTakenForTaken
+        | Bug::TimeoutTakenForFailure
+        | Bug::NameUsedAgain
+        | Bug::LeaseFromAnswer
+        | Bug::SleeperDelivers
+        | Bug::SuccessorAnswersEarly
+        | Bug::ReleasedWithPutsUnderWay => "bucket",
+        Bug::EvictedBeforeCopied | Bug::CheckpointCopiedBeforeSegments | Bug::EpochOfCloneAccepted => "tiered",
+        Bug::PendingPlaceForgotten | Bug::DedupeLostInHandOver => "cluster",
         _ => "kernel",
     }
 }

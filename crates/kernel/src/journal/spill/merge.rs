@@ -96,6 +96,8 @@ pub(crate) struct Merge {
     share_bytes: i64,
     /// Segments excluded from merging after a read error.
     excluded: BTreeSet<u64>,
+    /// The source whose read ended the last abandoned job.
+    suspect: Option<u64>,
 }
 
 /// A running merge or compaction.
@@ -681,6 +683,9 @@ impl Journal {
     /// jobs.
     fn merge_abort(&mut self, rotten: Option<u64>) {
         let Some(job) = self.merge.job.take() else { return };
+        // A read from a bucket may fail in transit, so only the second failure in a row excludes the source.
+        let is_repeated = std::mem::replace(&mut self.merge.suspect, rotten) == rotten;
+        let rotten = rotten.filter(|_| is_repeated || !self.config.is_in_bucket);
         if let (Some(compacting), Some(_)) = (&job.compacting, rotten) {
             self.compaction.exclude(compacting.partition);
         }

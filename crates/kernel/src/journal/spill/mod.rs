@@ -146,7 +146,7 @@ impl Spill {
         segment_next: u64,
         leftovers: Vec<BlobName>,
     ) -> Spill {
-        let first = blob_number(epoch, 1);
+        let first = if planted(Bug::NameUsedAgain) { 1 } else { blob_number(epoch, 1) };
         Spill {
             segment_next: first.max(segment_next),
             checkpoint_next: first.max(loaded.highest_number + 1),
