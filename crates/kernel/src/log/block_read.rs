@@ -8,11 +8,8 @@
 //! gap that is small compared with the preceding block, so at most a ninth of a read is wasted. After a larger gap or a
 //! change of file, the same thread issues the next read: a handoff would cost as much as the read. If a range fails,
 //! its blocks are retried one by one, so only the damaged block is lost.
-//!
-//! A network can damage bytes in transit, so a block counts as damaged only after a reread ([`Rereads`]).
 
 use crate::format::v1::segment::{Block, Shift};
-use crate::spill::read_blob::Rereads;
 use bytes::Bytes;
 use model::media::{BlobDone, BlobKind, BlobName, BlobOp, MediaError};
 use model::{Corrupt, Offset, PartitionId, ShardId};
@@ -96,7 +93,6 @@ pub struct BlockRead {
     count: usize,
     /// A coalesced read failed, so blocks are now read singly.
     one_by_one: bool,
-    rereads: Rereads,
     checked: VerifiedBlocks,
 }
 
@@ -167,7 +163,6 @@ impl BlockRead {
             range,
             count: 0,
             one_by_one: false,
-            rereads: Rereads::default(),
             checked: VerifiedBlocks::default(),
         }
     }
@@ -195,14 +190,8 @@ impl BlockRead {
         let corrupt = |why| MediaError::Corrupt(Corrupt { name: name.to_string(), at: first.pos(), why });
         let error = match done {
             BlobDone::Got(Ok(bytes)) if bytes.len() == wanted => {
-                let kept = self.checked.pieces.len();
                 self.checked.take(self.segment, (blocks, self.range.shift), &bytes);
-                if self.checked.stopped.is_some() && self.rereads.doubts(&bytes) {
-                    self.checked.pieces.truncate(kept);
-                    self.checked.stopped = None;
-                } else {
-                    self.count += count;
-                }
+                self.count += count;
                 return;
             }
             BlobDone::Got(Ok(bytes)) => corrupt(format!("read {} bytes, expected {wanted}", bytes.len())),
@@ -371,19 +360,6 @@ mod tests {
             let good = if damaged < 2 { damaged } else { damaged + 1 };
             assert_eq!(served(&checked, 0, 700), (stored.batches[..good].concat(), good as u64));
         }
-    }
-
-    #[test]
-    fn a_block_that_was_damaged_in_transit_is_read_again() {
-        let (stored, mut count) = (stored(), 0);
-        let checked = BlockRead::new(ShardId(0), stored.range(0)).run(|op| {
-            let BlobOp::Get { name, at, len } = op else { panic!("{op:?}") };
-            let mut bytes = stored.files[&name][at as usize..][..len as usize].to_vec();
-            count += 1;
-            bytes[len as usize - count] ^= u8::from(count == 3 || count == 4);
-            BlobDone::Got(Ok(bytes.into()))
-        });
-        assert_eq!((served(&checked, 0, 700), checked.stopped), ((stored.batches.concat(), 7), None));
     }
 
     #[test]

@@ -26,14 +26,14 @@ pub struct Range {
 
 /// Tells damage in storage from damage in transit: only stored damage returns the same bytes twice.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Rereads {
+struct Rereads {
     count: u8,
     last_crc: Option<u32>,
 }
 
 impl Rereads {
     /// Takes bytes that failed their check. Returns true if another read may bring sound bytes.
-    pub(crate) fn doubts(&mut self, bytes: &[u8]) -> bool {
+    fn doubts(&mut self, bytes: &[u8]) -> bool {
         let crc = crc32c(bytes);
         self.count += 1;
         self.last_crc.replace(crc) != Some(crc) && self.count <= REREADS_MAX
