@@ -334,7 +334,8 @@ impl Shard {
     /// True if every decision is durable, or if the WAL has failed. Unlike `idle`, this waits for no spill or peer.
     pub fn is_quiet(&self) -> bool {
         let is_decided = self.gate.is_empty() && self.queues.fanouts.is_empty() && self.producers.is_idle();
-        self.journal.has_failed() || (is_decided && (self.journal.is_flushed() || planted(Bug::ReleasedWithPutsUnderWay)))
+        self.journal.has_failed()
+            || (is_decided && (self.journal.is_flushed() || planted(Bug::ReleasedWithPutsUnderWay)))
     }
 
     /// The next effect.

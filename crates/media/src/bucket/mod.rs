@@ -7,6 +7,8 @@ pub mod blobs;
 pub mod identity;
 pub mod memory;
 pub mod names;
+pub mod objects;
+pub mod owner;
 pub mod probe;
 pub mod retry;
 pub mod store;

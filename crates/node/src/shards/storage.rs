@@ -208,6 +208,7 @@ impl Storage {
             shard,
             declared,
             shard_count: self.shard_count,
+            is_in_bucket: false,
             tail_bytes_max: self.shard_tail_bytes_max(),
             read_ahead_bytes_max: self.settings.read_ahead_bytes_max / u64::from(self.shard_count.max(1)),
             retention_check_ms: self.settings.retention_check_ms,
