@@ -12,6 +12,7 @@ use crate::queue::{
 };
 use crate::subscription::ConsumerId;
 use crate::survey::Survey;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Batch;
 use model::{HolderId, LeaderEpoch, NamespaceId, Offset, PartitionId, TopicId};
@@ -64,7 +65,7 @@ impl Ctx {
 }
 
 /// A request from a head to a shard.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Command {
     /// Appends one batch to a partition. Replies once the batch is durable.
     Publish(Publish),
@@ -219,7 +220,7 @@ impl Command {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Publish {
     pub partition: PartitionId,
     /// The epoch that the sender expects, if any. A mismatch rejects the batch.
@@ -234,7 +235,7 @@ pub struct Publish {
 }
 
 /// A precondition of a publish that the head cannot check itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Condition {
     /// The sequenced batch is already in the log. The head would reject the batch now, for example for its timestamp,
     /// but retrying an acknowledged batch must succeed. Otherwise fails with [`crate::error::PublishError::NotStored`].
@@ -244,7 +245,7 @@ pub enum Condition {
     Keyed,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Read {
     pub partition: PartitionId,
     pub from: Offset,
@@ -259,7 +260,7 @@ pub struct Read {
 }
 
 /// The isolation level of a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Isolation {
     /// All durable records, including those of open transactions.
     High,
@@ -267,7 +268,7 @@ pub enum Isolation {
     Stable,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Locate {
     pub partition: PartitionId,
     pub by: LocateBy,
@@ -275,7 +276,7 @@ pub struct Locate {
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum LocateBy {
     /// The first offset that can be read.
     Start,
@@ -290,14 +291,14 @@ pub enum LocateBy {
     EpochEnd(LeaderEpoch),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Trim {
     pub partition: PartitionId,
     /// `None` trims all currently visible records.
     pub before: Option<Offset>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DeclareTopic {
     /// The new topic's id: random bytes from the head's driver.
     pub topic: TopicId,
@@ -309,7 +310,7 @@ pub struct DeclareTopic {
 }
 
 /// Replaces a topic's settings and partition count.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct AlterTopic {
     pub topic: TopicId,
     /// The settings that the caller last saw. The command fails if they have changed.
@@ -322,7 +323,7 @@ pub struct AlterTopic {
     pub validate_only: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Describe {
     pub partition: PartitionId,
     /// Maximum number of producers to report, lowest ids first.
@@ -330,7 +331,7 @@ pub struct Describe {
 }
 
 /// A topic's settings: those that the kernel enforces, and those that it stores for the head.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct TopicSettings {
     /// Retention removes records older than this. `None`: no age limit.
     pub retention_ms: Option<u64>,
@@ -350,7 +351,7 @@ pub struct TopicSettings {
 }
 
 /// When and how a topic's partitions are compacted (`journal/spill/compaction.rs`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Compaction {
     /// Records younger than this are never compacted away.
     pub lag_ms_min: u64,

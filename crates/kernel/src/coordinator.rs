@@ -12,7 +12,9 @@
 
 use crate::auth::{Access, Action, OriginalOf, Resource};
 use crate::command::{Command, Ctx};
+use crate::lease::FilterOf;
 use crate::reply::Reply;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{HolderId, Now, Ticket, TopicId};
 use std::any::Any;
@@ -76,6 +78,10 @@ pub trait Coordinator: Any + Send {
     fn original_of(&self) -> Option<OriginalOf> {
         None
     }
+    /// Tells a node how to compile the head's lease filters when they arrive from another node.
+    fn filter_of(&self) -> Option<FilterOf> {
+        None
+    }
     /// Access tables to publish in the catalog. Only the kernel's own coordinator (`auth/registry.rs`) has any.
     fn access(&self) -> Option<Arc<Access>> {
         None
@@ -83,7 +89,7 @@ pub trait Coordinator: Any + Send {
 }
 
 /// A durable key-value pair of a coordinator. The latest value wins, and `None` deletes the key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Note {
     pub key: Bytes,
     pub value: Option<Bytes>,

@@ -8,6 +8,7 @@ use crate::outbox::Stage;
 use crate::queue::{Delivery, Notice};
 use crate::reply::Reply;
 use crate::spill::Work;
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::media::{BlobOp, BlobTag, MediaError, WalOp};
 use model::{HolderId, PartitionId, ShardEpoch, ShardId, Ticket};
 use std::sync::Arc;
@@ -36,7 +37,7 @@ pub enum Effect {
     /// Pure computation that would block the shard for too long. The driver calls `work.run()` in the background and
     /// passes the result to [`crate::Shard::handle_work`].
     Work(Work),
-    /// Sends a message to another shard of this node, in order.
+    /// Sends a message to another shard, in order.
     Send { shard: ShardId, message: ShardMessage },
     /// The WAL has failed. The driver stops accepting connections, reports not ready and exits, so that a restart
     /// recovers from the medium's real contents.
@@ -45,7 +46,7 @@ pub enum Effect {
 
 /// A message between shards. When either end starts, a shard resends its state and its outbox, which repairs the
 /// messages lost in a crash.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ShardMessage {
     /// Home to owner: the full list of topics placed on the owner. The owner creates missing partitions, updates
     /// settings and drops unlisted partitions. The list covers all ids below `partition_next`.
@@ -64,6 +65,8 @@ pub enum ShardMessage {
     Transfer { stage: Stage, previous: u64, number: u64, bytes: bytes::Bytes },
     /// The effects of all transfers of this stage up to `number` are durable.
     Confirm { stage: Stage, number: u64 },
+    /// From the driver, in a peer's name: the peer is reachable in this epoch, and earlier messages may be lost.
+    Resync { epoch: ShardEpoch },
 }
 
 impl ShardMessage {
@@ -75,6 +78,7 @@ impl ShardMessage {
             Self::Unplace { .. }
             | Self::Placed { .. }
             | Self::Epoch { .. }
+            | Self::Resync { .. }
             | Self::Transfer { .. }
             | Self::Confirm { .. } => None,
         }

@@ -2,12 +2,14 @@
 //! One small error enum per operation. Every variant maps to a wire code in each head's `errors.rs`, exhaustively.
 
 use crate::auth::quotas::Party;
+use crate::catalog::cell::read_flaw;
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::media::MediaError;
 use model::{Corrupt, ErrorKind, LeaderEpoch, Offset};
 use std::fmt;
 
 /// The bound that refuses a new or larger object. Only a deletion or a higher bound helps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Full {
     /// The node's memory for declared objects.
     Memory,
@@ -30,7 +32,7 @@ impl fmt::Display for Full {
 }
 
 /// The client's leader epoch differs from the partition's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum EpochMismatch {
     /// The client is behind: it must learn the new epoch first.
     Older { current: LeaderEpoch },
@@ -38,7 +40,7 @@ pub enum EpochMismatch {
     Newer { current: LeaderEpoch },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum PublishError {
     /// The partition does not exist.
     NotFound,
@@ -80,7 +82,7 @@ pub enum PublishError {
     NotOwner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ReadError {
     NotFound,
     Denied,
@@ -98,7 +100,7 @@ pub enum ReadError {
     NotOwner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum LocateError {
     NotFound,
     Denied,
@@ -109,7 +111,7 @@ pub enum LocateError {
     NotOwner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum TrimError {
     NotFound,
     Denied,
@@ -122,19 +124,19 @@ pub enum TrimError {
     NotOwner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum DeclareError {
     Denied,
     Exists,
     Full(Full),
     /// Empty, too long, `.`, `..`, or a character outside `[A-Za-z0-9._-]`.
-    Name(&'static str),
+    Name(#[borsh(deserialize_with = "read_flaw")] &'static str),
     /// The count is zero or exceeds `max`.
     PartitionCount {
         max: u32,
     },
     /// A setting has an invalid value.
-    Setting(&'static str),
+    Setting(#[borsh(deserialize_with = "read_flaw")] &'static str),
     Overloaded {
         retry_after_ms: u32,
     },
@@ -144,7 +146,7 @@ pub enum DeclareError {
     NotOwner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum AlterError {
     NotFound,
     Denied,
@@ -160,7 +162,7 @@ pub enum AlterError {
         max: u32,
     },
     /// A setting has an invalid value.
-    Setting(&'static str),
+    Setting(#[borsh(deserialize_with = "read_flaw")] &'static str),
     Overloaded {
         retry_after_ms: u32,
     },
@@ -169,7 +171,7 @@ pub enum AlterError {
     NotOwner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum DescribeError {
     NotFound,
     Denied,
@@ -178,7 +180,7 @@ pub enum DescribeError {
     NotOwner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum DeleteError {
     NotFound,
     Denied,
@@ -186,7 +188,7 @@ pub enum DeleteError {
     NotOwner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ProducerError {
     Denied,
     Overloaded { retry_after_ms: u32 },
@@ -195,7 +197,7 @@ pub enum ProducerError {
     NotOwner,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum CoordinatorError {
     Denied,
     /// This shard hosts no coordinator with that number.

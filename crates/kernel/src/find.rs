@@ -7,6 +7,7 @@
 //! [`crate::command::TopicSettings::is_indexed`]. A search scans all other records, so the index changes only the cost.
 
 use crate::origin::Origin;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Record;
 use model::{Offset, PartitionId};
@@ -18,7 +19,7 @@ pub const ID_HEADER: &[u8] = b"message-id";
 pub const KEYS_HEADER: &[u8] = b"keys";
 
 /// Searches one partition from the newest record to the oldest. Needs `Read` on the topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Find {
     pub partition: PartitionId,
     pub kind: TermKind,
@@ -33,7 +34,7 @@ pub struct Find {
     pub bytes_max: u32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum TermKind {
     /// The record's key, or a word of [`KEYS_HEADER`].
     Key,
@@ -42,7 +43,7 @@ pub enum TermKind {
 }
 
 /// The reply to a [`Find`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Found {
     /// Newest first.
     pub records: Vec<StoredRecord>,
@@ -51,7 +52,7 @@ pub struct Found {
 }
 
 /// One record of a partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct StoredRecord {
     pub offset: Offset,
     pub timestamp_ms: i64,
@@ -60,7 +61,7 @@ pub struct StoredRecord {
     pub record: Bytes,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum FindError {
     NotFound,
     Denied,

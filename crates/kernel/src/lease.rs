@@ -11,6 +11,7 @@
 //! Source: `docs/internals/leases.md`.
 
 use crate::origin::Origin;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Record;
 use model::{Offset, PartitionId, ShardId};
@@ -25,7 +26,7 @@ pub const ITEMS_MAX: usize = 16_384;
 pub const STAMPS_PER_MS: u64 = 512;
 
 /// Leases records, and waits for records if none is ready. Needs `Read` on the group and on every source.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Acquire {
     pub group: Arc<str>,
     /// In order of priority: an earlier source is drained first. Rotate the list between polls for fairness.
@@ -75,7 +76,7 @@ impl Acquire {
 }
 
 /// A place to lease records from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Source {
     /// A topic's partition, which keeps its records for other readers.
     Partition(PartitionId),
@@ -85,7 +86,7 @@ pub enum Source {
 }
 
 /// The first offset that a new ledger delivers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Start {
     First,
     End,
@@ -98,7 +99,7 @@ pub enum Start {
 }
 
 /// The records that must wait for each other. One reply may hold several such records, in offset order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Order {
     None,
     /// A record waits while a record with the same key is leased or delayed. Records without a key never wait.
@@ -110,16 +111,36 @@ pub enum Order {
 type Predicate = dyn Fn(Origin, &Record<'_>) -> bool + Send + Sync;
 
 /// A pure and quick test of a record. The shard runs the test and logs only the result.
-#[derive(Clone)]
-pub struct Filter(Arc<Predicate>);
+#[derive(Clone, BorshSerialize, BorshDeserialize)]
+pub struct Filter {
+    source: Bytes,
+    /// `None` after decoding: the receiving node must compile `source` with a [`FilterOf`].
+    #[borsh(skip)]
+    predicate: Option<Arc<Predicate>>,
+}
+
+/// Compiles the source of a filter. Returns `None` for a malformed source, or for the source of another head.
+pub type FilterOf = fn(&[u8]) -> Option<Filter>;
 
 impl Filter {
     pub fn new(accepts: impl Fn(Origin, &Record<'_>) -> bool + Send + Sync + 'static) -> Filter {
-        Filter(Arc::new(accepts))
+        Filter { source: Bytes::new(), predicate: Some(Arc::new(accepts)) }
     }
 
+    /// Adds the head's own encoding of the filter. Only a filter with a source can run on another node.
+    #[must_use]
+    pub fn with_source(self, source: Bytes) -> Filter {
+        Filter { source, ..self }
+    }
+
+    /// The source of a decoded filter, which is not compiled yet.
+    pub fn uncompiled(&self) -> Option<&[u8]> {
+        self.predicate.is_none().then_some(&self.source[..])
+    }
+
+    /// An uncompiled filter accepts every record, because the group would settle a refused record for good.
     pub fn accepts(&self, origin: Origin, record: &Record<'_>) -> bool {
-        (self.0)(origin, record)
+        self.predicate.as_ref().is_none_or(|accepts| accepts(origin, record))
     }
 }
 
@@ -131,7 +152,11 @@ impl fmt::Debug for Filter {
 
 impl PartialEq for Filter {
     fn eq(&self, other: &Filter) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+        match (&self.predicate, &other.predicate) {
+            (Some(own), Some(other)) => Arc::ptr_eq(own, other),
+            (None, None) => self.source == other.source,
+            _ => false,
+        }
     }
 }
 
@@ -141,7 +166,7 @@ impl Eq for Filter {}
 ///
 /// The right to read the group covers this write. A head must therefore derive the topic from the group, and never
 /// from a client's request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DeadLetters {
     pub shard: ShardId,
     pub partition: PartitionId,
@@ -150,7 +175,7 @@ pub struct DeadLetters {
 }
 
 /// The reply to an [`Acquire`]. Every lease in the reply is durable.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Acquired {
     /// Grouped by source. Empty if the wait ended or the poll was cancelled.
     pub records: Vec<Leased>,
@@ -161,7 +186,7 @@ pub struct Acquired {
 }
 
 /// A leased record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Leased {
     pub source: Source,
     /// The partition's index in its topic; 0 for a queue.
@@ -178,7 +203,7 @@ pub struct Leased {
 }
 
 /// Identifies one lease. A receipt stays valid through extensions and restarts, until the lease ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
 pub struct Receipt {
     /// The partition, or the queue's id.
     pub partition: PartitionId,
@@ -189,14 +214,14 @@ pub struct Receipt {
 }
 
 /// Ends or extends leases. Needs `Read` on the group and on each receipt's source.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Resolve {
     pub group: Arc<str>,
     pub receipts: Vec<Receipt>,
     pub how: Resolution,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Resolution {
     /// Settles the record as processed.
     Ack,
@@ -212,7 +237,7 @@ pub enum Resolution {
 pub type Resolved = Vec<Result<(), ReceiptError>>;
 
 /// The reason why one receipt had no effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ReceiptError {
     /// The lease has ended, or never existed in this group.
     Stale,
@@ -223,7 +248,7 @@ pub enum ReceiptError {
 }
 
 /// Creates, resets, deletes or describes ledgers. The reply has the figures of each ledger that exists afterwards.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Manage {
     /// `None` selects every group that the caller may describe, and is valid only with `Describe`.
     pub group: Option<Arc<str>>,
@@ -232,7 +257,7 @@ pub struct Manage {
     pub action: LedgerAction,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum LedgerAction {
     /// Creates the missing ledgers. Needs `Read` on group and topic.
     Open(Start),
@@ -245,7 +270,7 @@ pub enum LedgerAction {
 }
 
 /// The state of one group on one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct LedgerFigures {
     pub group: Arc<str>,
     /// The name of the topic or queue.
@@ -270,7 +295,7 @@ pub struct LedgerFigures {
 }
 
 /// Counts of records since the ledger was created or reset. The counts survive restarts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Totals {
     pub delivered: u64,
     pub acked: u64,
@@ -279,7 +304,7 @@ pub struct Totals {
 }
 
 /// A leased or delayed record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct LeaseFigures {
     pub offset: Offset,
     pub deliveries: u32,
@@ -287,7 +312,7 @@ pub struct LeaseFigures {
 }
 
 /// The reason why a whole command failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum LeaseError {
     /// The partition or queue does not exist on this shard, or the ledger was deleted during the wait.
     NotFound,

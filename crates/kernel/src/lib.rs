@@ -37,6 +37,7 @@ pub mod state;
 pub mod subscription;
 pub mod survey;
 pub mod timer;
+mod trail;
 
 #[cfg(test)]
 mod tests;

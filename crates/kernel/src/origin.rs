@@ -13,6 +13,7 @@
 //!
 //! Invariant: a stored batch carries only the mark that its head stated, never a mark that a client wrote.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::ProducerEpoch;
 use model::batch::{self, Header, Numbering};
 
@@ -20,7 +21,7 @@ use model::batch::{self, Header, Numbering};
 const MARK: u8 = 0x50;
 
 /// Identifies the head that wrote a batch. The number is stored, so a head never changes its number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
 pub struct Origin(pub u8);
 
 impl Origin {

@@ -15,16 +15,18 @@ use crate::error::Full;
 use crate::origin::Origin;
 use crate::routing::{self, BindError, Kind};
 use crate::subscription::{self, ConsumerId, Handle, SettleReason};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Batch;
 use model::{HolderId, PartitionId, TopicId};
+use std::io;
 use std::sync::Arc;
 
 /// The first id of volatile queues. These ids are never written to disk.
 pub const VOLATILE_FROM: u64 = 1 << 63;
 
 /// The lifetime of an object.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Lifetime {
     /// Lives until deleted. The object and its records survive restarts.
     #[default]
@@ -36,7 +38,7 @@ pub enum Lifetime {
 }
 
 /// A topic that routes records to queues and other topics through bindings.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct RoutedTopic {
     pub id: TopicId,
     pub name: Arc<str>,
@@ -45,7 +47,7 @@ pub struct RoutedTopic {
     pub owner: Option<Arc<str>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct RoutedTopicSettings {
     pub kind: Kind,
     pub life: Lifetime,
@@ -77,7 +79,7 @@ impl RoutedTopicSettings {
 }
 
 /// A queue's identity and settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Queue {
     /// The id of the queue's partition. See [`VOLATILE_FROM`].
     pub id: PartitionId,
@@ -87,7 +89,7 @@ pub struct Queue {
     pub owner: Option<Arc<str>>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct QueueSettings {
     pub life: Lifetime,
     /// Delete the queue when its last consumer leaves.
@@ -106,7 +108,7 @@ pub struct QueueSettings {
 }
 
 /// The destination of rejected, expired, dropped and repeatedly failed records.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DeadLetter {
     pub topic: Arc<str>,
     /// Replaces the routing key. `None` keeps the record's own keys.
@@ -115,7 +117,7 @@ pub struct DeadLetter {
 
 /// Creates a routed topic unless the name exists. The reply holds the actual topic, which the head compares with the
 /// request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DeclareRoutedTopic {
     /// The new topic's id: random bytes from the head's driver.
     pub id: TopicId,
@@ -129,7 +131,7 @@ pub struct DeclareRoutedTopic {
 }
 
 /// Creates a queue unless the name exists. The reply holds the actual queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DeclareQueue {
     pub name: Arc<str>,
     /// `None` only looks the queue up.
@@ -140,14 +142,14 @@ pub struct DeclareQueue {
 
 /// Replaces an object's settings, except its lifetime. The reply counts changed objects: 0 if the object is gone or no
 /// longer matches `seen`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Alter<T> {
     pub name: Arc<str>,
     pub seen: Arc<T>,
     pub settings: Arc<T>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Declared<T> {
     pub object: Arc<T>,
     pub existed: bool,
@@ -156,7 +158,7 @@ pub struct Declared<T> {
     pub consumers: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Bind {
     pub source: Arc<str>,
     pub destination: BindTo,
@@ -164,7 +166,7 @@ pub struct Bind {
     pub arguments: routing::Arguments,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum BindTo {
     /// A queue, or a partitioned topic if no queue has this name.
     Queue(Arc<str>),
@@ -172,7 +174,7 @@ pub enum BindTo {
 }
 
 /// Publishes records to a routed topic. The reply waits until all durable destinations have them durably.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Route {
     /// Empty for the default topic.
     pub topic: Arc<str>,
@@ -220,7 +222,7 @@ impl Route {
 /// Cancels the delayed records that were routed to `topic` under `id`. Needs write permission on the topic.
 ///
 /// The shard keeps no index of delayed records, so a recall also succeeds if no such record waits.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Recall {
     pub topic: Arc<str>,
     /// At most 255 bytes.
@@ -230,7 +232,7 @@ pub struct Recall {
 }
 
 /// Routing inputs other than keys.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Attributes {
     pub headers: Vec<(Bytes, AttributeValue)>,
     pub message_id: Option<Bytes>,
@@ -240,12 +242,12 @@ pub struct Attributes {
 }
 
 /// [`routing::Value`], owned.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, BorshSerialize, BorshDeserialize)]
 pub enum AttributeValue {
     Void,
     Bool(bool),
     Int(i64),
-    Float(f64),
+    Float(#[borsh(serialize_with = "write_bits", deserialize_with = "read_bits")] f64),
     Bytes(Bytes),
     Other(Bytes),
 }
@@ -253,7 +255,16 @@ pub enum AttributeValue {
 /// Equality only detects changes and never decides a route, so it is harmless that NaN differs from itself.
 impl Eq for AttributeValue {}
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A client may send NaN, which borsh refuses as a float.
+fn write_bits(value: &f64, writer: &mut impl io::Write) -> io::Result<()> {
+    value.to_bits().serialize(writer)
+}
+
+fn read_bits(reader: &mut impl io::Read) -> io::Result<f64> {
+    u64::deserialize_reader(reader).map(f64::from_bits)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Routed {
     /// Number of queues that accepted the records; 0 if none did.
     pub queues: u32,
@@ -262,7 +273,7 @@ pub struct Routed {
 }
 
 /// Starts a consumer, which receives a queue's records as [`crate::Effect::Deliver`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Consume {
     pub queue: Arc<str>,
     /// Chosen by the head and unique within the holder.
@@ -278,7 +289,7 @@ pub struct Consume {
     pub room_bytes: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Pool {
     /// Chosen by the head and unique within the holder.
     pub id: u64,
@@ -286,7 +297,7 @@ pub struct Pool {
 }
 
 /// A flow-control update for consumers. Gets no reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Credit {
     /// Returns byte credit after deliveries have been sent.
     Room { consumer: ConsumerId, bytes: u64 },
@@ -299,20 +310,20 @@ pub enum Credit {
 }
 
 /// A holder's reference to an unsettled delivery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
 pub struct Lease {
     pub queue: PartitionId,
     pub handle: Handle,
 }
 
 /// Ends leases of this holder.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Settle {
     pub leases: Vec<Lease>,
     pub how: SettleAction,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum SettleAction {
     /// Removes the record as processed.
     Ack,
@@ -323,7 +334,7 @@ pub enum SettleAction {
 }
 
 /// Advances two-step acknowledgements. Between the steps a record is *received*: never delivered again, but unsettled.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Handshake {
     pub queue: Arc<str>,
     /// The first step: ends these leases and returns their prefetch credit. Ended leases are ignored.
@@ -335,7 +346,7 @@ pub struct Handshake {
 }
 
 /// A record delivered to a consumer or returned by a take.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Delivery {
     /// `None` for a take.
     pub consumer: Option<ConsumerId>,
@@ -358,7 +369,7 @@ pub struct Delivery {
 }
 
 /// A record's dead-letter history. Stored beside the record, which stays as published.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Deaths {
     /// The destination of the latest dead-lettering.
     pub sent: DeadLetterRoute,
@@ -367,14 +378,14 @@ pub struct Deaths {
 }
 
 /// The topic and keys with which a dead letter was republished.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DeadLetterRoute {
     pub topic: Arc<str>,
     pub keys: Vec<Bytes>,
 }
 
 /// Counts how often one queue dead-lettered a record for one reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Death {
     pub queue: Arc<str>,
     pub why: SettleReason,
@@ -386,7 +397,7 @@ pub struct Death {
 }
 
 /// The result of a take.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct TakenRecord {
     pub delivery: Delivery,
     /// Number of ready records left.
@@ -394,7 +405,7 @@ pub struct TakenRecord {
 }
 
 /// An unsolicited message to a holder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Notice {
     /// The consumer's queue was deleted.
     ConsumerGone(ConsumerId),
@@ -403,7 +414,7 @@ pub enum Notice {
 }
 
 /// Publishes and settlements that commit together or not at all.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Atomic {
     pub routes: Vec<Route>,
     pub settles: Vec<Settle>,
@@ -417,7 +428,7 @@ impl Atomic {
 }
 
 /// The reason why a queue command failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum QueueError {
     /// No such topic.
     NoTopic,
@@ -460,7 +471,7 @@ pub enum QueueError {
 }
 
 /// The object and action that were denied.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Denied {
     Topic {
         name: Arc<str>,

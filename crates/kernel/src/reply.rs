@@ -10,11 +10,12 @@ use crate::find::{FindError, Found};
 use crate::lease::{Acquired, LeaseError, LedgerFigures, Resolved};
 use crate::queue::{self, Queue, QueueError, Routed, RoutedTopic, TakenRecord};
 use crate::survey::Surveyed;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
 /// The reply to a [`crate::Command`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Reply {
     Published(Result<Published, PublishError>),
     Read(Result<ReadReply, ReadError>),
@@ -87,9 +88,14 @@ impl Reply {
             Command::Gone | Command::CancelPoll { .. } | Command::Credit(_) | Command::Settle(_) => return None,
         })
     }
+
+    /// Returns the answer to a command that may or may not have had its effect. `None` for a command without a reply.
+    pub fn in_doubt(command: &Command) -> Option<Reply> {
+        Reply::not_owner(command).as_ref().map(log_failed)
+    }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Published {
     pub base_offset: Offset,
     /// The partition's first readable offset.
@@ -98,7 +104,7 @@ pub struct Published {
     pub duplicate: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct ReadReply {
     /// Whole batches in offset order, one or more per piece. The first batch may start before the requested offset.
     pub pieces: Vec<Bytes>,
@@ -112,7 +118,7 @@ pub struct ReadReply {
     pub aborted: Vec<(ProducerId, Offset)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Located {
     /// `None` if no record matches.
     pub offset: Option<Offset>,
@@ -122,24 +128,24 @@ pub struct Located {
     pub leader_epoch: LeaderEpoch,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Trimmed {
     pub start: Offset,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Declared {
     pub topic: TopicId,
     pub partition_count: u32,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Altered {
     pub topic: TopicId,
     pub partition_count: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Described {
     pub start: Offset,
     pub high: Offset,
@@ -153,7 +159,7 @@ pub struct Described {
 }
 
 /// A producer that a partition knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DescribedProducer {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
@@ -163,7 +169,7 @@ pub struct DescribedProducer {
     pub last_ms: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct ProducerReady {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,

@@ -91,7 +91,9 @@ impl Shard {
         Ok(shard)
     }
 
-    /// Emits the first catalog and the startup messages to peers. Call once on every shard after all shards are open.
+    /// Emits the first catalog and the startup messages to peers. Call once, after `open`.
+    ///
+    /// An unknown epoch is 0. The driver then reports the peer later, with [`ShardMessage::Resync`].
     pub fn hello(&mut self, _now: Now, shard_epochs: Arc<[ShardEpoch]>) {
         self.peers().greet(shard_epochs);
         self.journal.maintain_reserve();

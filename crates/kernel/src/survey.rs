@@ -8,13 +8,14 @@
 use crate::queue::{BindTo, Queue, RoutedTopic};
 use crate::routing::BindingPosition;
 use crate::subscription::{ConsumerId, Depth};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::{HolderId, PartitionId};
 use std::ops::{AddAssign, Range};
 use std::sync::Arc;
 
 /// A query to a namespace's cell. Results include only objects that the caller may describe.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Survey {
     /// A page of queues in id order, starting at `from`. An empty page need not be the last.
     Queues { from: PartitionId },
@@ -34,7 +35,7 @@ pub enum Survey {
     BindingsTo { destination: BindTo },
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Surveyed {
     pub queues: Vec<QueueFigures>,
     /// Boxed, because every [`crate::Reply`] is as large as the largest kind.
@@ -48,7 +49,7 @@ pub struct Surveyed {
     pub bindings_behind: Option<BindingPosition>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct BindingFigures {
     pub source: Arc<str>,
     pub destination: BindTo,
@@ -57,7 +58,7 @@ pub struct BindingFigures {
     pub arguments: Bytes,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct QueueFigures {
     pub queue: Arc<Queue>,
     pub depth: Depth,
@@ -69,7 +70,7 @@ pub struct QueueFigures {
     pub flow: Flow,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct ConsumerFigures {
     pub holder: HolderId,
     /// The holder's own id for the consumer.
@@ -85,7 +86,7 @@ pub struct ConsumerFigures {
 }
 
 /// The records that clients published to a routed topic since the node started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct TopicFlow {
     pub received: u64,
     /// Counts a record once for each queue that took the record.
@@ -93,7 +94,7 @@ pub struct TopicFlow {
 }
 
 /// A queue's traffic counters since the node started, in records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Flow {
     pub published: u64,
     /// Deliveries to consumers that acknowledge.
@@ -133,7 +134,7 @@ impl Flow {
 }
 
 /// A figure by which operators sort queues.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum QueueMeasure {
     /// Ready and unsettled records together.
     Records,
@@ -156,7 +157,7 @@ impl QueueMeasure {
 }
 
 /// Queue names with one figure each. All names share one buffer, so a piece needs no allocation per queue.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct QueueIndex {
     names: String,
     entries: Vec<(Range<usize>, u64)>,
@@ -170,6 +171,6 @@ impl QueueIndex {
     }
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, u64)> {
-        self.entries.iter().map(|(name, figure)| (&self.names[name.clone()], *figure))
+        self.entries.iter().filter_map(|(name, figure)| Some((self.names.get(name.clone())?, *figure)))
     }
 }

@@ -19,8 +19,9 @@
 use crate::compression::{self, Compression, InflateError};
 use crate::limits::BATCH_BYTES_MAX;
 use crate::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, crc, varint};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use std::fmt;
+use std::{fmt, io};
 
 /// Bytes before the first record.
 pub const HEADER_BYTES: usize = 61;
@@ -184,6 +185,10 @@ impl Batch {
     ///
     /// Rejects control batches, which only the broker writes. Does not decompress records.
     pub fn check(bytes: Bytes, bytes_max: usize) -> Result<Batch, BatchError> {
+        Batch::check_up_to(bytes, bytes_max.min(BATCH_BYTES_MAX))
+    }
+
+    fn check_up_to(bytes: Bytes, bytes_max: usize) -> Result<Batch, BatchError> {
         if bytes.is_empty() {
             return Err(BatchError::Empty);
         }
@@ -197,7 +202,6 @@ impl Batch {
         if header.bytes != bytes.len() || header.bytes < HEADER_BYTES {
             return Err(BatchError::Length);
         }
-        let bytes_max = bytes_max.min(BATCH_BYTES_MAX);
         if bytes.len() > bytes_max {
             return Err(BatchError::TooLarge { bytes: bytes.len(), bytes_max });
         }
@@ -239,6 +243,19 @@ impl Batch {
     /// The header as received.
     pub fn header(&self) -> &Header {
         &self.header
+    }
+}
+
+impl BorshSerialize for Batch {
+    fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
+        self.bytes.serialize(writer)
+    }
+}
+
+/// Validates a batch from another node again. The shard judges the size, as for a batch that a local head has built.
+impl BorshDeserialize for Batch {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Batch> {
+        Batch::check_up_to(Bytes::deserialize_reader(reader)?, usize::MAX).map_err(io::Error::other)
     }
 }
 

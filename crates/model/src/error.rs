@@ -2,6 +2,7 @@
 //! Error kinds, grouped by who must act. Each operation has its own small enum, and `kind()` classifies it for metrics
 //! and logs.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use std::fmt;
 
 /// A coarse error class that says who must act.
@@ -24,7 +25,7 @@ pub enum ErrorKind {
 }
 
 /// The location and description of damaged stored bytes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Corrupt {
     /// File or object, relative to the data directory or bucket.
     pub name: String,

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Identifiers. Objects are identified by number rather than by name, and numbers are never reused.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use std::fmt;
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
         pub struct $name(pub $inner);
 
         impl fmt::Display for $name {
@@ -112,7 +113,7 @@ impl Offset {
 }
 
 /// A topic: 16 bytes, random (version 4 layout). The zero id means "none".
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
 pub struct TopicId(pub [u8; 16]);
 
 impl TopicId {

@@ -490,6 +490,7 @@ fn name_of(message: &ShardMessage) -> &'static str {
         ShardMessage::Unplace { .. } => "unplace",
         ShardMessage::Placed { .. } => "placed",
         ShardMessage::Epoch { .. } => "epoch",
+        ShardMessage::Resync { .. } => "resync",
         ShardMessage::Cells { .. } => "cells",
         ShardMessage::Transfer { .. } => "transfer",
         ShardMessage::Confirm { .. } => "confirm",

@@ -32,6 +32,7 @@ use contract::numbers::CoordinatorNumber;
 use kernel::Ctx;
 use kernel::auth::{Action, OriginalOf};
 use kernel::coordinator::{Acted, Coordinator, Decision, Note};
+use kernel::lease::FilterOf;
 use model::{HolderId, Now, Ticket, TopicId};
 use serde::Serialize;
 
@@ -181,6 +182,10 @@ impl Coordinator for Registry {
 
     fn permits(&self, _ctx: &Ctx, _input: &Bytes) -> bool {
         true
+    }
+
+    fn filter_of(&self) -> Option<FilterOf> {
+        Some(crate::filter::Filter::compile)
     }
 
     fn original_of(&self) -> Option<OriginalOf> {

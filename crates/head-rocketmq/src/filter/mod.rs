@@ -13,7 +13,9 @@ mod tests;
 mod tokens;
 
 use crate::message::View;
+use bytes::Bytes;
 use condition::Condition;
+use kernel::lease;
 use std::sync::Arc;
 
 /// A longer expression is rejected.
@@ -23,7 +25,14 @@ const TAG: &str = "TAGS";
 
 /// A parsed filter, which is cheap to clone. The default filter matches every message.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Filter(Option<Arc<Condition>>);
+pub struct Filter(Option<Arc<Parsed>>);
+
+#[derive(Debug, PartialEq)]
+struct Parsed {
+    condition: Condition,
+    /// `KIND:EXPRESSION`, from which another node parses the same filter.
+    source: Bytes,
+}
 
 /// The parser admits no NaN.
 impl Eq for Filter {}
@@ -43,7 +52,19 @@ impl Filter {
             "SQL92" => parser::parse(expression).map_err(|error| error.to_string())?,
             _ => return Err("the filter type is neither TAG nor SQL92".to_owned()),
         };
-        Ok(Filter(Some(Arc::new(condition))))
+        Ok(Filter(Some(Arc::new(Parsed { condition, source: format!("{kind}:{expression}").into() }))))
+    }
+
+    /// The filter in the form that a shard runs. `None` if every message matches.
+    pub fn for_leases(&self) -> Option<lease::Filter> {
+        let (source, filter) = (self.0.as_ref()?.source.clone(), self.clone());
+        Some(lease::Filter::new(move |origin, record| filter.matches(&View::of(*record, origin))).with_source(source))
+    }
+
+    /// Rebuilds the result of [`Filter::for_leases`] on another node.
+    pub fn compile(source: &[u8]) -> Option<lease::Filter> {
+        let (kind, expression) = str::from_utf8(source).ok()?.split_once(':')?;
+        Filter::parse(kind, expression).ok()?.for_leases()
     }
 
     /// True if the caller need not look at messages.
@@ -57,7 +78,7 @@ impl Filter {
 
     /// Evaluates the filter on any source of properties. An unknown outcome does not match.
     pub fn matches_properties<'a>(&self, property: impl Fn(&str) -> Option<&'a str>) -> bool {
-        self.0.as_ref().is_none_or(|condition| condition.evaluate(&property) == Some(true))
+        self.0.as_ref().is_none_or(|parsed| parsed.condition.evaluate(&property) == Some(true))
     }
 }
 

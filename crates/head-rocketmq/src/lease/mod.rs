@@ -15,7 +15,6 @@ use crate::dead_letters::RESENT_QUEUE;
 use crate::error::Error;
 use crate::filter::Filter;
 use crate::groups::{Committed, GroupSettings};
-use crate::message::View;
 use crate::properties::DLQ_ORIGIN_TOPIC;
 use crate::tasks::Broker;
 use crate::topics::Topic;
@@ -23,8 +22,8 @@ use bytes::Bytes;
 use kernel::auth::Action;
 use kernel::catalog::Placement;
 use kernel::lease::{
-    self, Acquire, Acquired, DeadLetters, LedgerAction, LedgerFigures, Manage, Order, Receipt, ReceiptError,
-    Resolution, Resolve, Resolved, Start,
+    Acquire, Acquired, DeadLetters, LedgerAction, LedgerFigures, Manage, Order, Receipt, ReceiptError, Resolution,
+    Resolve, Resolved, Start,
 };
 use kernel::{Command, Reply};
 use model::planted::{Bug, planted};
@@ -226,7 +225,6 @@ fn manage(group: &str, queues: &[Placement], action: LedgerAction) -> Command {
 }
 
 fn rules(receive: &Receive<'_>, group: &GroupSettings, dead_letters: DeadLetters) -> Acquire {
-    let filter = Some(receive.filter.clone()).filter(|filter| !filter.is_all());
     let order = match (receive.is_ordered || receive.lite.is_some(), group.consume_message_orderly) {
         (true, _) => Order::Source,
         (false, true) if planted(Bug::MessageGroupsUnordered) => Order::None,
@@ -238,8 +236,7 @@ fn rules(receive: &Receive<'_>, group: &GroupSettings, dead_letters: DeadLetters
         start: if receive.starts_first || receive.lite.is_some() { Start::First } else { USUAL_START },
         records_max: receive.count_max.min(COUNT_MAX),
         order,
-        filter: filter
-            .map(|filter| lease::Filter::new(move |origin, record| filter.matches(&View::of(*record, origin)))),
+        filter: receive.filter.for_leases(),
         attempt: receive.attempt.clone(),
         deliveries_max: Some(group.retry_max_times.saturating_add(1)),
         dead_letters: Some(dead_letters),

@@ -13,6 +13,7 @@ use super::quotas::Quotas;
 use super::rights::{Client, Expressions, User};
 use super::rule_set::RuleSet;
 use super::{EVERYONE, Kind, Original, OriginalOf, Principal, Rule, Verdict};
+use crate::trail::Trail;
 use model::NamespaceId;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeSet;
@@ -36,9 +37,10 @@ pub struct Access {
     rules: RuleSets,
     /// The rules that deny one named user a topic, from every address.
     denials: Arc<RuleSets>,
-    pub(super) originals: Arc<[OriginalOf]>,
+    pub(crate) originals: Arc<[OriginalOf]>,
     grants: RedBlackTreeMapSync<(NamespaceId, Arc<str>), Arc<CompiledGrant>>,
     namespace_next: u64,
+    pub(crate) trail: Trail<FactKey>,
 }
 
 /// A grant and the rights compiled from it.
@@ -163,13 +165,14 @@ impl Access {
         self.originals.iter().any(|original_of| original_of(name) == Some(Original::Unfiltered))
     }
 
-    fn admit(&self, namespace: NamespaceId, name: &str, client: Client) -> Option<Principal> {
+    pub(super) fn admit(&self, namespace: NamespaceId, name: &str, client: Client) -> Option<Principal> {
         let (name, account) = self.users.get_key_value(name)?;
         let granted = self.grants.get(&(namespace, name.clone()));
         let user = User {
             name: name.clone(),
             is_administrator: is_administrator(account),
             is_superuser: is_superuser(account),
+            is_unchecked: false,
             expressions: granted.map(|granted| granted.expressions.clone()).unwrap_or_default(),
             rules: [&**name, EVERYONE].iter().filter_map(|user| self.rule_set(namespace, user).cloned()).collect(),
             originals: self.originals.clone(),
@@ -189,9 +192,14 @@ impl Access {
     }
 
     /// Stores or removes a fact. Never fails: a fact that does not match its key is ignored.
-    pub(super) fn apply(&mut self, key: FactKey, fact: Option<Fact>) {
+    pub(crate) fn apply(&mut self, key: FactKey, fact: Option<Fact>) {
+        self.trail.push(key.clone());
         match (key, fact) {
             (FactKey::Namespace(name), Some(Fact::Namespace(namespace))) => {
+                // A replica may see the removal and the new creation of a name as one change.
+                if let Some(before) = self.namespaces.get(&name).filter(|before| before.id != namespace.id) {
+                    self.cells.remove(before.id);
+                }
                 self.cells.insert(namespace.id, namespace.shard);
                 self.namespaces.insert_mut(name, Arc::new(namespace));
             }
@@ -224,6 +232,19 @@ impl Access {
     /// The lowest namespace id that was never assigned.
     pub fn namespace_next(&self) -> u64 {
         self.namespace_next.max(NamespaceId::DEFAULT.0 + 1)
+    }
+
+    /// The keys of all facts.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = FactKey> {
+        let keys = self.fact(&FactKey::NamespaceNext).map(|_| FactKey::NamespaceNext).into_iter();
+        let keys = keys.chain(self.namespaces().map(|(name, _)| FactKey::Namespace(name.clone())));
+        let keys =
+            keys.chain(self.quotas.all().flat_map(|(subject, amounts)| {
+                amounts.keys().map(|measure| FactKey::Quota(subject.clone(), *measure))
+            }));
+        let keys = keys.chain(self.users().map(|(name, _)| FactKey::User(name.clone())));
+        let keys = keys.chain(self.all_rules().map(|(there, rule)| FactKey::Rule(there, rule.clone())));
+        keys.chain(self.grants().map(|(there, user, _)| FactKey::Grant(there, user.clone())))
     }
 
     pub fn fact(&self, key: &FactKey) -> Option<Fact> {

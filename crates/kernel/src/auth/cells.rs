@@ -7,8 +7,10 @@
 //!   1. A row never changes, and a namespace id is never reused. A stale table therefore never names a wrong shard.
 //!   2. The default namespace lives on the meta shard, with or without a row.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::{NamespaceId, ShardId};
 use rpds::RedBlackTreeMapSync;
+use std::io;
 
 /// A persistent map from namespace to shard. A clone takes constant time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,5 +38,17 @@ impl Cells {
 
     pub(crate) fn remove(&mut self, namespace: NamespaceId) {
         self.0.remove_mut(&namespace);
+    }
+}
+
+impl BorshSerialize for Cells {
+    fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
+        self.0.iter().collect::<Vec<_>>().serialize(writer)
+    }
+}
+
+impl BorshDeserialize for Cells {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Cells> {
+        Ok(Cells(Vec::<(NamespaceId, ShardId)>::deserialize_reader(reader)?.into_iter().collect()))
     }
 }

@@ -8,6 +8,7 @@
 //! may connect. A user's rights (`rights.rs`) travel with each command, so a decision needs no lookup.
 
 pub mod access;
+mod caller;
 pub mod cells;
 pub mod facts;
 mod key_filter;
@@ -21,6 +22,7 @@ mod rule_set;
 pub mod views;
 
 pub use access::Access;
+pub use caller::Caller;
 pub use network::Network;
 pub use pattern::{Pattern, PatternError};
 pub use rights::{Original, OriginalOf, Resource, User};
@@ -66,7 +68,7 @@ impl Principal {
     /// Lifts all checks but keeps the name. A head's private binding then counts against its own user's limits.
     #[must_use]
     pub fn unchecked(self) -> Principal {
-        self.edited(|user| user.is_superuser = true)
+        self.edited(|user| (user.is_superuser, user.is_unchecked) = (true, true))
     }
 
     fn edited(mut self, edit: impl FnOnce(&mut User)) -> Principal {

@@ -12,6 +12,7 @@
 //! Source of the precedence between users and client ids: KIP-55.
 
 use crate::format::v1::fields::{Fields, put_text};
+use borsh::{BorshDeserialize, BorshSerialize};
 use core::net::IpAddr;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
@@ -63,7 +64,8 @@ impl Measure {
 }
 
 /// One way to tell clients apart. The numbers are stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
+#[borsh(use_discriminant = true)]
 pub enum Party {
     User = 0,
     ClientId = 1,

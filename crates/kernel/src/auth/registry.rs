@@ -361,16 +361,7 @@ impl Coordinator for Registry {
 
     fn snapshot(&self, emit: &mut dyn FnMut(Note)) {
         let access = &self.access;
-        let keys = access.fact(&FactKey::NamespaceNext).map(|_| FactKey::NamespaceNext).into_iter();
-        let keys = keys.chain(access.namespaces().map(|(name, _)| FactKey::Namespace(name.clone())));
-        let keys =
-            keys.chain(access.quotas.all().flat_map(|(subject, amounts)| {
-                amounts.keys().map(|measure| FactKey::Quota(subject.clone(), *measure))
-            }));
-        let keys = keys.chain(access.users().map(|(name, _)| FactKey::User(name.clone())));
-        let keys = keys.chain(access.all_rules().map(|(there, rule)| FactKey::Rule(there, rule.clone())));
-        let keys = keys.chain(access.grants().map(|(there, user, _)| FactKey::Grant(there, user.clone())));
-        for key in keys {
+        for key in access.keys() {
             let value = access.fact(&key).map(|fact| fact.encode());
             emit(Note { key: key.encode(), value });
         }

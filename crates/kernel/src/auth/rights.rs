@@ -15,6 +15,7 @@ use super::key_filter::{self, Variables, Wanted};
 use super::pattern::{Pattern, PatternError};
 use super::rule::{Action, Kind, Names, Rule, Verdict};
 use super::rule_set::RuleSet;
+use borsh::{BorshDeserialize, BorshSerialize};
 use core::net::IpAddr;
 use model::NamespaceId;
 use std::sync::Arc;
@@ -120,6 +121,8 @@ pub struct User {
     pub name: Arc<str>,
     pub(super) is_administrator: bool,
     pub(super) is_superuser: bool,
+    /// A head has set `is_superuser`, whatever the account says.
+    pub(super) is_unchecked: bool,
     pub(super) expressions: Arc<Expressions>,
     /// The user's own rules and the rules for everyone.
     pub(super) rules: Vec<Arc<RuleSet>>,
@@ -130,7 +133,8 @@ pub struct User {
 /// Equal users get the same verdicts, so their clients can share cached answers. Only rules look at the client.
 impl PartialEq for User {
     fn eq(&self, other: &User) -> bool {
-        let User { name, is_administrator, is_superuser, expressions, rules, originals: _, client } = self;
+        let User { name, is_administrator, is_superuser, is_unchecked: _, expressions, rules, originals: _, client } =
+            self;
         (name, *is_administrator, *is_superuser) == (&other.name, other.is_administrator, other.is_superuser)
             && (expressions, rules) == (&other.expressions, &other.rules)
             && (rules.is_empty() || *client == other.client)
@@ -138,7 +142,7 @@ impl PartialEq for User {
 }
 
 /// The properties of a connection, which outlast a change of rights.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct Client {
     pub address: Option<IpAddr>,
     pub id: Option<Arc<str>>,

@@ -12,6 +12,7 @@
 use super::key_filter;
 use super::network::Network;
 use crate::format::v1::fields::{Fields, put_text};
+use borsh::{BorshDeserialize, BorshSerialize};
 use core::net::IpAddr;
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ const TEXT_BYTES_MAX: usize = 1024;
 const ALL_ACTIONS: u8 = u8::MAX;
 
 /// An operation that needs permission. The numbers are stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+#[borsh(use_discriminant = true)]
 pub enum Action {
     Describe = 0,
     /// Includes consuming, joining a group, and using the resource as a binding's source.

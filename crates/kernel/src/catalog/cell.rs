@@ -9,9 +9,11 @@ use crate::catalog::{Catalog, Placement, Topic};
 use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
 use crate::error::{AlterError, DeclareError, DeleteError};
 use crate::footprint::{Footprint, Tally};
+use borsh::BorshDeserialize;
 use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use model::{Lsn, PartitionId, ShardId, TopicId};
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -19,6 +21,15 @@ use std::sync::Arc;
 const STORED_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of partitions in a cell. At the limit, declares fail until topics are deleted.
 const PARTITIONS_MAX: u64 = 4_000_000;
+
+const ID_ZERO: &str = "the topic id must not be zero";
+const NAME_EMPTY: &str = "the topic name must not be empty";
+const NAME_DOTS: &str = "a topic name is not \".\" or \"..\"";
+const NAME_LONG: &str = "a topic name has at most 255 bytes";
+const NAME_CONTROL: &str = "a topic name has no control characters";
+const BATCH_LARGE: &str = "the batch size limit must not exceed 16 MiB";
+const SETTINGS_LARGE: &str = "the topic's settings exceed 64 KiB";
+const FLAWS: [&str; 7] = [ID_ZERO, NAME_EMPTY, NAME_DOTS, NAME_LONG, NAME_CONTROL, BATCH_LARGE, SETTINGS_LARGE];
 
 /// All decided topics, whether durable yet or not.
 #[derive(Debug)]
@@ -92,7 +103,7 @@ pub fn decide_declare(
         return Err(DeclareError::Exists);
     }
     if declare.topic == TopicId::NONE {
-        return Err(DeclareError::Setting("the topic id must not be zero"));
+        return Err(DeclareError::Setting(ID_ZERO));
     }
     if declare.partition_count == 0 || declare.partition_count > PARTITIONS_PER_TOPIC_MAX {
         return Err(DeclareError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
@@ -168,30 +179,36 @@ pub fn decide_delete(topics: &Topics, ctx: &Ctx, id: TopicId) -> Result<Arc<Topi
     }
 }
 
+/// Decodes the reason for which another node has refused a name or a setting.
+pub(crate) fn read_flaw(reader: &mut impl io::Read) -> io::Result<&'static str> {
+    let text = String::deserialize_reader(reader)?;
+    Ok(FLAWS.into_iter().find(|flaw| *flaw == text).unwrap_or("the topic's name or settings are invalid"))
+}
+
 /// Refuses only names that break a URL or a terminal. Each head checks its own protocol's alphabet.
 fn check_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
-        return Err("the topic name must not be empty");
+        return Err(NAME_EMPTY);
     }
     if name == "." || name == ".." {
-        return Err("a topic name is not \".\" or \"..\"");
+        return Err(NAME_DOTS);
     }
     if name.len() > TOPIC_NAME_BYTES_MAX {
-        return Err("a topic name has at most 255 bytes");
+        return Err(NAME_LONG);
     }
     if name.chars().any(char::is_control) {
-        return Err("a topic name has no control characters");
+        return Err(NAME_CONTROL);
     }
     Ok(())
 }
 
 fn check_settings(settings: &TopicSettings) -> Result<(), &'static str> {
     if settings.batch_bytes_max as usize > BATCH_BYTES_MAX {
-        return Err("the batch size limit must not exceed 16 MiB");
+        return Err(BATCH_LARGE);
     }
     let stored: usize = settings.stored.iter().map(|(name, value)| name.len() + value.len()).sum();
     if stored > STORED_BYTES_MAX {
-        return Err("the topic's settings exceed 64 KiB");
+        return Err(SETTINGS_LARGE);
     }
     Ok(())
 }

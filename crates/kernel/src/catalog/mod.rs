@@ -10,9 +10,12 @@
 
 pub mod cell;
 pub mod meta;
+pub mod update;
 
 use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::command::{Ctx, TopicSettings};
+use crate::trail::Trail;
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::nodes::NodeTable;
 use model::{LeaderEpoch, NamespaceId, PartitionId, ShardEpoch, ShardId, TopicId};
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
@@ -39,6 +42,7 @@ pub struct Catalog {
     by_id: HashTrieMapSync<TopicId, Arc<Topic>>,
     /// Detects names that differ only in dots and underscores. The key is the name with dots for underscores.
     alike: RedBlackTreeMapSync<(NamespaceId, Arc<str>), TopicId>,
+    trail: Trail<TopicId>,
     /// The catalogs of the other cells. Only [`Catalog::merged`] fills this map.
     other_cells: RedBlackTreeMapSync<ShardId, Arc<Catalog>>,
     /// The epoch of each shard, by number.
@@ -50,7 +54,7 @@ pub struct Catalog {
 }
 
 /// One topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Topic {
     pub id: TopicId,
     pub namespace: NamespaceId,
@@ -62,7 +66,7 @@ pub struct Topic {
 }
 
 /// A partition's location. Placement is stored, never hashed, so that a partition can move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Placement {
     pub partition: PartitionId,
     pub shard: ShardId,
@@ -225,6 +229,7 @@ impl Catalog {
         if let Some(name) = with_dots(&topic.name) {
             self.alike.insert_mut((topic.namespace, name), topic.id);
         }
+        self.trail.push(topic.id);
         self.by_name.insert_mut((topic.namespace, topic.name.clone()), topic.clone());
         self.by_id.insert_mut(topic.id, topic);
     }
@@ -232,6 +237,7 @@ impl Catalog {
     pub(crate) fn remove(&mut self, id: TopicId) -> Option<Arc<Topic>> {
         self.edition = Edition::default();
         let topic = self.by_id.get(&id)?.clone();
+        self.trail.push(id);
         self.by_id.remove_mut(&id);
         self.by_name.remove_mut(&(topic.namespace, topic.name.clone()));
         if let Some(name) = with_dots(&topic.name) {

@@ -41,7 +41,7 @@ impl Journal {
         self.log(Record::Note { which: OUTBOX, note: key.note(value) })
     }
 
-    /// The other shards of this node.
+    /// The other shards.
     pub(crate) fn peers(&self) -> impl Iterator<Item = ShardId> + use<> {
         let own = self.config.shard;
         (0..self.config.shard_count).map(ShardId).filter(move |shard| *shard != own)

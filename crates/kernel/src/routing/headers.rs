@@ -15,6 +15,7 @@
 //! Like a fan-out, the worst case is linear in the bindings, so a header route has no step budget.
 
 use crate::routing::{Binding, Destination};
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use model::varint;
@@ -123,7 +124,7 @@ impl Matching {
 }
 
 /// A binding's header conditions.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct HeaderConditions {
     is_any: bool,
     /// Encoded as index keys; sorted and unique.

@@ -40,6 +40,7 @@ pub use destinations::{Destinations, Set};
 pub use headers::{HeaderConditions, Matching, PAIRS_MAX, Value};
 
 use crate::origin::Origin;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use facet::Facet;
 use foldhash::fast::FixedState;
@@ -71,14 +72,14 @@ pub const STEPS_MAX: usize = 32_768;
 const REBOUND_MAX: usize = 128;
 
 /// The target of a binding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
 pub enum Destination {
     Queue(PartitionId),
     Topic(TopicId),
 }
 
 /// A topic's routing algorithm.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Kind {
     Direct,
     Fanout,
@@ -88,7 +89,7 @@ pub enum Kind {
 }
 
 /// The message field to hash.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum HashOf {
     /// The first routing key.
     Key,
@@ -129,7 +130,7 @@ pub struct Message<'a> {
 }
 
 /// A binding's arguments.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Arguments {
     /// The head's own encoding of the arguments, which is part of the binding's identity.
     pub stored: Bytes,
@@ -157,7 +158,7 @@ pub struct Binding {
 pub type BindingPosition = (Destination, Arc<[u8]>);
 
 /// The reason why a binding is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum BindError {
     NoSource,
     NoDestination,

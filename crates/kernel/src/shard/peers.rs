@@ -3,7 +3,7 @@
 //!
 //! Owns: the cell's side (pending confirmations, publishing the catalog) and the owner's side (creating and dropping
 //! partitions).
-//! Must not know: how messages travel. They arrive in order, or one side restarts.
+//! Must not know: how messages travel. They arrive in order, or one side restarts, or the driver sends `Resync`.
 //!
 //! A new or changed topic becomes visible, and its command is answered, once the topic and all its partitions are
 //! durable. Until then heads see the old topic. A message leaves only once its cause is durable, so a crash never
@@ -399,7 +399,15 @@ impl PeerOps<'_> {
                 self.placed(from, number, topic)
             }
             ShardMessage::Placed { .. } | ShardMessage::Transfer { .. } | ShardMessage::Confirm { .. } => {}
-            ShardMessage::Epoch { epoch } => self.peer_epoch(from, epoch),
+            ShardMessage::Epoch { epoch } => {
+                if self.learn_epoch(from, epoch) {
+                    self.bring_up_to_date(from);
+                }
+            }
+            ShardMessage::Resync { epoch } => {
+                self.learn_epoch(from, epoch);
+                self.bring_up_to_date(from);
+            }
         }
     }
 
@@ -429,16 +437,17 @@ impl PeerOps<'_> {
         }
     }
 
-    fn peer_epoch(&mut self, from: ShardId, epoch: ShardEpoch) {
-        let Some(epochs) = &self.peers.shard_epochs else { return };
+    /// Returns true if the peer's epoch has grown.
+    fn learn_epoch(&mut self, from: ShardId, epoch: ShardEpoch) -> bool {
+        let Some(epochs) = &self.peers.shard_epochs else { return false };
         let mut epochs: Vec<ShardEpoch> = epochs.to_vec();
-        let Some(known) = epochs.get_mut(from.0 as usize).filter(|known| **known < epoch) else { return };
+        let Some(known) = epochs.get_mut(from.0 as usize).filter(|known| **known < epoch) else { return false };
         *known = epoch;
         let epochs: Arc<[ShardEpoch]> = epochs.into();
         self.peers.shard_epochs = Some(epochs.clone());
         self.journal.set_shard_epochs(epochs);
         self.peers.catalog_changed = true;
-        self.bring_up_to_date(from);
+        true
     }
 
     pub(super) fn fail_peers(&mut self) {

@@ -12,6 +12,7 @@
 //! holds no leases.
 
 use crate::small_map::SmallMap;
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::HolderId;
 use model::planted::{Bug, planted};
 use std::cmp::Reverse;
@@ -28,7 +29,7 @@ pub fn room_bytes(bytes: u32) -> u32 {
 }
 
 /// Identifies a consumer of a ledger. The caller chooses the id and never reuses it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
 pub struct ConsumerId(pub u64);
 
 /// A consumer's delivery options.

@@ -32,6 +32,7 @@ use crate::small_map::SmallMap;
 use crate::subscription::consumers::{Attach, AttachError, ConsumerId, Consumers};
 use crate::subscription::lane::{Lane, Lease, LeaseOwner};
 use crate::subscription::outcome::{Outcome, SettleReason, push_settled};
+use borsh::{BorshDeserialize, BorshSerialize};
 use model::{HolderId, Now};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -48,7 +49,7 @@ const DISCARDS_MAX: usize = 4_096;
 const GRANTED_AHEAD: u64 = 4_096;
 
 /// The action when a queue exceeds its length limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Overflow {
     /// Drop the record at the head.
     #[default]
@@ -60,7 +61,7 @@ pub enum Overflow {
 }
 
 /// A queue's delivery rules. Equal settings are shared, and they may change while the queue holds records.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Settings {
     /// Record TTL, counted from arrival.
     pub ttl_ms: Option<u64>,
@@ -108,7 +109,7 @@ pub trait Records {
 }
 
 /// Identifies one lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
 pub struct Handle {
     pub lane: u8,
     pub key: u64,
@@ -181,7 +182,7 @@ pub struct Release {
 }
 
 /// Record counts by state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Depth {
     pub ready: u64,
     pub ready_bytes: u64,

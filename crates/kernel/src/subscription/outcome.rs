@@ -4,8 +4,11 @@
 //! Owns: the outcome types.
 //! Must not know: why an outcome was decided.
 
+use borsh::{BorshDeserialize, BorshSerialize};
+
 /// The reason why a record was settled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, BorshSerialize, BorshDeserialize)]
+#[borsh(use_discriminant = true)]
 #[repr(u8)]
 pub enum SettleReason {
     Acked = 1,

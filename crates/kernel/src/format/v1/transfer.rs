@@ -13,13 +13,15 @@
 
 use crate::format::v1::fields::{Fields, put_text};
 use crate::origin::Origin;
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use model::batch::Batch;
 use model::{NamespaceId, PartitionId, TopicId};
 use std::sync::Arc;
 
 /// The kind of a transfer. A transfer causes only transfers of lower stages, so full links never wait in a circle.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+#[borsh(use_discriminant = true)]
 #[repr(u8)]
 pub enum Stage {
     Subscribe = 0,
