@@ -5,3 +5,5 @@
 //!
 //! Nothing here decides about data. The claims and fences of `media::bucket` keep each shard's log safe, whatever the
 //! nodes believe about each other.
+
+pub mod forward;

@@ -1,0 +1,370 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The session's side of forwarding: sends commands to the owner, and decides their fate when the owner is lost.
+//!
+//! Owns: the route to each shard, and every command until its reply. Must not know: how an owner starts a command.
+//!
+//! Invariants, for one holder and one shard:
+//! 1. Commands start in the order of their submission, and a command with an effect starts at most once.
+//! 2. Once a command is dropped or in doubt, no later command starts until the session has taken the error replies.
+//! 3. The gateway answers `NotOwner` only to a command that has had no effect and never will.
+
+use super::message::held_bytes;
+use super::{Event, Message, Output, Port, Request, Tenure};
+use kernel::auth::{Caller, Principal};
+use kernel::quota::batch_bytes;
+use kernel::{Command, Ctx, Reply};
+use model::{HolderId, NamespaceId, NodeId, Now, ShardEpoch, ShardId, Ticket};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+pub(super) struct Gateway {
+    /// One lane for each shard, by number.
+    lanes: Vec<Lane>,
+}
+
+/// The traffic from this node to one shard.
+#[derive(Default)]
+struct Lane {
+    shard: ShardId,
+    /// The highest epoch that an owner has announced.
+    epoch: ShardEpoch,
+    /// The owner in that epoch, while the owner is reachable.
+    owner: Option<NodeId>,
+    /// The owner still answers, but starts no further request.
+    is_sealed: bool,
+    number_last: u64,
+    /// Unanswered records at an owner on another node.
+    in_flight_bytes: usize,
+    streams: BTreeMap<HolderId, Stream>,
+    /// The end of the wait of each stream with waiting commands.
+    deadlines: BTreeSet<(u64, HolderId)>,
+    /// The error replies that sessions have not taken yet. Further commands of these holders fail too.
+    failed: BTreeMap<HolderId, Vec<(Ticket, Reply)>>,
+}
+
+/// The commands of one holder for one shard.
+#[derive(Default)]
+struct Stream {
+    /// The unanswered requests, by ascending number.
+    sent: VecDeque<(u64, Submitted)>,
+    waiting: VecDeque<Submitted>,
+    until_us: Option<u64>,
+    /// The number of the first request, if the owner may know the holder.
+    first_number: Option<u64>,
+    /// The number of the last request that has no reply, unless that request is known to have started.
+    unanswered_number: Option<u64>,
+    /// The owner gave up a command during its hand-over.
+    has_gap: bool,
+}
+
+struct Submitted {
+    ctx: Arc<Ctx>,
+    ticket: Ticket,
+    command: Command,
+    /// The session has ended.
+    is_last: bool,
+}
+
+impl Gateway {
+    pub(super) fn new(shard_count: u32) -> Gateway {
+        Gateway { lanes: (0..shard_count).map(|number| Lane { shard: ShardId(number), ..Lane::default() }).collect() }
+    }
+
+    pub(super) fn owner(&self, shard: ShardId) -> Option<(NodeId, Tenure)> {
+        let lane = self.lanes.get(shard.0 as usize)?;
+        Some((lane.owner?, lane.tenure()))
+    }
+
+    pub(super) fn reachable(&self) -> Vec<Tenure> {
+        self.lanes.iter().filter(|lane| lane.owner.is_some()).map(Lane::tenure).collect()
+    }
+
+    /// Each peer gets an equal share of the bound. The bound therefore also holds for all that one owner receives.
+    pub(super) fn is_congested(&self, port: &Port) -> bool {
+        let share = port.config.bytes_max / port.peers.len().max(1);
+        let lanes_to = |peer: NodeId| self.lanes.iter().filter(move |lane| lane.owner == Some(peer));
+        let is_over = |peer: &NodeId| lanes_to(*peer).map(|lane| lane.in_flight_bytes).sum::<usize>() > share;
+        port.figures.in_flight_bytes > share && port.peers.iter().any(is_over)
+    }
+
+    pub(super) fn submit(
+        &mut self,
+        now: Now,
+        port: &mut Port,
+        shard: ShardId,
+        ctx: Arc<Ctx>,
+        ticket: Ticket,
+        command: Command,
+    ) {
+        if let Some(lane) = self.lanes.get_mut(shard.0 as usize) {
+            lane.submit(now, port, Submitted { ctx, ticket, command, is_last: false });
+        } else if let Some(reply) = Reply::not_owner(&command) {
+            port.outputs.push_back(Output::Session(ctx.holder, Event::Reply(ticket, reply)));
+        }
+    }
+
+    pub(super) fn leave(&mut self, now: Now, port: &mut Port, holder: HolderId) {
+        for lane in &mut self.lanes {
+            lane.failed.remove(&holder);
+            if lane.streams.contains_key(&holder) {
+                // The owner passes `Gone` on with the context of the holder's last command.
+                let ctx = Arc::new(Ctx { principal: Principal::System, namespace: NamespaceId::DEFAULT, holder });
+                lane.submit(now, port, Submitted { ctx, ticket: Ticket(0), command: Command::Gone, is_last: true });
+            }
+        }
+    }
+
+    pub(super) fn take_loss(&mut self, holder: HolderId, shard: ShardId) -> Vec<(Ticket, Reply)> {
+        self.lanes.get_mut(shard.0 as usize).and_then(|lane| lane.failed.remove(&holder)).unwrap_or_default()
+    }
+
+    /// Routes a shard's commands to `node`. Returns false for an owner that has been replaced.
+    pub(super) fn serving(&mut self, now: Now, port: &mut Port, node: NodeId, tenure: Tenure) -> bool {
+        let lane = self.lanes.get_mut(tenure.shard.0 as usize);
+        let Some(lane) = lane.filter(|lane| lane.epoch <= tenure.epoch) else { return false };
+        lane.lose_owner(now, port);
+        (lane.epoch, lane.owner) = (tenure.epoch, Some(node));
+        while let Some((_, holder)) = lane.deadlines.first().copied() {
+            let waiting = lane.remove(port, holder).waiting;
+            waiting.into_iter().for_each(|submitted| lane.send(port, node, submitted));
+        }
+        true
+    }
+
+    pub(super) fn sealed(&mut self, now: Now, port: &mut Port, tenure: Tenure, started: u64) {
+        let Some(lane) = self.lane_of(tenure) else { return };
+        lane.is_sealed = true;
+        for holder in lane.holders() {
+            lane.take_back(now, port, holder, |number, _| number > started);
+        }
+        for stream in lane.streams.values_mut() {
+            stream.first_number.take_if(|number| *number > started);
+            stream.unanswered_number.take_if(|number| *number <= started);
+        }
+    }
+
+    pub(super) fn closed(&mut self, now: Now, port: &mut Port, tenure: Tenure) {
+        if let Some(lane) = self.lane_of(tenure) {
+            lane.lose_owner(now, port);
+        }
+    }
+
+    pub(super) fn link_down(&mut self, now: Now, port: &mut Port, peer: NodeId) {
+        self.lanes.iter_mut().filter(|lane| lane.owner == Some(peer)).for_each(|lane| lane.lose_owner(now, port));
+    }
+
+    pub(super) fn answer(&mut self, port: &mut Port, tenure: Tenure, holder: HolderId, event: Event) {
+        let event = self.lane_of(tenure).and_then(|lane| lane.accept(port, holder, event));
+        port.outputs.extend(event.map(|event| Output::Session(holder, event)));
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        self.lanes.iter().filter_map(|lane| lane.deadlines.first()).map(|(until_us, _)| *until_us).min()
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Now, port: &mut Port) {
+        for lane in &mut self.lanes {
+            while let Some(&(_, holder)) = lane.deadlines.first().filter(|(until_us, _)| *until_us <= now.mono_us) {
+                lane.fail(port, holder);
+            }
+        }
+    }
+
+    /// The lane that leads to this tenure. Messages from any other tenure are stale.
+    fn lane_of(&mut self, tenure: Tenure) -> Option<&mut Lane> {
+        self.lanes.get_mut(tenure.shard.0 as usize).filter(|lane| lane.owner.is_some() && lane.epoch == tenure.epoch)
+    }
+}
+
+impl Lane {
+    fn tenure(&self) -> Tenure {
+        Tenure { shard: self.shard, epoch: self.epoch }
+    }
+
+    fn holders(&self) -> Vec<HolderId> {
+        self.streams.keys().copied().collect()
+    }
+
+    fn submit(&mut self, now: Now, port: &mut Port, submitted: Submitted) {
+        let holder = submitted.ctx.holder;
+        if let Some(replies) = self.failed.get_mut(&holder) {
+            port.figures.refused += 1;
+            return replies.extend(submitted.answered(Reply::not_owner));
+        }
+        if let Some(owner) = self.owner.filter(|_| !self.is_sealed) {
+            return self.send(port, owner, submitted);
+        }
+        port.figures.waiting_bytes += held_bytes(&submitted.command);
+        self.waiting_line(now, port, holder).push_back(submitted);
+        if port.figures.waiting_bytes > port.config.bytes_max {
+            self.fail(port, holder);
+        }
+    }
+
+    /// Returns the holder's waiting commands. The oldest command sets the deadline for all.
+    fn waiting_line(&mut self, now: Now, port: &Port, holder: HolderId) -> &mut VecDeque<Submitted> {
+        let stream = self.streams.entry(holder).or_default();
+        let until_us = *stream.until_us.get_or_insert(now.mono_us_after_ms(port.config.wait_ms_max));
+        self.deadlines.insert((until_us, holder));
+        &mut stream.waiting
+    }
+
+    fn send(&mut self, port: &mut Port, owner: NodeId, submitted: Submitted) {
+        self.number_last += 1;
+        let (number, ctx, is_local) = (self.number_last, &submitted.ctx, owner == port.config.node);
+        let request = Request {
+            tenure: self.tenure(),
+            number,
+            holder: ctx.holder,
+            namespace: ctx.namespace,
+            caller: Caller::of(&ctx.principal),
+            access: port.access_version,
+            command: submitted.command.clone(),
+            is_last: submitted.is_last,
+            local_ctx: is_local.then(|| ctx.clone()),
+        };
+        port.send(owner, Message::Request(request));
+        port.figures.sent += u64::from(!is_local);
+        let bytes = self.flight_bytes(port, &submitted.command);
+        self.in_flight_bytes += bytes;
+        port.figures.in_flight_bytes += bytes;
+        let stream = self.streams.entry(ctx.holder).or_default();
+        stream.first_number.get_or_insert(number);
+        match &submitted.command {
+            _ if submitted.is_last => drop(self.remove(port, ctx.holder)),
+            command if command.is_answered() => stream.sent.push_back((number, submitted)),
+            _ => stream.unanswered_number = Some(number),
+        }
+    }
+
+    /// Only records count. A poll may stay open for minutes, and must not keep the node's sessions from reading.
+    fn flight_bytes(&self, port: &Port, command: &Command) -> usize {
+        match command {
+            _ if self.owner == Some(port.config.node) => 0,
+            Command::PublishIf { publish, .. } => publish.batch.bytes().len(),
+            _ => batch_bytes(command).unwrap_or(0),
+        }
+    }
+
+    fn end_flight(&mut self, port: &mut Port, command: &Command) {
+        let bytes = self.flight_bytes(port, command);
+        self.in_flight_bytes -= bytes;
+        port.figures.in_flight_bytes -= bytes;
+    }
+
+    /// Gives a reply the session's own ticket. Returns `None` for an event that the session no longer expects.
+    fn accept(&mut self, port: &mut Port, holder: HolderId, event: Event) -> Option<Event> {
+        let stream = self.streams.get_mut(&holder)?;
+        let Event::Reply(Ticket(number), reply) = event else { return Some(event) };
+        let at = stream.sent.binary_search_by_key(&number, |(number, _)| *number).ok()?;
+        let (_, Submitted { ticket, command, .. }) = stream.sent.remove(at)?;
+        if stream.sent.is_empty() {
+            // Most connections are idle most of the time.
+            stream.sent.shrink_to(1);
+        }
+        if self.is_sealed {
+            let failures = [Reply::not_owner(&command), Reply::in_doubt(&command)];
+            stream.has_gap |= failures.iter().flatten().any(|failure| *failure == reply);
+        }
+        self.end_flight(port, &command);
+        Some(Event::Reply(ticket, reply))
+    }
+
+    /// Makes the holder's newest requests wait again, as long as `has_no_effect` accepts their number and command.
+    fn take_back(
+        &mut self,
+        now: Now,
+        port: &mut Port,
+        holder: HolderId,
+        has_no_effect: impl Fn(u64, &Command) -> bool,
+    ) {
+        while let Some(stream) = self.streams.get_mut(&holder)
+            && let Some((_, submitted)) =
+                stream.sent.pop_back_if(|(number, sent)| has_no_effect(*number, &sent.command))
+        {
+            self.end_flight(port, &submitted.command);
+            port.figures.returned += 1;
+            port.figures.waiting_bytes += held_bytes(&submitted.command);
+            self.waiting_line(now, port, holder).push_front(submitted);
+        }
+    }
+
+    fn lose_owner(&mut self, now: Now, port: &mut Port) {
+        for holder in self.holders() {
+            self.take_back(now, port, holder, |_, command| only_reads(command));
+            let Some(stream) = self.streams.get_mut(&holder).filter(|stream| stream.can_go_on()) else {
+                self.fail(port, holder);
+                continue;
+            };
+            if stream.first_number.take().is_some() {
+                port.outputs.push_back(Output::Session(holder, Event::Lost(self.shard)));
+            }
+            if stream.waiting.is_empty() {
+                self.streams.remove(&holder);
+            }
+        }
+        (self.owner, self.is_sealed) = (None, false);
+    }
+
+    /// Fails all open commands of a holder.
+    fn fail(&mut self, port: &mut Port, holder: HolderId) {
+        let Stream { sent, waiting, .. } = self.remove(port, holder);
+        port.figures.in_doubt += sent.len() as u64;
+        port.figures.refused += waiting.len() as u64;
+        if waiting.back().is_some_and(|last| last.is_last) {
+            return;
+        }
+        let in_doubt = sent.iter().filter_map(|(_, submitted)| submitted.answered(Reply::in_doubt));
+        let refused = waiting.iter().filter_map(|submitted| submitted.answered(Reply::not_owner));
+        self.failed.insert(holder, in_doubt.chain(refused).collect());
+        port.outputs.push_back(Output::Session(holder, Event::Lost(self.shard)));
+    }
+
+    /// Takes a holder's stream out of the lane and out of the bounds.
+    fn remove(&mut self, port: &mut Port, holder: HolderId) -> Stream {
+        let stream = self.streams.remove(&holder).unwrap_or_default();
+        stream.sent.iter().for_each(|(_, submitted)| self.end_flight(port, &submitted.command));
+        port.figures.waiting_bytes -= stream.waiting.iter().map(|next| held_bytes(&next.command)).sum::<usize>();
+        if let Some(until_us) = stream.until_us {
+            self.deadlines.remove(&(until_us, holder));
+        }
+        stream
+    }
+}
+
+impl Stream {
+    /// True if the next owner may get the waiting commands.
+    fn can_go_on(&self) -> bool {
+        let is_unbroken = self.sent.is_empty() && self.unanswered_number.is_none() && !self.has_gap;
+        let needs_old_owner = |next: &Submitted| self.first_number.is_some() && !stands_alone(&next.command);
+        is_unbroken && !self.waiting.iter().any(needs_old_owner)
+    }
+}
+
+impl Submitted {
+    fn answered(&self, reply_to: fn(&Command) -> Option<Reply>) -> Option<(Ticket, Reply)> {
+        Some((self.ticket, reply_to(&self.command)?))
+    }
+}
+
+fn only_reads(command: &Command) -> bool {
+    use Command::{Describe, Find, Locate, Read, Survey};
+    matches!(command, Read(_) | Locate(_) | Describe(_) | Find(_) | Survey(_))
+}
+
+/// False for a command that may refer to consumers, deliveries or volatile queues, which end with their owner.
+fn stands_alone(command: &Command) -> bool {
+    use Command::{Atomic, Cancel, Consume, Credit, Handshake, PublishVia, Route, Settle, Take};
+    !matches!(
+        command,
+        Route(_)
+            | PublishVia { .. }
+            | Atomic(_)
+            | Consume(_)
+            | Cancel { .. }
+            | Credit(_)
+            | Take { .. }
+            | Settle(_)
+            | Handshake(_)
+    )
+}

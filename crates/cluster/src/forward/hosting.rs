@@ -1,0 +1,286 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The owner's side of forwarding: starts requests on local shards, and returns answers to the holder's node.
+//!
+//! Owns: the phase of each local shard, the node of each holder, and the replies that wait for the peers' catalogs.
+//! Must not know: whether a command is repeated elsewhere.
+//!
+//! Invariants:
+//! 1. One node's requests start in order, so one number tells that node which requests have started.
+//! 2. A request runs under access tables that are at least as recent as the sender's tables.
+//! 3. A shard gets `Gone` for every holder of a broken link, before any request of the next link.
+
+use super::message::held_bytes;
+use super::replicas::Replicas;
+use super::{Event, Input, Message, Port, Request, Tenure, Version};
+use kernel::auth::{ACCESS, Caller};
+use kernel::lease::{FilterOf, LeaseError};
+use kernel::{Command, Ctx, Reply};
+use model::{HolderId, NodeId, Now, ShardId, Ticket};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+pub(super) struct Hosting {
+    shards: BTreeMap<ShardId, Hosted>,
+    inboxes: BTreeMap<NodeId, Inbox>,
+    filters: Vec<FilterOf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The shard's first catalog or the access tables are missing.
+    Opening,
+    Serving,
+    /// The shard finishes its commands before a hand-over.
+    Sealed,
+}
+
+/// The waiting requests have reached their bound.
+pub(super) struct Overflow;
+
+struct Hosted {
+    tenure: Tenure,
+    phase: Phase,
+    guests: BTreeMap<HolderId, Guest>,
+    /// The number of the last request that started for each node.
+    started: BTreeMap<NodeId, u64>,
+    /// The version of this shard's catalog that each peer has applied.
+    applied: BTreeMap<NodeId, Version>,
+    /// The open commands that may change the catalog.
+    changing: BTreeSet<(HolderId, Ticket)>,
+    /// The replies to such commands, and the later events of the same holders.
+    held: BTreeMap<HolderId, VecDeque<Held>>,
+}
+
+/// A holder that has used the shard.
+struct Guest {
+    node: NodeId,
+    /// The context of the last request, which is valid for the same caller under the same access tables.
+    ctx: Arc<Ctx>,
+    caller: Caller,
+    access_version: Version,
+}
+
+struct Held {
+    needs: Version,
+    until_us: u64,
+    event: Event,
+}
+
+/// The requests of one peer that cannot start yet, with their deadlines.
+#[derive(Default)]
+struct Inbox {
+    is_paused: bool,
+    requests: VecDeque<(u64, Request)>,
+    bytes: usize,
+}
+
+impl Hosting {
+    pub(super) fn new(filters: Vec<FilterOf>) -> Hosting {
+        Hosting { shards: BTreeMap::new(), inboxes: BTreeMap::new(), filters }
+    }
+
+    pub(super) fn get(&self, shard: ShardId) -> Option<(Tenure, Phase)> {
+        self.shards.get(&shard).map(|hosted| (hosted.tenure, hosted.phase))
+    }
+
+    pub(super) fn all(&self) -> Vec<(Tenure, Phase)> {
+        self.shards.values().map(|hosted| (hosted.tenure, hosted.phase)).collect()
+    }
+
+    pub(super) fn open(&mut self, tenure: Tenure) {
+        let (guests, started, applied, changing, held) = Default::default();
+        let hosted = Hosted { tenure, phase: Phase::Opening, guests, started, applied, changing, held };
+        self.shards.insert(tenure.shard, hosted);
+    }
+
+    pub(super) fn serve(&mut self, port: &mut Port, shard: ShardId) {
+        let Some(hosted) = self.shards.get_mut(&shard) else { return };
+        hosted.phase = Phase::Serving;
+        port.announce(|_| Message::Serving(hosted.tenure));
+    }
+
+    pub(super) fn seal(&mut self, port: &mut Port, shard: ShardId) {
+        let Some(hosted) = self.shards.get_mut(&shard) else { return };
+        if std::mem::replace(&mut hosted.phase, Phase::Sealed) == Phase::Serving {
+            let started = |node| hosted.started.get(&node).copied().unwrap_or(0);
+            port.announce(|node| Message::Sealed { tenure: hosted.tenure, started: started(node) });
+        }
+    }
+
+    pub(super) fn close(&mut self, port: &mut Port, shard: ShardId) {
+        let Some(mut hosted) = self.shards.remove(&shard) else { return };
+        hosted.release_held(u64::MAX, port);
+        port.announce(|_| Message::Closed(hosted.tenure));
+    }
+
+    /// Starts a request, or lines the request up behind the peer's waiting requests.
+    pub(super) fn request(
+        &mut self,
+        now: Now,
+        port: &mut Port,
+        replicas: &Replicas,
+        node: NodeId,
+        request: Request,
+    ) -> Result<(), Overflow> {
+        let inbox = self.inboxes.entry(node).or_default();
+        if !inbox.is_paused && inbox.requests.is_empty() && request.access <= replicas.version(ShardId::META) {
+            self.start(port, replicas, node, request);
+            return Ok(());
+        }
+        inbox.bytes += held_bytes(&request.command);
+        inbox.requests.push_back((now.mono_us_after_ms(port.config.wait_ms_max), request));
+        // The peers together pause at `bytes_max`, but their sessions still submit the requests that they have read.
+        let bytes: usize = self.inboxes.values().map(|inbox| inbox.bytes).sum();
+        if bytes > 2 * port.config.bytes_max { Err(Overflow) } else { Ok(()) }
+    }
+
+    pub(super) fn pause(&mut self, peer: NodeId, is_paused: bool) {
+        self.inboxes.entry(peer).or_default().is_paused = is_paused;
+    }
+
+    /// Starts the requests whose wait is over.
+    pub(super) fn start_waiting(&mut self, port: &mut Port, replicas: &Replicas) {
+        let version = replicas.version(ShardId::META);
+        let mut inboxes = std::mem::take(&mut self.inboxes);
+        for (node, inbox) in inboxes.iter_mut().filter(|(_, inbox)| !inbox.is_paused) {
+            while let Some((_, request)) = inbox.requests.pop_front_if(|(_, request)| request.access <= version) {
+                inbox.bytes -= held_bytes(&request.command);
+                self.start(port, replicas, *node, request);
+            }
+        }
+        self.inboxes = inboxes;
+    }
+
+    /// A request for an ended tenure is dropped. The sender learns of the end from `Sealed` or `Closed`.
+    fn start(&mut self, port: &mut Port, replicas: &Replicas, node: NodeId, mut request: Request) {
+        let (tenure, holder, ticket) = (request.tenure, request.holder, Ticket(request.number));
+        let is_serving = |hosted: &&mut Hosted| (hosted.tenure, hosted.phase) == (tenure, Phase::Serving);
+        let Some(hosted) = self.shards.get_mut(&tenure.shard).filter(is_serving) else { return };
+        hosted.started.insert(node, request.number);
+        port.figures.served += u64::from(node != port.config.node);
+        if !compile_filter(&self.filters, &mut request.command) {
+            let event = Event::Reply(ticket, Reply::Acquired(Err(LeaseError::Invalid)));
+            return port.send(node, Message::Answer { tenure, holder, event });
+        }
+        match request.command {
+            _ if request.is_last => return hosted.dismiss(port, holder),
+            Command::DeclareTopic(_)
+            | Command::AlterTopic(_)
+            | Command::DeleteTopic { .. }
+            | Command::Coordinator { which: ACCESS, .. } => drop(hosted.changing.insert((holder, ticket))),
+            _ => {}
+        }
+        let ctx = hosted.admit(port, replicas, node, &request);
+        port.mail(tenure.shard, Input::Command { ctx, ticket, command: request.command });
+    }
+
+    /// Sends a shard's event to the holder's node. `catalog` is the version that the shard published last.
+    pub(super) fn answer(
+        &mut self,
+        now: Now,
+        port: &mut Port,
+        (shard, catalog): (ShardId, Version),
+        holder: HolderId,
+        event: Event,
+    ) {
+        let Some(hosted) = self.shards.get_mut(&shard) else { return };
+        let is_change = matches!(event, Event::Reply(ticket, _) if hosted.changing.remove(&(holder, ticket)));
+        let Some(guest) = hosted.guests.get(&holder) else { return };
+        let must_wait = is_change && !hosted.is_applied(port, catalog);
+        if must_wait || hosted.held.contains_key(&holder) {
+            let needs = if must_wait { catalog } else { Version::default() };
+            let until_us = now.mono_us_after_ms(port.config.confirm_ms_max);
+            hosted.held.entry(holder).or_default().push_back(Held { needs, until_us, event });
+        } else {
+            port.send(guest.node, Message::Answer { tenure: hosted.tenure, holder, event });
+        }
+    }
+
+    pub(super) fn applied(&mut self, peer: NodeId, shard: ShardId, version: Version) {
+        if let Some(hosted) = self.shards.get_mut(&shard) {
+            hosted.applied.insert(peer, version);
+        }
+    }
+
+    pub(super) fn release_held(&mut self, now: Now, port: &mut Port) {
+        self.shards.values_mut().for_each(|hosted| hosted.release_held(now.mono_us, port));
+    }
+
+    pub(super) fn link_down(&mut self, port: &mut Port, peer: NodeId) {
+        self.inboxes.remove(&peer);
+        for hosted in self.shards.values_mut() {
+            hosted.started.remove(&peer);
+            hosted.applied.remove(&peer);
+            let guests = hosted.guests.iter().filter(|(_, guest)| guest.node == peer);
+            let holders: Vec<HolderId> = guests.map(|(holder, _)| *holder).collect();
+            holders.into_iter().for_each(|holder| hosted.dismiss(port, holder));
+        }
+    }
+
+    /// A peer whose oldest request has waited beyond its deadline.
+    pub(super) fn overdue_peer(&self, now: Now) -> Option<NodeId> {
+        self.deadlines().find(|(_, until_us)| *until_us <= now.mono_us).map(|(peer, _)| peer)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        let held = self.shards.values().flat_map(|hosted| hosted.held.values()).filter_map(VecDeque::front);
+        held.map(|held| held.until_us).chain(self.deadlines().map(|(_, until_us)| until_us)).min()
+    }
+
+    fn deadlines(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.inboxes.iter().filter_map(|(peer, inbox)| Some((*peer, inbox.requests.front()?.0)))
+    }
+}
+
+impl Hosted {
+    /// Registers the request's holder, and returns the context under which the command runs.
+    fn admit(&mut self, port: &Port, replicas: &Replicas, node: NodeId, request: &Request) -> Arc<Ctx> {
+        let Request { holder, namespace, ref caller, ref local_ctx, .. } = *request;
+        let access_version = port.access_version;
+        if let Some(guest) = self.guests.get(&holder)
+            && (guest.access_version, guest.ctx.namespace, &guest.caller) == (access_version, namespace, caller)
+        {
+            return local_ctx.as_ref().unwrap_or(&guest.ctx).clone();
+        }
+        let look_up = || Arc::new(Ctx { principal: caller.principal(replicas.access(), namespace), namespace, holder });
+        let ctx = local_ctx.clone().unwrap_or_else(look_up);
+        self.guests.insert(holder, Guest { node, ctx: ctx.clone(), caller: caller.clone(), access_version });
+        ctx
+    }
+
+    fn dismiss(&mut self, port: &mut Port, holder: HolderId) {
+        self.held.remove(&holder);
+        if let Some(Guest { ctx, .. }) = self.guests.remove(&holder)
+            && self.phase == Phase::Serving
+        {
+            port.mail(self.tenure.shard, Input::Command { ctx, ticket: Ticket(0), command: Command::Gone });
+        }
+    }
+
+    fn is_applied(&self, port: &Port, version: Version) -> bool {
+        port.peers.iter().all(|peer| self.applied.get(peer).copied().unwrap_or_default() >= version)
+    }
+
+    fn release_held(&mut self, now_us: u64, port: &mut Port) {
+        for (holder, mut line) in std::mem::take(&mut self.held) {
+            let Some(guest) = self.guests.get(&holder) else { continue };
+            while let Some(Held { needs, event, .. }) =
+                line.pop_front_if(|held| held.until_us <= now_us || self.is_applied(port, held.needs))
+            {
+                port.figures.unconfirmed += u64::from(!self.is_applied(port, needs));
+                port.send(guest.node, Message::Answer { tenure: self.tenure, holder, event });
+            }
+            if !line.is_empty() {
+                self.held.insert(holder, line);
+            }
+        }
+    }
+}
+
+/// Returns false if the command has a filter that no head can compile.
+fn compile_filter(filters: &[FilterOf], command: &mut Command) -> bool {
+    let Command::Acquire(acquire) = command else { return true };
+    let Some(source) = acquire.filter.as_ref().and_then(|filter| filter.uncompiled()) else { return true };
+    acquire.filter = filters.iter().find_map(|compile| compile(source));
+    acquire.filter.is_some()
+}

@@ -1,0 +1,437 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Carries commands to the owner of their shard, answers back to their session, and catalogs to every node.
+//!
+//! Owns: which part handles an input, and the messages between shards.
+//! Must not know: how links are made, or who should own a shard. Routers announce their shards to each other.
+//!
+//! ```text
+//! session -> gateway -> Request -> link -> hosting -> shard
+//! session <- gateway <- Answer  <- link <- hosting <- shard -> replicas -> Catalog -> every link
+//! ```
+//! A local shard is served the same way, through a link that is a queue inside the router.
+//!
+//! The driver keeps three rules:
+//! 1. A link delivers its messages in order until the link breaks. No message moves from one link to the next link.
+//! 2. Outputs are carried out in order.
+//! 3. Holder ids are unique in the cluster: see [`first_holder`].
+//!
+//! Source: `docs/internals/forwarding.md`.
+
+mod gateway;
+mod hosting;
+mod message;
+mod replicas;
+
+pub use message::{Event, Message, Request, Tenure, VERSION, Version};
+
+use gateway::Gateway;
+use hosting::{Hosting, Phase};
+use kernel::auth::Access;
+use kernel::coordinator::Coordinator;
+use kernel::shard::ShardMessage;
+use kernel::{Catalog, Command, Ctx, Effect, Reply};
+use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
+use replicas::Replicas;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Config {
+    pub node: NodeId,
+    pub shard_count: u32,
+    /// Bounds the unanswered records at other nodes, where sessions pause. Separately bounds the commands that wait for
+    /// an owner, where commands are refused.
+    pub bytes_max: usize,
+    /// A command waits this long for an owner, and is then refused.
+    pub wait_ms_max: u64,
+    /// A reply waits this long until every peer has applied the catalog that the reply reports, and then leaves.
+    pub confirm_ms_max: u64,
+}
+
+impl Config {
+    /// The wait covers two take-overs of five seconds.
+    pub fn new(node: NodeId, shard_count: u32) -> Config {
+        Config { node, shard_count, bytes_max: 64 << 20, wait_ms_max: 10_000, confirm_ms_max: 3_000 }
+    }
+}
+
+/// An action for the driver.
+#[derive(Debug)]
+pub enum Output {
+    /// Mail for a shard of this node.
+    Shard(ShardId, Input),
+    /// An event for a session of this node.
+    Session(HolderId, Event),
+    Send(NodeId, Message),
+    /// Closes the link to a peer for this reason. The router already counts the link as down.
+    Disconnect(NodeId, &'static str),
+    /// A cell's part of the sessions' catalog, for [`Catalog::merged`].
+    Catalog(Catalog),
+}
+
+/// The arguments of `Shard::submit`, `Shard::handle_message` or `Shard::set_access`.
+#[derive(Debug)]
+pub enum Input {
+    Command { ctx: Arc<Ctx>, ticket: Ticket, command: Command },
+    Message { from: ShardId, message: ShardMessage },
+    Access(Arc<Access>),
+}
+
+/// Counts of commands since the start, and two current levels.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// Sent to another node.
+    pub sent: u64,
+    /// Started for another node.
+    pub served: u64,
+    /// Taken back from an owner that never carried them out.
+    pub returned: u64,
+    /// Answered as in doubt, because the owner or its link was lost.
+    pub in_doubt: u64,
+    /// Refused without any effect.
+    pub refused: u64,
+    /// Answered before every peer had applied the new catalog.
+    pub unconfirmed: u64,
+    /// Memory of the commands that wait for an owner.
+    pub waiting_bytes: usize,
+    /// Unanswered records at other nodes.
+    pub in_flight_bytes: usize,
+}
+
+/// Returns the id from which a process counts its holders.
+///
+/// The node's id separates live nodes, and 40 random bits separate the lives of one node. Ids stay below 2^53, so JSON
+/// readers keep them exact.
+pub fn first_holder(node: NodeId, random: u64) -> HolderId {
+    HolderId((u64::from(node.0 % 4096) << 41) + (random >> 24) + 1)
+}
+
+/// Returns the epochs for `Shard::hello`. The router reports the other shards' epochs once those shards are reachable.
+pub fn first_epochs(shard_count: u32, shard: ShardId, epoch: ShardEpoch) -> Arc<[ShardEpoch]> {
+    (0..shard_count).map(|number| if number == shard.0 { epoch } else { ShardEpoch(0) }).collect()
+}
+
+/// One node's end of all forwarding.
+pub struct Router {
+    port: Port,
+    gateway: Gateway,
+    hosting: Hosting,
+    replicas: Replicas,
+    /// The shards that may have missed a `Place` of the local meta shard, and have not been sent a `Reconcile` since.
+    unreconciled: BTreeSet<ShardId>,
+}
+
+/// The state that all parts borrow.
+struct Port {
+    config: Config,
+    /// The nodes whose link is up.
+    peers: BTreeSet<NodeId>,
+    /// The version of the meta catalog that last changed this node's access tables.
+    access_version: Version,
+    outputs: VecDeque<Output>,
+    /// The link from this node to itself, which is empty between calls.
+    looped: VecDeque<Message>,
+    figures: Figures,
+}
+
+impl Port {
+    fn send(&mut self, to: NodeId, message: Message) {
+        if to == self.config.node {
+            self.looped.push_back(message);
+        } else {
+            self.outputs.push_back(Output::Send(to, message));
+        }
+    }
+
+    /// Sends a message to this node and to every peer.
+    fn announce(&mut self, message_for: impl Fn(NodeId) -> Message) {
+        self.looped.push_back(message_for(self.config.node));
+        self.outputs.extend(self.peers.iter().map(|peer| Output::Send(*peer, message_for(*peer))));
+    }
+
+    fn mail(&mut self, shard: ShardId, input: Input) {
+        self.outputs.push_back(Output::Shard(shard, input));
+    }
+}
+
+// The side of the sessions.
+impl Router {
+    /// The coordinators tell how to rebuild the heads' filters and rights. The router never runs a coordinator.
+    pub fn new(config: Config, coordinators: &[Box<dyn Coordinator>]) -> Router {
+        let originals = coordinators.iter().filter_map(|coordinator| coordinator.original_of()).collect();
+        let filters = coordinators.iter().filter_map(|coordinator| coordinator.filter_of()).collect();
+        Router {
+            port: Port {
+                config,
+                peers: BTreeSet::new(),
+                access_version: Version::default(),
+                outputs: VecDeque::new(),
+                looped: VecDeque::new(),
+                figures: Figures::default(),
+            },
+            gateway: Gateway::new(config.shard_count),
+            hosting: Hosting::new(filters),
+            replicas: Replicas::new(config.shard_count, originals),
+            unreconciled: BTreeSet::new(),
+        }
+    }
+
+    /// Takes a command for any shard. The reply arrives once: as an [`Event::Reply`], or from [`Router::take_loss`].
+    pub fn submit(&mut self, now: Now, shard: ShardId, ctx: Arc<Ctx>, ticket: Ticket, command: Command) {
+        self.gateway.submit(now, &mut self.port, shard, ctx, ticket, command);
+        self.settle(now);
+    }
+
+    /// A session has ended. Each shard that the session used gets `Command::Gone`, after the session's other commands.
+    pub fn leave(&mut self, now: Now, holder: HolderId) {
+        self.gateway.leave(now, &mut self.port, holder);
+        self.settle(now);
+    }
+
+    /// Returns the error replies that belong to an [`Event::Lost`], and lets the session use the shard again.
+    ///
+    /// The driver first submits the commands that the session has ready. Those commands must fail too, or they would
+    /// overtake the failed commands.
+    pub fn take_loss(&mut self, _now: Now, holder: HolderId, shard: ShardId) -> Vec<(Ticket, Reply)> {
+        self.gateway.take_loss(holder, shard)
+    }
+
+    /// True while sessions should read no further requests.
+    pub fn is_congested(&self) -> bool {
+        self.gateway.is_congested(&self.port)
+    }
+
+    /// True once the node knows users and namespaces.
+    pub fn has_access(&self) -> bool {
+        self.replicas.version(ShardId::META) > Version::default()
+    }
+
+    /// True once the node has the catalog of every cell.
+    pub fn is_ready(&self) -> bool {
+        self.replicas.is_complete()
+    }
+
+    pub fn figures(&self) -> Figures {
+        self.port.figures
+    }
+
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.port.outputs.pop_front()
+    }
+
+    /// The next deadline for [`Router::handle_timeout`], in monotonic microseconds.
+    pub fn poll_timeout(&self) -> Option<u64> {
+        self.gateway.poll_timeout().into_iter().chain(self.hosting.poll_timeout()).min()
+    }
+
+    pub fn handle_timeout(&mut self, now: Now) {
+        self.gateway.handle_timeout(now, &mut self.port);
+        self.hosting.release_held(now, &mut self.port);
+        while let Some(peer) = self.hosting.overdue_peer(now) {
+            self.disconnect(now, peer, "the peer's commands waited too long for room or for newer access tables");
+        }
+        self.settle(now);
+    }
+}
+
+// The side of the local shards.
+impl Router {
+    /// A shard has opened here. The shard gets commands once its catalog and the access tables are known.
+    pub fn shard_opened(&mut self, now: Now, shard: ShardId, epoch: ShardEpoch) {
+        self.shard_closed(now, shard);
+        self.hosting.open(Tenure { shard, epoch });
+    }
+
+    /// A hand-over begins. The shard gets no further command, but must still run the commands that it has got.
+    pub fn shard_releasing(&mut self, now: Now, shard: ShardId) {
+        self.hosting.seal(&mut self.port, shard);
+        self.settle(now);
+    }
+
+    /// A shard was released or lost. The router answers the shard's open commands and ignores its further effects.
+    pub fn shard_closed(&mut self, now: Now, shard: ShardId) {
+        self.hosting.close(&mut self.port, shard);
+        self.settle(now);
+    }
+
+    /// Routes an effect for a holder, a peer shard or the catalog. Returns every other effect to the driver.
+    pub fn handle_effect(&mut self, now: Now, shard: ShardId, effect: Effect) -> Option<Effect> {
+        match effect {
+            Effect::Reply { holder, ticket, reply } => self.answer(now, shard, holder, Event::Reply(ticket, reply)),
+            Effect::Wake { holder, watch } => self.answer(now, shard, holder, Event::Wake(watch)),
+            Effect::Deliver { holder, deliveries } => self.answer(now, shard, holder, Event::Records(deliveries)),
+            Effect::Notice { holder, notice } => self.answer(now, shard, holder, Event::Notice(notice)),
+            Effect::Catalog(part) => self.publish(shard, part),
+            Effect::Send { shard: to, message } => self.send_to_shard(shard, to, message),
+            Effect::Fatal(_) => {
+                self.shard_closed(now, shard);
+                return Some(effect);
+            }
+            Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_) => return Some(effect),
+        }
+        self.settle(now);
+        None
+    }
+
+    fn answer(&mut self, now: Now, shard: ShardId, holder: HolderId, event: Event) {
+        self.hosting.answer(now, &mut self.port, (shard, self.replicas.version(shard)), holder, event);
+    }
+
+    fn publish(&mut self, shard: ShardId, part: Catalog) {
+        let Some((tenure, _)) = self.hosting.get(shard) else { return };
+        let access_version = self.port.access_version;
+        self.replicas.publish(&mut self.port, tenure, part);
+        self.catalog_changed(access_version);
+    }
+
+    /// Passes new access tables on, and starts the shards and commands that waited for a catalog.
+    fn catalog_changed(&mut self, access_version_before: Version) {
+        if !self.has_access() {
+            return;
+        }
+        for (tenure, phase) in self.hosting.all() {
+            match phase {
+                Phase::Opening if self.replicas.version(tenure.shard).epoch == tenure.epoch => {
+                    self.mail_access(tenure.shard);
+                    self.hosting.serve(&mut self.port, tenure.shard);
+                    self.gateway.reachable().into_iter().for_each(|peer| self.resync(tenure.shard, peer));
+                }
+                Phase::Serving if self.port.access_version != access_version_before => self.mail_access(tenure.shard),
+                Phase::Opening | Phase::Serving | Phase::Sealed => {}
+            }
+        }
+        self.hosting.start_waiting(&mut self.port, &self.replicas);
+    }
+
+    fn mail_access(&mut self, shard: ShardId) {
+        let (access, epoch) = (self.replicas.access(), self.replicas.version(ShardId::META).epoch);
+        if shard != ShardId::META {
+            let message = ShardMessage::Cells { epoch, cells: access.cells().clone() };
+            self.port.mail(shard, Input::Message { from: ShardId::META, message });
+        }
+        self.port.mail(shard, Input::Access(access.clone()));
+    }
+
+    /// Makes a local shard repeat everything that a peer shard may have missed.
+    fn resync(&mut self, shard: ShardId, peer: Tenure) {
+        if shard == peer.shard {
+            return;
+        }
+        if shard == ShardId::META {
+            self.unreconciled.insert(peer.shard);
+        }
+        self.port.mail(shard, Input::Message { from: peer.shard, message: ShardMessage::Resync { epoch: peer.epoch } });
+    }
+
+    /// Drops a message for an unreachable shard, because a resync follows once that shard is reachable.
+    fn send_to_shard(&mut self, from: ShardId, to: ShardId, message: ShardMessage) {
+        let Some((from, Phase::Serving | Phase::Sealed)) = self.hosting.get(from) else { return };
+        let Some((node, to)) = self.gateway.owner(to) else { return };
+        match message {
+            // The receiving router derives both from its own tables.
+            ShardMessage::Cells { .. } | ShardMessage::Epoch { .. } => return,
+            // After a `Place`, the receiver takes each missing partition with a lower id for deleted.
+            ShardMessage::Place { .. } if self.unreconciled.contains(&to.shard) => return,
+            ShardMessage::Reconcile { .. } => drop(self.unreconciled.remove(&to.shard)),
+            _ => {}
+        }
+        self.port.send(node, Message::Shard { from, to, message });
+    }
+}
+
+// The side of the links.
+impl Router {
+    /// A new link replaces any earlier link to the peer.
+    pub fn link_up(&mut self, now: Now, peer: NodeId) {
+        self.link_down(now, peer);
+        self.port.peers.insert(peer);
+        for (tenure, phase) in self.hosting.all() {
+            self.replicas.send_snapshot(&mut self.port, peer, tenure);
+            if phase == Phase::Serving {
+                self.port.send(peer, Message::Serving(tenure));
+            }
+        }
+    }
+
+    pub fn link_down(&mut self, now: Now, peer: NodeId) {
+        if self.port.peers.remove(&peer) {
+            self.gateway.link_down(now, &mut self.port, peer);
+            self.hosting.link_down(&mut self.port, peer);
+            self.hosting.release_held(now, &mut self.port);
+            self.settle(now);
+        }
+    }
+
+    /// While a link is full, the peer's commands wait. Reads and credit then add nothing to the link's backlog.
+    pub fn set_link_full(&mut self, now: Now, peer: NodeId, is_full: bool) {
+        if self.port.peers.contains(&peer) {
+            self.hosting.pause(peer, is_full);
+            self.hosting.start_waiting(&mut self.port, &self.replicas);
+            self.settle(now);
+        }
+    }
+
+    pub fn handle_message(&mut self, now: Now, peer: NodeId, message: Message) {
+        if self.port.peers.contains(&peer) {
+            self.dispatch(now, peer, message);
+            self.settle(now);
+        }
+    }
+
+    fn disconnect(&mut self, now: Now, peer: NodeId, why: &'static str) {
+        self.port.outputs.push_back(Output::Disconnect(peer, why));
+        self.link_down(now, peer);
+    }
+
+    /// Handles the messages that this node has sent to itself.
+    fn settle(&mut self, now: Now) {
+        while let Some(message) = self.port.looped.pop_front() {
+            self.dispatch(now, self.port.config.node, message);
+        }
+    }
+
+    fn dispatch(&mut self, now: Now, node: NodeId, message: Message) {
+        let port = &mut self.port;
+        match message {
+            Message::Serving(tenure) => self.owner_announced(now, node, tenure),
+            Message::Sealed { tenure, started } => self.gateway.sealed(now, port, tenure, started),
+            Message::Closed(tenure) => self.gateway.closed(now, port, tenure),
+            Message::Request(request) => {
+                if self.hosting.request(now, port, &self.replicas, node, request).is_err() {
+                    self.disconnect(now, node, "too many commands of peers wait on this node");
+                }
+            }
+            Message::Answer { tenure, holder, event } => self.gateway.answer(port, tenure, holder, event),
+            Message::Shard { from, to, message } => self.receive_for_shard((node, from), to, message),
+            Message::Catalog { shard, version, update } => {
+                let access_version = port.access_version;
+                self.replicas.receive(port, shard, version, &update);
+                self.catalog_changed(access_version);
+                self.port.send(node, Message::Applied { shard, version });
+            }
+            Message::Applied { shard, version } => {
+                self.hosting.applied(node, shard, version);
+                self.hosting.release_held(now, port);
+            }
+        }
+    }
+
+    fn owner_announced(&mut self, now: Now, node: NodeId, tenure: Tenure) {
+        if self.gateway.serving(now, &mut self.port, node, tenure) {
+            let serving = self.hosting.all().into_iter().filter(|(_, phase)| *phase == Phase::Serving);
+            serving.for_each(|(local, _)| self.resync(local.shard, tenure));
+        }
+    }
+
+    fn receive_for_shard(&mut self, (node, from): (NodeId, Tenure), to: Tenure, message: ShardMessage) {
+        let is_wanted = match self.hosting.get(to.shard).filter(|(tenure, _)| *tenure == to) {
+            Some((_, Phase::Serving)) => true,
+            // A releasing shard takes no new work, but an open command may wait for this confirmation.
+            Some((_, Phase::Sealed)) => matches!(message, ShardMessage::Placed { .. } | ShardMessage::Confirm { .. }),
+            Some((_, Phase::Opening)) | None => false,
+        };
+        if is_wanted && self.gateway.owner(from.shard) == Some((node, from)) {
+            self.port.mail(to.shard, Input::Message { from: from.shard, message });
+        }
+    }
+}
