@@ -2,7 +2,6 @@
 //! One small error enum per operation. Every variant maps to a wire code in each head's `errors.rs`, exhaustively.
 
 use crate::auth::quotas::Party;
-use crate::catalog::cell::read_flaw;
 use borsh::{BorshDeserialize, BorshSerialize};
 use model::media::MediaError;
 use model::{Corrupt, ErrorKind, LeaderEpoch, Offset};
@@ -130,13 +129,13 @@ pub enum DeclareError {
     Exists,
     Full(Full),
     /// Empty, too long, `.`, `..`, or a character outside `[A-Za-z0-9._-]`.
-    Name(#[borsh(deserialize_with = "read_flaw")] &'static str),
+    Name(#[borsh(deserialize_with = "flaw::read")] &'static str),
     /// The count is zero or exceeds `max`.
     PartitionCount {
         max: u32,
     },
     /// A setting has an invalid value.
-    Setting(#[borsh(deserialize_with = "read_flaw")] &'static str),
+    Setting(#[borsh(deserialize_with = "flaw::read")] &'static str),
     Overloaded {
         retry_after_ms: u32,
     },
@@ -162,7 +161,7 @@ pub enum AlterError {
         max: u32,
     },
     /// A setting has an invalid value.
-    Setting(#[borsh(deserialize_with = "read_flaw")] &'static str),
+    Setting(#[borsh(deserialize_with = "flaw::read")] &'static str),
     Overloaded {
         retry_after_ms: u32,
     },
@@ -247,4 +246,25 @@ pub enum OpenError {
         feature: String,
     },
     Media(MediaError),
+}
+
+/// The reasons for refusing a topic's name or settings.
+pub(crate) mod flaw {
+    use borsh::BorshDeserialize;
+    use std::io;
+
+    pub const ID_ZERO: &str = "the topic id must not be zero";
+    pub const NAME_EMPTY: &str = "the topic name must not be empty";
+    pub const NAME_DOTS: &str = "a topic name is not \".\" or \"..\"";
+    pub const NAME_LONG: &str = "a topic name has at most 255 bytes";
+    pub const NAME_CONTROL: &str = "a topic name has no control characters";
+    pub const BATCH_LARGE: &str = "the batch size limit must not exceed 16 MiB";
+    pub const SETTINGS_LARGE: &str = "the topic's settings exceed 64 KiB";
+    const ALL: [&str; 7] = [ID_ZERO, NAME_EMPTY, NAME_DOTS, NAME_LONG, NAME_CONTROL, BATCH_LARGE, SETTINGS_LARGE];
+
+    /// Decodes the reason for which another node has refused a name or a setting.
+    pub(super) fn read(reader: &mut impl io::Read) -> io::Result<&'static str> {
+        let text = String::deserialize_reader(reader)?;
+        Ok(ALL.into_iter().find(|flaw| *flaw == text).unwrap_or("the topic's name or settings are invalid"))
+    }
 }

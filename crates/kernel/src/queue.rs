@@ -143,14 +143,14 @@ pub struct DeclareQueue {
 /// Replaces an object's settings, except its lifetime. The reply counts changed objects: 0 if the object is gone or no
 /// longer matches `seen`.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Alter<T> {
+pub struct Alter<T: Clone> {
     pub name: Arc<str>,
     pub seen: Arc<T>,
     pub settings: Arc<T>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Declared<T> {
+pub struct Declared<T: Clone> {
     pub object: Arc<T>,
     pub existed: bool,
     /// Number of ready records, for a queue.

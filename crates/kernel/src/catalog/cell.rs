@@ -7,13 +7,11 @@
 use crate::auth::{self, Access, Action, Resource, Verdict};
 use crate::catalog::{Catalog, Placement, Topic};
 use crate::command::{AlterTopic, Ctx, DeclareTopic, TopicSettings};
-use crate::error::{AlterError, DeclareError, DeleteError};
+use crate::error::{AlterError, DeclareError, DeleteError, flaw};
 use crate::footprint::{Footprint, Tally};
-use borsh::BorshDeserialize;
 use model::limits::{BATCH_BYTES_MAX, PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use model::{Lsn, PartitionId, ShardId, TopicId};
 use std::collections::BTreeMap;
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -21,15 +19,6 @@ use std::sync::Arc;
 const STORED_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of partitions in a cell. At the limit, declares fail until topics are deleted.
 const PARTITIONS_MAX: u64 = 4_000_000;
-
-const ID_ZERO: &str = "the topic id must not be zero";
-const NAME_EMPTY: &str = "the topic name must not be empty";
-const NAME_DOTS: &str = "a topic name is not \".\" or \"..\"";
-const NAME_LONG: &str = "a topic name has at most 255 bytes";
-const NAME_CONTROL: &str = "a topic name has no control characters";
-const BATCH_LARGE: &str = "the batch size limit must not exceed 16 MiB";
-const SETTINGS_LARGE: &str = "the topic's settings exceed 64 KiB";
-const FLAWS: [&str; 7] = [ID_ZERO, NAME_EMPTY, NAME_DOTS, NAME_LONG, NAME_CONTROL, BATCH_LARGE, SETTINGS_LARGE];
 
 /// All decided topics, whether durable yet or not.
 #[derive(Debug)]
@@ -103,7 +92,7 @@ pub fn decide_declare(
         return Err(DeclareError::Exists);
     }
     if declare.topic == TopicId::NONE {
-        return Err(DeclareError::Setting(ID_ZERO));
+        return Err(DeclareError::Setting(flaw::ID_ZERO));
     }
     if declare.partition_count == 0 || declare.partition_count > PARTITIONS_PER_TOPIC_MAX {
         return Err(DeclareError::PartitionCount { max: PARTITIONS_PER_TOPIC_MAX });
@@ -179,36 +168,30 @@ pub fn decide_delete(topics: &Topics, ctx: &Ctx, id: TopicId) -> Result<Arc<Topi
     }
 }
 
-/// Decodes the reason for which another node has refused a name or a setting.
-pub(crate) fn read_flaw(reader: &mut impl io::Read) -> io::Result<&'static str> {
-    let text = String::deserialize_reader(reader)?;
-    Ok(FLAWS.into_iter().find(|flaw| *flaw == text).unwrap_or("the topic's name or settings are invalid"))
-}
-
 /// Refuses only names that break a URL or a terminal. Each head checks its own protocol's alphabet.
 fn check_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
-        return Err(NAME_EMPTY);
+        return Err(flaw::NAME_EMPTY);
     }
     if name == "." || name == ".." {
-        return Err(NAME_DOTS);
+        return Err(flaw::NAME_DOTS);
     }
     if name.len() > TOPIC_NAME_BYTES_MAX {
-        return Err(NAME_LONG);
+        return Err(flaw::NAME_LONG);
     }
     if name.chars().any(char::is_control) {
-        return Err(NAME_CONTROL);
+        return Err(flaw::NAME_CONTROL);
     }
     Ok(())
 }
 
 fn check_settings(settings: &TopicSettings) -> Result<(), &'static str> {
     if settings.batch_bytes_max as usize > BATCH_BYTES_MAX {
-        return Err(BATCH_LARGE);
+        return Err(flaw::BATCH_LARGE);
     }
     let stored: usize = settings.stored.iter().map(|(name, value)| name.len() + value.len()).sum();
     if stored > STORED_BYTES_MAX {
-        return Err(SETTINGS_LARGE);
+        return Err(flaw::SETTINGS_LARGE);
     }
     Ok(())
 }
