@@ -7,3 +7,4 @@
 //! nodes believe about each other.
 
 pub mod forward;
+pub mod members;

@@ -1,0 +1,547 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The membership machine of one node: inputs change the state, and one step turns the state into actions.
+//!
+//! Owns: the node's own status, the timers, and the requests to the store.
+//! Must not know: how a shard opens or closes, or how a message travels.
+//!
+//! Invariants:
+//! - The node claims above an epoch only after that epoch's claimant is gone, is cut off, or has given up the shard.
+//! - Every change of the own status goes to all peers in the same step.
+
+use super::config::{BEAT_US, Config, SECOND_US, TICK_US};
+use super::pulse::Pulse;
+use super::roster::{Roster, Verdict};
+use super::status::{Claim, Hold, Message, NodeObject, Profile, Stage, Status};
+use super::survey::Survey;
+use super::view::{self, View};
+use media::bucket::names::{self, Name};
+use media::bucket::store::{Answer, Outcome, Request, RequestId, Span, StoreClient};
+use model::nodes::{NodeTable, ShardEntry};
+use model::{NodeId, ShardEpoch, ShardId};
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+
+/// A new node connects to its peers, so lists find only the nodes without a link. A list costs as much as a put.
+const LIST_US: u64 = 15 * SECOND_US;
+/// Connections from unknown nodes cause at most one read in this time, because anybody can connect.
+const STRANGER_US: u64 = SECOND_US / 10;
+/// Beyond this many unanswered look-ups, the machine ignores unknown nodes.
+const LOOK_UPS_MAX: usize = 16;
+/// Beyond this many open requests, the machine forgets the oldest request.
+const REQUESTS_MAX: usize = 4096;
+/// The wait after a failed open doubles five times, from 10 s to 320 s.
+const FAILURE_WAIT_US: u64 = 10 * SECOND_US;
+const FAILURE_DOUBLINGS_MAX: u32 = 5;
+/// A node that lost a shard or the store waits for this many balance delays, because the trouble may return.
+const PROBATION_DELAYS: u64 = 10;
+
+/// Work for the driver.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// The driver may lose the message.
+    Send {
+        to: NodeId,
+        message: Message,
+    },
+    /// Claim exactly the epoch above `after`, and open the shard. Each take ends with [`Members::handle_closed`].
+    Take {
+        shard: ShardId,
+        after: ShardEpoch,
+    },
+    Release(ShardId),
+    /// A peer has shown a later claim. A driver may ignore this action, because the shard's lease finds the claim too.
+    Abandon(ShardId),
+    /// A newer process uses this node's id. The machine has stopped, and the process must exit.
+    Superseded,
+}
+
+/// The end of a take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Closed {
+    Released,
+    /// An unknown node has claimed the shard.
+    Lost,
+    /// The bucket has this claim, which is later than the `after` of the take.
+    Overtaken {
+        epoch: ShardEpoch,
+        node: NodeId,
+    },
+    /// The shard cannot open, for example because of damage.
+    Failed,
+}
+
+/// The reason why the node refuses an operator's order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OrderError {
+    NoNode(NodeId),
+    NoShard(ShardId),
+    Unreachable(NodeId),
+    /// No other node could take the shards.
+    LastNode(NodeId),
+    /// The node cannot take the shard.
+    Unfit(NodeId),
+    NotServed(ShardId),
+}
+
+/// After any input, the driver drains `poll_request`, which also runs the timers, and then drains `poll_action`.
+pub struct Members {
+    id: NodeId,
+    config: Config,
+    own: NodeObject,
+    /// The status in the latest beat.
+    announced: Status,
+    roster: Roster,
+    pulse: Pulse,
+    shards: Vec<ShardNotes>,
+    settled_at_us: u64,
+    tick_due_us: u64,
+    beat_due_us: u64,
+    list_due_us: u64,
+    stranger_due_us: u64,
+    /// An input has arrived since the last step.
+    has_news: bool,
+    has_ended: bool,
+    request_count: u64,
+    unsent: VecDeque<(Purpose, Request)>,
+    /// The open requests with their start times.
+    sent: BTreeMap<RequestId, (Purpose, u64)>,
+    actions: VecDeque<Action>,
+}
+
+/// The facts about a shard that peers need not know.
+#[derive(Clone, Copy, Default)]
+struct ShardNotes {
+    orphan_since_us: Option<u64>,
+    retry_at_us: u64,
+    failure_count: u32,
+    /// The pin's end, and the roster's count of joins at the pin's start.
+    pin: Option<(u64, u64)>,
+    /// The highest epoch under which a node served the shard.
+    served: ShardEpoch,
+}
+
+#[derive(Clone, Copy)]
+enum Purpose {
+    Put(Stage),
+    Check,
+    Read(NodeId),
+    List,
+    Delete,
+}
+
+impl Members {
+    pub(super) fn new(
+        now_us: u64,
+        id: NodeId,
+        profile: Profile,
+        config: Config,
+        found: impl Iterator<Item = (NodeId, NodeObject)>,
+    ) -> Members {
+        let (mut own, mut roster) = (NodeObject::new(profile, config.shard_count), Roster::new(config));
+        for (node, object) in found {
+            if node == id {
+                own.status.shards.iter_mut().zip(object.status.shards).for_each(|(new, old)| new.claim = old.claim);
+            } else {
+                roster.admit(now_us, node, object);
+            }
+        }
+        Members {
+            id,
+            config,
+            announced: own.status.clone(),
+            pulse: Pulse::new(now_us, own.status.incarnation.nonce),
+            own,
+            roster,
+            shards: vec![ShardNotes::default(); config.shard_count as usize],
+            settled_at_us: now_us + config.balance_delay_us,
+            tick_due_us: now_us,
+            beat_due_us: now_us,
+            // This list follows the node's first put. If two nodes join at once, at least one node sees the other.
+            list_due_us: now_us,
+            stranger_due_us: now_us,
+            has_news: true,
+            has_ended: false,
+            request_count: 0,
+            unsent: VecDeque::new(),
+            sent: BTreeMap::new(),
+            actions: VecDeque::new(),
+        }
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
+
+    pub fn poll_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    pub fn view(&self) -> View {
+        View::new(self.id, &self.own, &self.roster)
+    }
+
+    /// The live nodes and the serving owners, for the heads.
+    pub fn table(&self) -> NodeTable {
+        let survey = self.survey();
+        let shards = survey.shards().zip(&self.shards);
+        NodeTable {
+            local: self.id,
+            nodes: survey.nodes.iter().map(|(id, object)| view::table_entry(*id, object)).collect(),
+            shards: shards.map(|(id, notes)| ShardEntry { owner: survey.server(id), epoch: notes.served }).collect(),
+        }
+    }
+
+    /// Takes a message from an authenticated peer.
+    pub fn handle_message(&mut self, now_us: u64, from: NodeId, message: Message) {
+        self.has_news = true;
+        match message {
+            Message::Beat(_) if from == self.id => {}
+            Message::Beat(status) => self.roster.handle_beat(now_us, from, status),
+            Message::Drain => self.enter(Stage::Draining),
+            // The sender repeats an order that has no effect, and then finds the reason in its own view.
+            Message::Move { shard, to } => {
+                if to != self.id && self.check_move(shard, to) == Ok(self.id) {
+                    self.shards[shard.0 as usize].pin = Some((now_us + self.config.pin_us, self.roster.join_count));
+                    self.hand_over(shard, to);
+                }
+            }
+        }
+    }
+
+    /// The peer's inner port has refused a connection.
+    pub fn handle_refused(&mut self, _now_us: u64, peer: NodeId) {
+        self.roster.handle_refused(peer);
+        self.has_news = true;
+    }
+
+    /// A process with an unknown certificate has connected, and says that it is `node`.
+    pub fn handle_stranger(&mut self, now_us: u64, node: NodeId) {
+        let is_new = node != self.id && !self.roster.is_looking_up(node);
+        if is_new && now_us >= self.stranger_due_us && self.roster.look_up_count() < LOOK_UPS_MAX {
+            self.stranger_due_us = now_us + STRANGER_US;
+            self.roster.look_up(now_us, node);
+            self.has_news = true;
+        }
+    }
+
+    pub fn handle_serving(&mut self, now_us: u64, shard: ShardId, epoch: ShardEpoch) {
+        let own = self.own.status.shard_mut(shard);
+        if own.hold == Hold::Opening {
+            (own.hold, own.epoch) = (Hold::Serving, epoch);
+            self.shards[shard.0 as usize].failure_count = 0;
+            self.learn(now_us, shard, Claim { epoch, node: self.id });
+            self.has_news = true;
+        }
+    }
+
+    pub fn handle_closed(&mut self, now_us: u64, shard: ShardId, closed: Closed) {
+        self.has_news = true;
+        let (own, notes) = (self.own.status.shard_mut(shard), &mut self.shards[shard.0 as usize]);
+        match (std::mem::take(&mut own.hold), closed) {
+            (Hold::Releasing(to), Closed::Released) => own.hold = Hold::Offered(to),
+            (_, Closed::Failed) => {
+                own.hold = Hold::Failed;
+                notes.retry_at_us = now_us + (FAILURE_WAIT_US << notes.failure_count);
+                notes.failure_count = (notes.failure_count + 1).min(FAILURE_DOUBLINGS_MAX);
+                self.settled_at_us = self.settled_at_us.max(notes.retry_at_us);
+            }
+            (Hold::Serving, Closed::Lost | Closed::Overtaken { .. }) => self.begin_probation(now_us),
+            (_, Closed::Lost) => notes.retry_at_us = now_us + BEAT_US,
+            (_, Closed::Released | Closed::Overtaken { .. }) => {}
+        }
+        if let Closed::Overtaken { epoch, node } = closed {
+            self.learn(now_us, shard, Claim { epoch, node });
+        }
+    }
+
+    /// Orders any node to give up its shards until the node restarts. The order may get lost, and may be repeated.
+    pub fn drain(&mut self, now_us: u64, node: NodeId) -> Result<(), OrderError> {
+        self.check_reachable(node)?;
+        if !self.survey().nodes.iter().any(|(id, other)| *id != node && other.status.stage == Stage::Active) {
+            return Err(OrderError::LastNode(node));
+        }
+        self.order(now_us, node, Message::Drain);
+        Ok(())
+    }
+
+    /// Orders the shard's owner to hand the shard over. The order may get lost, and may be repeated.
+    pub fn move_shard(&mut self, now_us: u64, shard: ShardId, to: NodeId) -> Result<(), OrderError> {
+        let owner = self.check_move(shard, to)?;
+        self.order(now_us, owner, Message::Move { shard, to });
+        Ok(())
+    }
+
+    /// Hands over all shards, and takes no shard again.
+    pub fn stop(&mut self, _now_us: u64) {
+        self.enter(Stage::Stopping);
+    }
+
+    /// True if the node is stopping, and other nodes serve each of its shards that any other node could take.
+    pub fn is_drained(&self) -> bool {
+        let survey = self.survey();
+        let is_done = |shard| match self.own.status.shard(shard).hold {
+            Hold::None | Hold::Failed => true,
+            Hold::Releasing(_) => false,
+            Hold::Opening | Hold::Serving | Hold::Offered(_) => !survey.must_give(shard),
+        };
+        self.own.status.stage >= Stage::Stopping && survey.shards().all(is_done)
+    }
+
+    /// Says goodbye, so that neither the peers nor the next process with this id must wait for the death rules.
+    pub fn leave(&mut self, _now_us: u64) {
+        self.enter(Stage::Left);
+        self.pulse.hurry();
+    }
+
+    /// True once the machine has nothing more to say.
+    pub fn has_left(&self) -> bool {
+        self.has_ended
+    }
+
+    fn survey(&self) -> Survey<'_> {
+        Survey::new(self.id, &self.own, &self.roster)
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        self.own.status.stage = self.own.status.stage.max(stage);
+        self.has_news = true;
+    }
+
+    fn begin_probation(&mut self, now_us: u64) {
+        self.settled_at_us = self.settled_at_us.max(now_us + PROBATION_DELAYS * self.config.balance_delay_us);
+    }
+
+    fn check_reachable(&self, node: NodeId) -> Result<(), OrderError> {
+        match self.survey().are_linked(self.id, node) {
+            true => Ok(()),
+            false if self.roster.peers.contains_key(&node) => Err(OrderError::Unreachable(node)),
+            false => Err(OrderError::NoNode(node)),
+        }
+    }
+
+    /// Returns the shard's owner.
+    fn check_move(&self, shard: ShardId, to: NodeId) -> Result<NodeId, OrderError> {
+        if shard.0 >= self.config.shard_count {
+            return Err(OrderError::NoShard(shard));
+        }
+        self.check_reachable(to)?;
+        let survey = self.survey();
+        if !survey.candidates(shard).contains(&to) {
+            return Err(OrderError::Unfit(to));
+        }
+        let owner = survey.server(shard).ok_or(OrderError::NotServed(shard))?;
+        self.check_reachable(owner).map(|()| owner)
+    }
+
+    fn order(&mut self, now_us: u64, to: NodeId, message: Message) {
+        match to == self.id {
+            true => self.handle_message(now_us, to, message),
+            false => self.actions.push_back(Action::Send { to, message }),
+        }
+    }
+
+    fn step(&mut self, now_us: u64) {
+        self.roster.judge(now_us, &mut self.pulse);
+        self.refresh_status(now_us);
+        for shard in (0..self.config.shard_count).map(ShardId) {
+            self.refresh_shard(now_us, shard);
+        }
+        self.place(now_us);
+        self.announce(now_us);
+        self.watch(now_us);
+    }
+
+    fn refresh_status(&mut self, now_us: u64) {
+        self.own.status.is_cut_off = self.pulse.is_cut_off(now_us);
+        if self.own.status.is_cut_off {
+            self.begin_probation(now_us);
+        }
+        self.own.status.is_settled = now_us >= self.settled_at_us && !self.own.status.is_cut_off;
+        self.own.status.hears = self.roster.heard(now_us);
+    }
+
+    /// Adopts the peers' knowledge of a shard, and ends the shard's waits.
+    fn refresh_shard(&mut self, now_us: u64, shard: ShardId) {
+        let claims = self.roster.peers.values().map(|peer| peer.object.status.shard(shard).claim);
+        self.learn(now_us, shard, claims.max_by_key(|claim| claim.epoch).unwrap_or_default());
+        let statuses = self.roster.peers.values().map(|peer| &peer.object.status).chain([&self.own.status]);
+        let serving = statuses.map(|status| status.shard(shard)).filter(|report| report.hold == Hold::Serving);
+        let notes = &mut self.shards[shard.0 as usize];
+        notes.served = serving.fold(notes.served, |epoch, report| epoch.max(report.epoch));
+        notes.pin.take_if(|(until_us, join_count)| now_us >= *until_us || *join_count != self.roster.join_count);
+
+        let own = self.own.status.shard_mut(shard);
+        own.is_pinned = notes.pin.is_some();
+        match own.hold {
+            Hold::Failed if now_us >= notes.retry_at_us => own.hold = Hold::None,
+            Hold::Offered(_) if notes.served > own.epoch => own.hold = Hold::None,
+            _ => {}
+        }
+    }
+
+    fn learn(&mut self, now_us: u64, shard: ShardId, claim: Claim) {
+        let own = self.own.status.shard_mut(shard);
+        if claim.epoch <= own.claim.epoch {
+            return;
+        }
+        own.claim = claim;
+        if own.hold == Hold::Serving && own.epoch < claim.epoch {
+            self.actions.push_back(Action::Abandon(shard));
+        }
+        // The claimant may be a process that this node has not met yet.
+        if claim.node != self.id && !self.own.status.hears.contains(&claim.node.0) {
+            self.roster.look_up(now_us, claim.node);
+        }
+    }
+
+    fn place(&mut self, now_us: u64) {
+        let plan = self.survey().plan();
+        for shard in (0..self.config.shard_count).map(ShardId) {
+            let notes = &mut self.shards[shard.0 as usize];
+            let Some(first) = plan.orphans.get(&shard) else {
+                notes.orphan_since_us = None;
+                continue;
+            };
+            // The first choice may have another picture, so the other candidates do not wait for ever.
+            let is_overdue = now_us >= *notes.orphan_since_us.get_or_insert(now_us) + self.config.dead_after_us;
+            if (*first == self.id || is_overdue) && now_us >= notes.retry_at_us && self.may_take(shard) {
+                let own = self.own.status.shard_mut(shard);
+                (own.hold, own.epoch) = (Hold::Opening, ShardEpoch(own.claim.epoch.0.saturating_add(1)));
+                self.actions.push_back(Action::Take { shard, after: own.claim.epoch });
+            }
+        }
+        for (shard, to) in plan.hand_overs {
+            self.hand_over(shard, to);
+        }
+    }
+
+    fn may_take(&self, shard: ShardId) -> bool {
+        let (survey, own) = (self.survey(), self.own.status.shard(shard));
+        // A status that lacks the claim may be older than the claim, so such a status does not give up the shard.
+        let has_spoken = |claimant: &&NodeObject| claimant.status.shard(shard).claim.epoch >= own.claim.epoch;
+        let is_free = own.claim.epoch == ShardEpoch(0)
+            || (!self.roster.is_looking_up(own.claim.node) && survey.nodes.get(&own.claim.node).is_none_or(has_spoken));
+        is_free && !own.hold.is_held() && survey.candidates(shard).contains(&self.id)
+    }
+
+    fn hand_over(&mut self, shard: ShardId, to: NodeId) {
+        self.own.status.shard_mut(shard).hold = Hold::Releasing(to);
+        self.actions.push_back(Action::Release(shard));
+    }
+
+    /// Sends the own status to the peers and to the store. Each put comes with a beat of the same number.
+    fn announce(&mut self, now_us: u64) {
+        if self.own.status.shards != self.announced.shards {
+            let survey = self.survey();
+            if survey.nodes.keys().any(|peer| !survey.are_linked(self.id, *peer)) {
+                self.pulse.hurry();
+            }
+        }
+        let puts = self.pulse.start_put(now_us);
+        if puts || now_us >= self.beat_due_us || self.own.status != self.announced {
+            self.beat_due_us = now_us + BEAT_US;
+            self.own.status.seq += 1;
+            self.announced = self.own.status.clone();
+            for (&to, _) in self.roster.peers.iter().filter(|(_, peer)| peer.verdict != Verdict::Gone) {
+                self.actions.push_back(Action::Send { to, message: Message::Beat(self.announced.clone()) });
+            }
+        }
+        if puts {
+            let request = Request::Overwrite { key: names::node(self.id.0), parts: self.own.encode() };
+            self.unsent.push_back((Purpose::Put(self.own.status.stage), request));
+        }
+    }
+
+    /// Queues the due reads, lists and deletes. No request needs a retry, because each request recurs by itself.
+    fn watch(&mut self, now_us: u64) {
+        let get = |node: NodeId| Request::Get { key: names::node(node.0), span: Span::Whole };
+        self.unsent.extend(self.roster.start_reads(now_us).into_iter().map(|node| (Purpose::Read(node), get(node))));
+        if self.pulse.start_check(now_us) {
+            self.unsent.push_back((Purpose::Check, get(self.id)));
+        }
+        if now_us >= self.list_due_us {
+            self.list_due_us = now_us + LIST_US;
+            self.unsent.push_back((Purpose::List, Request::List { prefix: names::NODES.to_owned(), after: None }));
+        }
+        // A late delete may hit the id's next process, which puts its object again within a second.
+        if let Some(node) = self.roster.forget_one() {
+            self.unsent.push_back((Purpose::Delete, Request::Delete { keys: vec![names::node(node.0)] }));
+        }
+    }
+
+    fn handle_list(&mut self, now_us: u64, keys: &[(String, u64)]) {
+        for (key, _) in keys {
+            if let Some(Name::Node(number)) = names::parse(key)
+                && number != self.id.0
+                && !self.roster.peers.contains_key(&NodeId(number))
+            {
+                self.roster.look_up(now_us, NodeId(number));
+            }
+        }
+    }
+
+    fn handle_check(&mut self, bytes: &[u8]) {
+        let found = NodeObject::decode(bytes, self.config.shard_count);
+        if found.is_some_and(|found| self.pulse.is_superseded(self.own.status.incarnation, &found.status)) {
+            self.has_ended = true;
+            self.actions.push_back(Action::Superseded);
+        }
+    }
+}
+
+impl StoreClient for Members {
+    fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
+        let is_tick = now_us >= self.poll_timeout()?;
+        if is_tick {
+            self.tick_due_us = now_us + TICK_US;
+        }
+        if std::mem::take(&mut self.has_news) || is_tick {
+            self.step(now_us);
+        }
+        let (purpose, request) = self.unsent.pop_front()?;
+        self.request_count += 1;
+        self.sent.insert(RequestId(self.request_count), (purpose, now_us));
+        if self.sent.len() > REQUESTS_MAX {
+            self.sent.pop_first();
+        }
+        Some((RequestId(self.request_count), request))
+    }
+
+    fn handle_outcome(&mut self, now_us: u64, id: RequestId, outcome: Outcome) {
+        let Some((purpose, sent_us)) = self.sent.remove(&id).filter(|_| !self.has_ended) else { return };
+        self.has_news = true;
+        match (purpose, outcome) {
+            (Purpose::Put(Stage::Left), Ok(_)) => self.has_ended = true,
+            (Purpose::Put(_), Ok(_)) => self.pulse.put_succeeded(now_us, sent_us),
+            (Purpose::Put(_), Err(_)) => self.pulse.put_failed(now_us),
+            (Purpose::Check, Ok(Answer::Object { bytes, .. })) => self.handle_check(&bytes),
+            (Purpose::Read(node), Ok(Answer::Object { bytes, .. })) => {
+                self.roster.handle_read(now_us, sent_us, node, Some(&bytes));
+            }
+            (Purpose::Read(node), Ok(Answer::Missing)) => self.roster.handle_read(now_us, sent_us, node, None),
+            (Purpose::List, Ok(Answer::Listed(keys))) => self.handle_list(now_us, &keys),
+            (Purpose::Check | Purpose::Read(_) | Purpose::List | Purpose::Delete, _) => {}
+        }
+    }
+
+    fn poll_timeout(&self) -> Option<u64> {
+        (!self.has_ended).then_some(self.tick_due_us)
+    }
+}
+
+impl fmt::Display for OrderError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            OrderError::NoNode(node) => write!(f, "there is no node {node}"),
+            OrderError::NoShard(shard) => write!(f, "there is no shard {shard}"),
+            OrderError::Unreachable(node) => write!(f, "node {node} is down, or has no link to this node"),
+            OrderError::LastNode(node) => write!(f, "no other active node could take the shards of node {node}"),
+            OrderError::Unfit(node) => {
+                write!(f, "node {node} is draining, cannot reach the bucket, or has just failed to open the shard")
+            }
+            OrderError::NotServed(shard) => write!(f, "no node serves shard {shard} right now"),
+        }
+    }
+}
+
+impl std::error::Error for OrderError {}

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Membership and placement: which nodes live, and which node should own each shard.
+//!
+//! A process runs [`Joining`] to get its id, and then runs [`Members`]. `docs/internals/cluster.md` has the rules.
+//!
+//! ```text
+//! beats, node objects -> roster (who lives) -> survey (who holds what) -> placement -> Take, Release
+//!            own puts -> pulse (may this node judge?)
+//! ```
+//! Must not know: the contents of shards.
+
+mod config;
+mod joining;
+mod machine;
+mod placement;
+mod pulse;
+mod roster;
+mod status;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod view;
+
+pub use config::Config;
+pub use joining::{JoinError, Joining};
+pub use machine::{Action, Closed, Members, OrderError};
+pub use status::{Incarnation, Listener, Message, Profile, Status};
+pub use view::{NodeState, NodeView, ShardState, ShardView, View};

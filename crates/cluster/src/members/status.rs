@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Everything that a node says about itself, in its beats and in its node object.
+//!
+//! Must not know: how peers judge a status.
+//!
+//! Messages are JSON, so versions can add fields during a rolling upgrade. A node object is the CRC-32C of its JSON as
+//! eight hexadecimal digits, a line feed, and the JSON.
+
+use bytes::Bytes;
+use model::crc::crc32c;
+use model::{NodeId, ShardEpoch, ShardId};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "NodeId")]
+struct NodeNumber(u32);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "ShardId")]
+struct ShardNumber(u32);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "ShardEpoch")]
+struct EpochNumber(u32);
+
+/// One run of a process. If two processes use one id, the greater incarnation keeps the id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Incarnation {
+    /// The wall clock at the start. Joining raises the value above that of the id's previous process.
+    pub started_ms: u64,
+    /// A random number, which also seeds the node's jitter.
+    pub nonce: u64,
+}
+
+/// The facts that stay fixed while a process runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Profile {
+    pub incarnation: Incarnation,
+    /// Empty without a zone.
+    pub zone: String,
+    /// The machine and the directory of the process. A process prefers the id that its home had before.
+    pub home: String,
+    /// Names an exclusive lock that the process holds. An earlier process with the same lock has certainly ended.
+    pub lock: String,
+    pub version: String,
+    /// The inner port, as `host:port`.
+    pub address: String,
+    /// The SHA-256 of the inner port's certificate, in hexadecimal.
+    pub fingerprint: String,
+    /// The HTTP server, as `host:port`.
+    pub http: String,
+    pub listeners: Vec<Listener>,
+}
+
+/// The stored form of [`model::nodes::Advertised`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listener {
+    pub protocol: String,
+    pub name: String,
+    pub host: String,
+    pub port: u16,
+}
+
+/// The whole changing state of a node. Each status replaces all earlier ones, so a lost beat needs no repair.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    pub(super) incarnation: Incarnation,
+    /// Grows with every beat. A greater number is a sign of life.
+    pub(super) seq: u64,
+    pub(super) stage: Stage,
+    /// The node has run without trouble for long enough that the balancer may give the node shards.
+    pub(super) is_settled: bool,
+    /// The node's puts have failed for several seconds.
+    pub(super) is_cut_off: bool,
+    /// The ids of the peers whose beats arrive.
+    pub(super) hears: Vec<u32>,
+    /// One entry for each shard, by number.
+    pub(super) shards: Vec<ShardStatus>,
+}
+
+/// A node only moves forward through the stages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Stage {
+    Active,
+    /// The node takes a shard only if no active node can.
+    Draining,
+    /// The node takes no shard.
+    Stopping,
+    Left,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ShardStatus {
+    /// The highest claim that the node knows, from any source.
+    pub claim: Claim,
+    pub hold: Hold,
+    /// The epoch to which `hold` refers.
+    #[serde(with = "EpochNumber")]
+    pub epoch: ShardEpoch,
+    /// An operator recently moved the shard away from this node.
+    pub is_pinned: bool,
+}
+
+/// A claim that exists in the bucket. Epoch 0 stands for no claim.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claim {
+    #[serde(with = "EpochNumber")]
+    pub epoch: ShardEpoch,
+    #[serde(with = "NodeNumber")]
+    pub node: NodeId,
+}
+
+/// A node's relation to one shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Hold {
+    #[default]
+    None,
+    Opening,
+    Serving,
+    /// The node is closing the shard for this successor.
+    Releasing(#[serde(with = "NodeNumber")] NodeId),
+    /// The node has released the shard, and this successor should claim now.
+    Offered(#[serde(with = "NodeNumber")] NodeId),
+    /// The shard did not open here, and the node waits before another attempt.
+    Failed,
+}
+
+/// A message between the membership machines of two nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Message {
+    Beat(Status),
+    /// An operator asks the receiver to give up its shards.
+    Drain,
+    /// An operator asks the receiver to hand over a shard.
+    Move {
+        #[serde(with = "ShardNumber")]
+        shard: ShardId,
+        #[serde(with = "NodeNumber")]
+        to: NodeId,
+    },
+}
+
+/// The contents of `node/<id>`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct NodeObject {
+    pub profile: Arc<Profile>,
+    pub status: Status,
+}
+
+impl Hold {
+    /// True between a take and the end of that take.
+    pub fn is_held(self) -> bool {
+        matches!(self, Hold::Opening | Hold::Serving | Hold::Releasing(_))
+    }
+}
+
+impl Status {
+    pub(super) fn shard(&self, shard: ShardId) -> &ShardStatus {
+        &self.shards[shard.0 as usize]
+    }
+
+    pub(super) fn shard_mut(&mut self, shard: ShardId) -> &mut ShardStatus {
+        &mut self.shards[shard.0 as usize]
+    }
+}
+
+impl Message {
+    pub fn encode(&self) -> Bytes {
+        json(self).into()
+    }
+
+    /// Returns `None` for damage, and for a kind of message that only a newer version knows.
+    pub fn decode(bytes: &[u8]) -> Option<Message> {
+        serde_json::from_slice(bytes).ok()
+    }
+}
+
+impl NodeObject {
+    /// The first object of a process.
+    pub fn new(profile: Profile, shard_count: u32) -> NodeObject {
+        let status = Status {
+            incarnation: profile.incarnation,
+            seq: 0,
+            stage: Stage::Active,
+            is_settled: false,
+            is_cut_off: false,
+            hears: Vec::new(),
+            shards: vec![ShardStatus::default(); shard_count as usize],
+        };
+        NodeObject { profile: Arc::new(profile), status }
+    }
+
+    pub fn encode(&self) -> Vec<Bytes> {
+        let body = json(&(&*self.profile, &self.status));
+        vec![checksum_line(&body).into(), body.into()]
+    }
+
+    /// Returns `None` for a damaged object, and for an object with another number of shards.
+    pub fn decode(bytes: &[u8], shard_count: u32) -> Option<NodeObject> {
+        let (_, body) = bytes.split_at_checked(9).filter(|(line, body)| *line == checksum_line(body).as_bytes())?;
+        let (profile, status): (Profile, Status) = serde_json::from_slice(body).ok()?;
+        (status.shards.len() == shard_count as usize).then(|| NodeObject { profile: Arc::new(profile), status })
+    }
+}
+
+fn checksum_line(body: &[u8]) -> String {
+    format!("{:08x}\n", crc32c(body))
+}
+
+fn json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("numbers, texts and lists always have a JSON form")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_intact_object_of_the_same_shard_count_decodes() {
+        let object = NodeObject::new(Profile { zone: "a".to_owned(), ..Profile::default() }, 2);
+        let bytes = object.encode().concat();
+        assert_eq!(NodeObject::decode(&bytes, 2), Some(object));
+        assert_eq!(NodeObject::decode(&bytes, 3), None);
+        for at in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 1;
+            assert_eq!([NodeObject::decode(&flipped, 2), NodeObject::decode(&bytes[..at], 2)], [None, None]);
+        }
+    }
+}
