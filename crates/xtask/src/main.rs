@@ -16,6 +16,7 @@ mod process;
 mod programs;
 mod readme;
 mod report;
+mod stores;
 mod test;
 mod tidy;
 mod workspace;
@@ -56,6 +57,7 @@ cargo xtask COMMAND
                                       --peer tests the original broker instead
   peer rabbitmq [--port N] [--management PORT] [--data DIR]
                                       install RabbitMQ and run it in the foreground (as root)
+  stores                              run the bucket tests against a second S3 server and a broken one
   readme [PAGE]                       run the code blocks of README.md and docs/user/
   fuzz [--seconds N] [TARGET]...      run the fuzz targets (needs a nightly toolchain)
   mutants [--count N] [--seed N] [--minutes N] [--fresh]
@@ -74,6 +76,7 @@ fn main() -> ExitCode {
     let outcome = Workspace::find().and_then(|workspace| match command.as_str() {
         "test" => test::run(&workspace, rest),
         "tidy" => counted(|report| tidy::run(&workspace, report)),
+        "stores" => counted(|report| test::other_stores(&workspace, report)),
         "dist" => dist::command(&workspace, rest),
         "sim" => programs::sim(&workspace, rest),
         "torture" => programs::torture(&workspace, rest),

@@ -7,6 +7,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
+/// Why a third-party program is not available.
+#[derive(Clone)]
+pub enum Missing {
+    /// The toolchain is missing, so the cases are skipped.
+    Absent(String),
+    /// The installation failed.
+    Broken(String),
+}
+
 /// The exit status and captured output of a program.
 pub struct Captured {
     pub ok: bool,

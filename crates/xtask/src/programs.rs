@@ -5,6 +5,7 @@
 
 use crate::dist;
 use crate::process;
+use crate::stores::MINIO;
 use crate::workspace::Workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -119,6 +120,9 @@ pub fn peer(workspace: &Workspace, arguments: &[String]) -> Result<bool, String>
 pub fn bench_command(workspace: &Workspace, broker: &Path, arguments: &[String]) -> Command {
     let mut command = Command::new(bench_program(workspace));
     command.args(arguments).arg("--polylog").arg(broker).current_dir(&workspace.root);
+    if arguments.first().is_some_and(|word| word.contains("bucket")) {
+        MINIO.offer(workspace, &mut command);
+    }
     command
 }
 

@@ -20,6 +20,7 @@ use crate::conformance::{self, Missing};
 use crate::process;
 use crate::programs;
 use crate::report::Report;
+use crate::stores::MINIO;
 use crate::tidy::Text;
 use crate::workspace::Workspace;
 use std::ffi::OsString;
@@ -39,6 +40,8 @@ const TESTED: &str = "<!-- tested: ";
 const NOT_RUN: &str = "<!-- not run: ";
 /// On a page that names this package, `python3` has the package.
 const PYTHON_PACKAGE: &str = "rocketmq-python-client";
+/// On a page with this command, `minio` is in `PATH`.
+const MINIO_COMMAND: &str = "minio server";
 const SERVER_ADDRESS: &str = "127.0.0.1:9092";
 /// Allows time for a first build.
 const SERVER_READY_S_MAX: u64 = 900;
@@ -191,6 +194,9 @@ fn run_pages(workspace: &Workspace, report: &mut Report, only: Option<&str>) {
     if pages.iter().any(|(_, text)| text.contains(PYTHON_PACKAGE)) {
         found.push((PYTHON_PACKAGE, python(workspace)));
     }
+    if pages.iter().any(|(_, text)| text.contains(MINIO_COMMAND)) {
+        found.push((MINIO_COMMAND, MINIO.program(workspace)));
+    }
     for (path, text) in &pages {
         let missing = found.iter().filter(|(name, _)| text.contains(name));
         let missing = missing.filter_map(|(name, found)| Some((name, found.as_ref().err()?))).next();
@@ -221,6 +227,9 @@ fn search_path(workspace: &Workspace, text: &str) -> Result<OsString, String> {
     let mut programs = vec![programs::broker(workspace)];
     if text.contains(PYTHON_PACKAGE) {
         programs.push(python(workspace).map_err(|(Missing::Absent(why) | Missing::Broken(why))| why)?);
+    }
+    if text.contains(MINIO_COMMAND) {
+        programs.push(MINIO.program(workspace).map_err(|(Missing::Absent(why) | Missing::Broken(why))| why)?);
     }
     let own = programs.iter().filter_map(|program| program.parent()).map(Path::to_path_buf);
     let inherited = std::env::var_os("PATH").unwrap_or_default();

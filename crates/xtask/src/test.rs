@@ -6,9 +6,10 @@
 //!
 //! Random input comes from one fixed seed, so a commit that passed once passes again. `nightly.rs` picks new seeds.
 
-use crate::process;
+use crate::process::{self, Missing};
 use crate::programs;
 use crate::report::Report;
+use crate::stores::{GARAGE, MINIO, Server, VERSITYGW};
 use crate::workspace::Workspace;
 use crate::{conformance, deploy, fuzz, readme, tidy};
 use std::collections::BTreeSet;
@@ -177,23 +178,57 @@ fn clippy(Run { workspace, packages, .. }: &Run, report: &mut Report) {
 fn unit(Run { workspace, seed, packages }: &Run, report: &mut Report) {
     let mut command = workspace.cargo(&["test", "--locked", "--no-fail-fast"]);
     command.args(packages).env("PROPTEST_RNG_SEED", seed.to_string());
-    let kept = process::keep(&mut command, &workspace.log("unit"), |_| {});
-    count_tests(&kept.output, report);
+    provide(workspace, &MINIO, &mut command, report);
+    run_tests(workspace, "unit", &mut command, report);
+}
+
+/// `cargo xtask stores`: runs the node's tests of buckets against versitygw, and checks that the node refuses Garage.
+pub fn other_stores(workspace: &Workspace, report: &mut Report) {
+    let sound = ["bucket", "tier", "cluster", "--skip", "garage"];
+    for (server, filters) in [(&VERSITYGW, &sound[..]), (&GARAGE, &["--ignored", "garage"])] {
+        let mut command =
+            workspace.cargo(&["test", "--locked", "--no-fail-fast", "--workspace", "--bins", "--test=it"]);
+        if provide(workspace, server, command.arg("--").args(filters), report) {
+            run_tests(workspace, server.name, &mut command, report);
+        }
+    }
+}
+
+/// Gives the command an S3 server, or reports why the server is missing.
+fn provide(workspace: &Workspace, server: &Server, command: &mut Command, report: &mut Report) -> bool {
+    let program = server.program(workspace);
+    match &program {
+        Ok(_) => server.offer(workspace, command),
+        Err(Missing::Absent(reason)) => report.skip(server.name, reason),
+        Err(Missing::Broken(why)) => report.fail(server.name, why),
+    }
+    program.is_ok()
+}
+
+fn run_tests(workspace: &Workspace, name: &str, command: &mut Command, whole: &mut Report) {
+    let (kept, mut report) = (process::keep(command, &workspace.log(name), |_| {}), Report::default());
+    count_tests(&kept.output, &mut report);
     if !kept.ok && report.clean() {
-        report.fail("unit", &kept.output);
+        report.fail(name, &kept.output);
     } else if !kept.ok {
         // The failed tests are already listed. Print their output too.
         println!("{}", failure_text(&kept.output));
     } else if report.passed == 0 {
-        report.fail("unit", "no test was run");
+        report.fail(name, "no test was run");
     }
+    whole.absorb(report);
 }
 
 /// Counts passed, failed and ignored tests in libtest's output.
 fn count_tests(output: &str, report: &mut Report) {
+    let (mut passed, mut skipped) = (0, 0);
     for line in output.lines() {
         if let Some(counts) = line.strip_prefix("test result: ") {
-            report.pass(count_before(counts, " passed"));
+            passed += count_before(counts, " passed");
+        } else if let Some((name, why)) = line.strip_prefix("skipped: ").and_then(|rest| rest.split_once(", because "))
+        {
+            report.skip(name, why);
+            skipped += 1;
         } else if let Some((name, outcome)) = line.strip_prefix("test ").and_then(|test| test.split_once(" ... ")) {
             if outcome.starts_with("FAILED") {
                 report.fail(name, "");
@@ -203,6 +238,8 @@ fn count_tests(output: &str, report: &mut Report) {
             }
         }
     }
+    // Libtest counts a test that skips itself as passed.
+    report.pass(passed.saturating_sub(skipped));
 }
 
 /// The number before `word`.
@@ -316,6 +353,13 @@ test result: ok. 40 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fin
         assert_eq!(report.skipped, [("a::c".to_string(), "needs a disk of its own".to_string())]);
         assert!(failure_text(OUTPUT).contains("left is not right"));
         assert!(!failure_text(OUTPUT).contains("running 40"));
+    }
+
+    #[test]
+    fn a_test_without_its_server_does_not_count_as_passed() {
+        let mut report = Report::default();
+        count_tests("skipped: a::b, because no server\ntest result: ok. 3 passed; 0 failed", &mut report);
+        assert_eq!(report.last_line(), "2 passed, 0 failed, 1 skipped");
     }
 
     #[test]

@@ -5,19 +5,12 @@
 
 use super::SuiteDirs;
 use super::suite::Client;
-use crate::process;
+use crate::process::{self, Missing};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A client's program, or why there is none.
 pub type InstallResult = Result<PathBuf, Missing>;
-
-pub enum Missing {
-    /// The toolchain is missing, so the cases are skipped.
-    Absent(String),
-    /// The installation failed.
-    Broken(String),
-}
 
 /// Installs one client of a `suite.json`. Python pins are named without their `.txt`.
 pub fn client(place: &SuiteDirs, client: &Client) -> InstallResult {

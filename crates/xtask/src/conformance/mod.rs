@@ -11,10 +11,12 @@ mod install;
 mod suite;
 
 use crate::process;
+pub use crate::process::Missing;
 use crate::programs;
 use crate::report::Report;
+use crate::stores::MINIO;
 use crate::workspace::Workspace;
-pub use install::{Missing, system_program};
+pub use install::system_program;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -134,6 +136,7 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
     let results = place.built.join(if options.peer { "peer.jsonl" } else { "results.jsonl" });
     let mut command = place.script(&python, "run.py");
     command.arg("--polylog").arg(workspace.program(profile, "polylog")).arg("--results").arg(&results);
+    MINIO.offer(workspace, &mut command);
     command.arg("--scratch").arg(place.built.join(if options.peer { "peer-scratch" } else { "scratch" }));
     for client in suite.clients.iter().filter(|client| !(client.nightly && options.quick)) {
         let name = &client.name;
