@@ -9,6 +9,7 @@
 
 mod access;
 mod admin;
+mod bucket;
 mod cli;
 mod client;
 mod heads;

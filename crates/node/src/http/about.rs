@@ -36,6 +36,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
     let node = pages.node.get();
     let figures: Vec<ShardFigures> = node.map_or_else(Vec::new, figures);
     let disk = pages.disk.look().await;
+    let stored_bytes = figures.iter().map(|figures| figures.segment_bytes).sum();
     NodeAnswer {
         version: crate::VERSION.to_owned(),
         node_id: about.node_id,
@@ -56,6 +57,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             used_bytes: disk.map(|disk| disk.used_bytes),
             disk_bytes: disk.map(|disk| disk.disk_bytes),
             disk_free_bytes: disk.map(|disk| disk.disk_free_bytes),
+            bucket: pages.metrics.bucket.get().map(|bucket| bucket.shape(stored_bytes, Instant::now())),
             shards: figures.iter().enumerate().map(|(number, figures)| shard(pages, number, figures)).collect(),
         },
         memory: MemoryShape {

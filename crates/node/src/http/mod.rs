@@ -238,6 +238,15 @@ fn readyz(pages: &Pages) -> Response {
         // The status stays 200, because a load balancer must still send the consumers that free the disk.
         return format!("degraded: {}\n", about::DISK_FULL).into_response();
     }
+    if phase == Phase::Ready
+        && let Some(trouble) = pages.metrics.bucket.get().and_then(|bucket| bucket.trouble(std::time::Instant::now()))
+    {
+        // A tiered node acknowledges from its disk, and goes on without the bucket.
+        return match pages.about.storage.as_str() {
+            "tiered" => format!("degraded: {trouble}\n").into_response(),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response(),
+        };
+    }
     let status = if phase == Phase::Ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, format!("{phase}\n")).into_response()
 }

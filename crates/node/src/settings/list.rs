@@ -56,6 +56,26 @@ contract::declare_settings! {
     oauth_audience: String = "oauth.audience", Kind::Text, "", None, "The aud claim that a bearer token must have.";
     oauth_user_claim: String = "oauth.user_claim", Kind::Text, "sub", None, "The claim that names the user.";
 
+    bucket_url: String = "bucket.url", Kind::Text, "", Some(("bucket", "URL")),
+        "The bucket of tiered and bucket storage: s3://NAME or s3://NAME/PREFIX. Credentials come from the AWS_ \
+         variables or the machine's role.";
+    bucket_endpoint: String = "bucket.endpoint", Kind::Text, "", Some(("bucket-endpoint", "URL")),
+        "Address of an S3-compatible store. Empty = AWS_ENDPOINT_URL, or else Amazon S3.";
+    bucket_region: String = "bucket.region", Kind::Text, "", None,
+        "The bucket's region. Empty = AWS_REGION, or else us-east-1.";
+    bucket_put_rate_max: Option<u64> = "bucket.put_rate_max", Kind::CountOrAuto { min: 0, max: 10_000 }, "auto", None,
+        "Log puts a second for each shard. A lower rate costs less and acknowledges later. 0 = no limit. auto = 10 \
+         in a public cloud, otherwise no limit.";
+    bucket_added_latency_ms: u64 = "bucket.added_latency_ms", Kind::Time { min_ms: 0, max_ms: SECOND }, "0", None,
+        "Delay added to each request, to measure against a nearby store as against a distant one.";
+    bucket_price_puts_cents: u64 = "bucket.price_puts_cents", Kind::Count { min: 0, max: 1_000_000_000 }, "500", None,
+        "Price of a million puts or lists, for the cost estimate. The default prices are those of S3 Standard.";
+    bucket_price_gets_cents: u64 = "bucket.price_gets_cents", Kind::Count { min: 0, max: 1_000_000_000 }, "40", None,
+        "Price of a million gets, for the cost estimate.";
+    bucket_price_storage_cents: u64 = "bucket.price_storage_cents",
+        Kind::Count { min: 0, max: 1_000_000_000 }, "2355", None,
+        "Price of one TiB for a month, for the cost estimate.";
+
     connections_max: u64 = "connections.max", Kind::Count { min: 1, max: 10_000_000 }, "10000", None,
         "Open connections of all protocols, capped by the open-file limit. At the limit the node evicts the oldest \
          connection without a request, or refuses the new one.";

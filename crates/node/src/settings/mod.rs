@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 pub const ADMIN_PASSWORD: &str = "POLYLOG_ADMIN_PASSWORD";
 
 /// `POLYLOG_` variables that are not settings.
-const OTHER_VARIABLES: [&str; 7] = [
+const OTHER_VARIABLES: [&str; 10] = [
     ADMIN_PASSWORD,
     "POLYLOG_API",
     "POLYLOG_CONFIG",
@@ -31,6 +31,10 @@ const OTHER_VARIABLES: [&str; 7] = [
     "POLYLOG_PLANTED",
     "POLYLOG_SERVER",
     "POLYLOG_TOKEN",
+    // The S3 servers of the tests.
+    "POLYLOG_GARAGE",
+    "POLYLOG_MINIO",
+    "POLYLOG_VERSITYGW",
 ];
 
 /// Variables that Kubernetes and Docker inject for a service named `polylog`.

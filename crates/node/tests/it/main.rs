@@ -30,6 +30,8 @@ mod quotas;
 mod rights;
 mod rocketmq_client;
 mod rocketmq_groups;
+#[allow(dead_code)]
+mod s3;
 mod schema;
 mod service;
 mod settings;

@@ -2,6 +2,7 @@
 //! The shapes that do not belong to `admin`. Their comments become descriptions in the OpenAPI document.
 
 use super::shape::{objects, words};
+use std::collections::BTreeMap;
 
 words! {
     /// The node's lifecycle phase.
@@ -68,8 +69,30 @@ objects! {
         disk_bytes: Option<u64>,
         /// Free space available to this process.
         disk_free_bytes: Option<u64>,
+        /// The object store; null without a bucket.
+        bucket: Option<BucketShape>,
         /// The shards, each with its own write-ahead log.
         shards: Vec<ShardShape>,
+    }
+
+    /// This node's use of its bucket since the start. The sum over all nodes gives a cluster's figures.
+    BucketShape {
+        /// The bucket and the prefix.
+        url: String,
+        /// The store's words while requests keep failing.
+        trouble: Option<String>,
+        /// Requests that reached the store, by kind: `put`, `get`, `list` and `delete`.
+        requests: BTreeMap<String, u64>,
+        /// Attempts without a definite answer.
+        failures: u64,
+        /// Bytes sent to the store.
+        sent_bytes: u64,
+        /// Bytes received from the store.
+        received_bytes: u64,
+        /// Estimated cost of 30 days of requests at the last hour's rate, at the configured prices.
+        monthly_request_cents: u64,
+        /// Estimated cost of keeping this node's segments for a month.
+        monthly_storage_cents: u64,
     }
 
     /// One shard.

@@ -7,6 +7,7 @@
 //! Hot paths do one relaxed atomic add per metric. Shard statistics and other sampled values ([`Levels`]) are collected
 //! at scrape time. A test keeps `docs/user/metrics.md` in step with the output.
 
+pub mod bucket;
 mod protocol;
 mod rabbitmq;
 pub mod rocketmq;
@@ -19,7 +20,7 @@ use kernel::shard::ShardFigures;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// The media type of [`Metrics::text`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -167,6 +168,8 @@ pub struct Metrics {
     pub throttles: Counter,
     /// Users that the node slows for the sake of other users.
     pub slowed_users: Gauge,
+    /// Empty without a bucket.
+    pub bucket: OnceLock<Arc<bucket::BucketMetrics>>,
     scrapes: Counter,
     protocols: Mutex<BTreeMap<&'static str, Arc<ProtocolMetrics>>>,
 }

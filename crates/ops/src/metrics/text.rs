@@ -7,6 +7,7 @@
 //!
 //! Every scrape lists every family, even without samples, so the set of names never depends on traffic.
 
+use super::bucket::RequestKind;
 use super::{BACKGROUND_KINDS, BackgroundMetrics, CLOSE_REASONS, Counter, GroupLevels, Histogram, Levels, Metrics};
 use super::{rabbitmq, rocketmq};
 use kernel::shard::ShardFigures;
@@ -17,6 +18,7 @@ use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// Renders the whole page.
 pub fn write(metrics: Arc<Metrics>, levels: Levels) -> Result<String, fmt::Error> {
@@ -109,6 +111,7 @@ impl Collector for Scrape {
         self.groups(page)?;
         self.memory(page)?;
         self.log(page)?;
+        self.bucket(page)?;
         self.background(page)?;
         self.shards(page)
     }
@@ -249,6 +252,25 @@ impl Scrape {
         page.durations("shard_drain", "Time a shard was held by one drain", one(&metrics.shard_drain))?;
         let help = "Drains of a shard that ran too long for their thread and were handed over";
         page.counts("shard_handovers", Measure::Count, help, one(metrics.shard_handovers.get()))
+    }
+
+    fn bucket(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let bucket = || self.metrics.bucket.get().into_iter();
+        let kinds = || bucket().flat_map(|bucket| RequestKind::ALL.map(|kind| (kind.word(), bucket.of(kind))));
+        let requests = labelled("kind", kinds().map(|(word, kind)| (word, kind.requests.get())));
+        page.counts("bucket_requests", Measure::Count, "Requests that reached the object store", requests)?;
+        let failures = labelled("kind", kinds().map(|(word, kind)| (word, kind.failures.get())));
+        page.counts("bucket_failures", Measure::Count, "Attempts without a definite answer from the store", failures)?;
+        let durations = labelled("kind", kinds().map(|(word, kind)| (word, &kind.duration)));
+        page.durations("bucket_request_duration", "Time until the object store has answered", durations)?;
+        let moved = bucket().flat_map(|bucket| [("sent", bucket.sent.get()), ("received", bucket.received.get())]);
+        page.counts("bucket_traffic", Measure::Bytes, "Bytes to and from the store", labelled("direction", moved))?;
+        let (now, stored_bytes) = (Instant::now(), self.levels.shards.iter().map(|shard| shard.segment_bytes).sum());
+        let costs = bucket().flat_map(|bucket| {
+            [("requests", bucket.monthly_request_cents(now)), ("storage", bucket.monthly_storage_cents(stored_bytes))]
+        });
+        let help = "Estimated cost of 30 days like the last hour";
+        page.levels("bucket_monthly_cost_cents", Measure::Count, help, labelled("part", costs))
     }
 
     fn background(&self, page: &mut Page<'_, '_>) -> fmt::Result {
@@ -393,6 +415,7 @@ impl Scrape {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::bucket::{BucketMetrics, Prices};
     use crate::metrics::{BackgroundKind, CloseReason, DiskLevels, GroupLag};
     use std::collections::{BTreeMap, BTreeSet};
     use std::path::{Path, PathBuf};
@@ -409,6 +432,7 @@ mod tests {
         kafka.ended.add(1);
         metrics.closed(CloseReason::Fault);
         metrics.wal_flush.add_us(120);
+        metrics.bucket.set(Arc::new(BucketMetrics::new(String::new(), Prices::default(), Instant::now()))).unwrap();
         metrics.made(BackgroundKind::Checkpoint).put_bytes.add(5);
         kafka.count(contract::Served { api: "Produce", error_code: 0, count: 1, took_us: 900 });
         kafka.count(contract::Served { api: "Produce", error_code: 3, count: 1, took_us: 900 });

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The first contact with a bucket: the probe, the identity, the master key and the lifecycle rules.
+//!
+//! Owns: the order of those steps, and the messages that tell an operator what to do.
+//! Invariant: a tiered node writes nothing under another cluster's prefix, and no cluster starts in a broken store.
+
+use super::handle::Store;
+use crate::process::random;
+use media::bucket::identity::{Agreement, SetupError, Shared};
+use media::bucket::probe::{Probe, ProbeError};
+use media::bucket::store::StoreError;
+use media::identity::Identity;
+use model::base64;
+use std::fmt;
+
+/// Covers a store that starts together with the node, and one retry after a timeout.
+const PATIENCE_US: u64 = 15_000_000;
+
+/// The use that a process makes of its bucket.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    /// Joins the bucket's cluster, or founds a cluster of `shard_count` shards.
+    Bucket { shard_count: u32 },
+    /// Copies the data directory that has this identity.
+    Tiered(Identity),
+    /// Writes nothing.
+    Read,
+}
+
+/// Why the bucket cannot be used. Each text names the bucket and says what to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConnectError {
+    /// The store gave no answer. A later attempt may succeed.
+    Away(String),
+    /// An operator must act.
+    Refused(String),
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (ConnectError::Away(why) | ConnectError::Refused(why)) = self;
+        f.write_str(why)
+    }
+}
+
+impl std::error::Error for ConnectError {}
+
+impl Store {
+    /// Checks that the bucket suits the purpose, and returns the bucket's identity. Blocks.
+    pub fn connect(&self, purpose: Purpose) -> Result<Identity, ConnectError> {
+        let identity = match purpose {
+            Purpose::Bucket { shard_count } => self.join(shard_count)?,
+            Purpose::Tiered(own) => self.attach(own)?,
+            Purpose::Read => self.identity(None)?,
+        };
+        for rule in self.harmful_rules() {
+            tracing::warn!(
+                bucket = %self,
+                rule,
+                "a lifecycle rule deletes or archives objects under this prefix, which destroys records. Remove the \
+                 rule, and set the retention of topics instead"
+            );
+        }
+        Ok(identity)
+    }
+
+    /// Returns the bucket's master key, after storing the `proposal` in a bucket without a key. Blocks.
+    pub fn master_key(&self, proposal: Option<[u8; 32]>) -> Result<Option<[u8; 32]>, ConnectError> {
+        self.agree(proposal)
+    }
+
+    fn join(&self, shard_count: u32) -> Result<Identity, ConnectError> {
+        if let Some(finding) = self.probe()? {
+            return Err(self.refused(&format!(
+                "the store breaks conditional puts: {finding}. Two nodes could own one shard and lose records. Use \
+                 another store, or storage = \"tiered\""
+            )));
+        }
+        self.identity(Some(Identity { cluster_id: random::bytes(), shard_count, made: true }))
+    }
+
+    fn attach(&self, own: Identity) -> Result<Identity, ConnectError> {
+        let found = self.identity(Some(own))?;
+        if found.cluster_id != own.cluster_id {
+            let [found, own] = [found, own].map(|identity| base64::write_id(&identity.cluster_id));
+            return Err(self.refused(&format!(
+                "the prefix belongs to another cluster, {found}, and this data directory belongs to {own}. Choose an \
+                 unused prefix, or fetch that cluster's data with `polylog restore`"
+            )));
+        }
+        if let Some(finding) = self.probe()? {
+            tracing::warn!(
+                store = self.server(),
+                finding,
+                "the store breaks conditional puts. Tiering works, but never start a copy of this data directory"
+            );
+        }
+        Ok(found)
+    }
+
+    /// Returns the finding against a broken store.
+    fn probe(&self) -> Result<Option<String>, ConnectError> {
+        match self.run(&mut Probe::new(random::seed(), PATIENCE_US), Probe::poll_done) {
+            Ok(()) => Ok(None),
+            Err(ProbeError::Broken(finding)) => Ok(Some(finding)),
+            Err(ProbeError::Store(error)) => Err(self.failed(&error)),
+        }
+    }
+
+    fn identity(&self, proposal: Option<Identity>) -> Result<Identity, ConnectError> {
+        self.agree(proposal)?.ok_or_else(|| self.refused("the prefix holds no Polylog data. Check the prefix"))
+    }
+
+    fn agree<T: Shared>(&self, proposal: Option<T>) -> Result<Option<T>, ConnectError> {
+        let key = T::KEY;
+        match self.run(&mut Agreement::new(random::seed(), PATIENCE_US, proposal), Agreement::poll_done) {
+            Ok(value) => Ok(Some(value)),
+            Err(SetupError::Absent) => Ok(None),
+            Err(SetupError::Deleted) => Err(self.refused(&format!(
+                "the prefix holds data, but the object `{key}` was deleted. Remove any lifecycle rule and restore the \
+                 deleted objects, or choose an unused prefix"
+            ))),
+            Err(SetupError::Invalid(why)) => Err(self.refused(&format!(
+                "the object `{key}` is damaged, or from another program or version ({why}). Restore the object, or \
+                 choose an unused prefix"
+            ))),
+            Err(SetupError::Store(error)) => Err(self.failed(&error)),
+        }
+    }
+
+    fn failed(&self, error: &StoreError) -> ConnectError {
+        match error {
+            StoreError::Refused(why) => self.refused(why),
+            StoreError::Conflict | StoreError::Unavailable(_) => ConnectError::Away(format!(
+                "cannot reach {self} at {}: {error}. Check bucket.endpoint, the network and the store",
+                self.server()
+            )),
+        }
+    }
+
+    fn refused(&self, why: &str) -> ConnectError {
+        ConnectError::Refused(format!("cannot use {self} at {}: {why}", self.server()))
+    }
+}

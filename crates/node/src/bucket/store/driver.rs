@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Connects any [`StoreClient`] to the store and to the clock, from a task or from a blocking thread.
+//!
+//! Invariants:
+//! - A request leaves after the time that its machine was told, so a lease never starts late.
+//! - Each request gets exactly one outcome while its driver lives.
+//!
+//! The blocking functions panic inside a task, like every blocking call of tokio.
+
+use super::handle::Store;
+use super::lanes::Lane;
+use crate::process::random;
+use media::bucket::blobs::BucketBlobs;
+use media::bucket::store::{Outcome, RequestId, StoreClient, StoreError};
+use model::media::{BlobDone, BlobOp, BlobTag, Blobs};
+use rustix::time::{ClockId, clock_gettime};
+use std::collections::HashMap;
+use std::time::Duration;
+use tokio::task::{Id, JoinError, JoinSet};
+
+/// The time of all bucket machines. Unlike `Instant`, this clock goes on while the computer is suspended.
+pub fn now_us() -> u64 {
+    let now = clock_gettime(ClockId::Boottime);
+    now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
+}
+
+/// The running requests of one machine. A drop cancels the requests, which may still take effect.
+pub struct Driver {
+    store: Store,
+    running: JoinSet<Outcome>,
+    ids: HashMap<Id, RequestId>,
+}
+
+impl Driver {
+    pub fn new(store: &Store) -> Driver {
+        Driver { store: store.clone(), running: JoinSet::new(), ids: HashMap::new() }
+    }
+
+    /// Hands over the outcomes that have arrived, and sends the requests that are due. Never waits.
+    ///
+    /// Returns whether the machine took an outcome, sent a request or reached its timeout.
+    pub fn pump(&mut self, machine: &mut impl StoreClient) -> bool {
+        let mut has_moved = false;
+        while let Some(ended) = self.running.try_join_next_with_id() {
+            self.hand_over(machine, ended);
+            has_moved = true;
+        }
+        let now_us = now_us();
+        has_moved |= machine.poll_timeout().is_some_and(|due_us| due_us <= now_us);
+        while let Some((id, request)) = machine.poll_request(now_us) {
+            let lane = Lane::of(&request);
+            let task = self.running.spawn_on(self.store.clone().execute(lane, request), self.store.threads(lane));
+            self.ids.insert(task.id(), id);
+            has_moved = true;
+        }
+        has_moved
+    }
+
+    /// Returns after the machine has moved, so the caller can look for results. Cancelling a turn loses nothing.
+    pub async fn turn(&mut self, machine: &mut impl StoreClient) {
+        tokio::task::coop::consume_budget().await;
+        if self.pump(machine) {
+            return;
+        }
+        let wait = machine.poll_timeout().map(|due_us| Duration::from_micros(due_us.saturating_sub(now_us())));
+        tokio::select! {
+            Some(ended) = self.running.join_next_with_id() => self.hand_over(machine, ended),
+            () = tokio::time::sleep(wait.unwrap_or(Duration::MAX)) => {}
+        }
+        self.pump(machine);
+    }
+
+    pub fn turn_blocking(&mut self, machine: &mut impl StoreClient) {
+        self.store.threads(Lane::Control).clone().block_on(self.turn(machine));
+    }
+
+    /// Blocks until `result` yields.
+    fn run<M: StoreClient, T>(&mut self, machine: &mut M, mut result: impl FnMut(&mut M) -> Option<T>) -> T {
+        self.pump(machine);
+        loop {
+            if let Some(result) = result(machine) {
+                return result;
+            }
+            self.turn_blocking(machine);
+        }
+    }
+
+    fn hand_over(&mut self, machine: &mut impl StoreClient, ended: Result<(Id, Outcome), JoinError>) {
+        // A panic in the S3 client leaves the request in doubt, like a broken connection.
+        let (task, outcome) =
+            ended.unwrap_or_else(|error| (error.id(), Err(StoreError::Unavailable(error.to_string()))));
+        let id = self.ids.remove(&task).expect("pump records every task");
+        machine.handle_outcome(now_us(), id, outcome);
+    }
+}
+
+impl Store {
+    /// Drives the machine until `result` yields. Blocks.
+    pub fn run<M: StoreClient, T>(&self, machine: &mut M, result: impl FnMut(&mut M) -> Option<T>) -> T {
+        Driver::new(self).run(machine, result)
+    }
+
+    /// The bucket's blobs for a blocking thread. `patience_us` limits the retries of each request.
+    pub fn blobs(&self, patience_us: u64) -> StoreBlobs {
+        StoreBlobs { machine: BucketBlobs::new(random::seed(), patience_us), driver: Driver::new(self) }
+    }
+}
+
+/// Runs many operations at once. Retries advance only inside a call.
+pub struct StoreBlobs {
+    machine: BucketBlobs,
+    driver: Driver,
+}
+
+impl Blobs for StoreBlobs {
+    fn submit(&mut self, tag: BlobTag, op: BlobOp) {
+        self.machine.submit(tag, op);
+        self.driver.pump(&mut self.machine);
+    }
+
+    fn poll_done(&mut self) -> Option<(BlobTag, BlobDone)> {
+        self.driver.pump(&mut self.machine);
+        self.machine.poll_done()
+    }
+
+    fn wait_done(&mut self) -> (BlobTag, BlobDone) {
+        self.driver.run(&mut self.machine, |machine| {
+            assert!(!machine.is_idle(), "wait_done was called with nothing submitted");
+            machine.poll_done()
+        })
+    }
+}

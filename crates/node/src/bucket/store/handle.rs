@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The node's handle to its bucket, with the threads that carry out requests.
+//!
+//! Must not know: the machines that send the requests.
+//! Invariant: every request ends in bounded time unless the store keeps sending.
+
+use super::lanes::Lane;
+use super::location::Location;
+use super::s3::{self, Account, Client};
+use super::transport::Transport;
+use crate::settings::Settings;
+use media::bucket::store::{Outcome, Request, StoreError, UploadStep};
+use object_store::aws::AmazonS3Builder;
+use ops::Metrics;
+use ops::metrics::bucket::{BucketMetrics, Prices, RequestKind};
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::Semaphore;
+
+/// At this rate, a busy shard costs $130 a month on S3 Standard, and the pace adds 50 ms on average.
+const CLOUD_PUT_RATE_MAX: u32 = 10;
+/// A request fails after waiting this long for its lane, so that no backlog grows while the store is silent.
+const LANE_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// A bucket and a prefix. Clones share connections, budget and counters, and work on any thread or runtime.
+#[derive(Clone)]
+pub struct Store(Arc<Shared>);
+
+struct Shared {
+    location: Location,
+    put_rate_max: Option<u32>,
+    metrics: Arc<BucketMetrics>,
+    lanes: [Semaphore; Lane::ALL.len()],
+    urgent: Workers,
+    bulk: Workers,
+}
+
+/// Threads with their own connections.
+struct Workers {
+    client: Client,
+    handle: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl Store {
+    /// Reads the `bucket.` settings and the `AWS_` variables. Sends no request.
+    ///
+    /// # Errors
+    /// The text names the wrong setting or variable.
+    pub fn open(settings: &Settings) -> Result<Store, String> {
+        Store::open_in(s3::environment(), settings)
+    }
+
+    pub(super) fn open_in(environment: AmazonS3Builder, settings: &Settings) -> Result<Store, String> {
+        let account =
+            Account::new(environment, &settings.bucket_url, &settings.bucket_endpoint, &settings.bucket_region)?;
+        let prices = Prices {
+            million_puts_cents: settings.bucket_price_puts_cents,
+            million_gets_cents: settings.bucket_price_gets_cents,
+            tib_month_cents: settings.bucket_price_storage_cents,
+        };
+        let metrics = Arc::new(BucketMetrics::new(account.location.to_string(), prices, Instant::now()));
+        let latency = Duration::from_millis(settings.bucket_added_latency_ms);
+        let client = || account.client(Transport::new(metrics.clone(), latency));
+        let urgent = Workers::start("bucket-log", 1, client()?)?;
+        let bulk = Workers::start("bucket-bulk", 2, client()?)?;
+        let put_rate_max = match settings.bucket_put_rate_max {
+            Some(rate) => (rate > 0).then_some(rate as u32),
+            None => account.location.charges_for_requests().then_some(CLOUD_PUT_RATE_MAX),
+        };
+        let lanes = Lane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
+        Ok(Store(Arc::new(Shared { location: account.location, put_rate_max, metrics, lanes, urgent, bulk })))
+    }
+
+    /// Shows this store's requests, cost and trouble on `/metrics`, `/v1/node` and `/readyz`.
+    pub fn report_to(&self, metrics: &Metrics) {
+        metrics.bucket.get_or_init(|| self.0.metrics.clone());
+    }
+
+    /// Log puts a second for each shard. `None` means no limit.
+    pub fn put_rate_max(&self) -> Option<u32> {
+        self.0.put_rate_max
+    }
+
+    /// Sends one request once. The request starts at once, and goes on if the future is dropped.
+    pub fn request(&self, request: Request) -> impl Future<Output = Outcome> + Send + use<> {
+        let lane = Lane::of(&request);
+        let task = self.threads(lane).spawn(self.clone().execute(lane, request));
+        async { task.await.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string()))) }
+    }
+
+    /// The endpoint, with the name that the store gives itself.
+    pub(super) fn server(&self) -> String {
+        let endpoint = self.0.location.endpoint.as_deref().unwrap_or("Amazon S3");
+        match [&self.0.urgent, &self.0.bulk].iter().find_map(|workers| workers.client.transport.server()) {
+            Some(server) => format!("{endpoint} ({server})"),
+            None => endpoint.to_owned(),
+        }
+    }
+
+    /// The ids of the lifecycle rules that endanger the node's objects, as far as the store shows its rules. Blocks.
+    pub(super) fn harmful_rules(&self) -> Vec<String> {
+        self.0.bulk.handle.block_on(self.0.bulk.client.harmful_rules()).unwrap_or_default()
+    }
+
+    pub(super) fn threads(&self, lane: Lane) -> &Handle {
+        &self.workers(lane).handle
+    }
+
+    /// Must run on [`Store::threads`] of the lane.
+    pub(super) async fn execute(self, lane: Lane, request: Request) -> Outcome {
+        let outcome = match tokio::time::timeout(LANE_WAIT_MAX, self.0.lanes[lane as usize].acquire()).await {
+            Ok(_permit) => self.workers(lane).client.execute(&request).await,
+            Err(_) => Err(StoreError::Unavailable("the store is too slow for the node's requests".to_owned())),
+        };
+        self.record(&request, &outcome);
+        outcome
+    }
+
+    fn workers(&self, lane: Lane) -> &Workers {
+        if lane.is_urgent() { &self.0.urgent } else { &self.0.bulk }
+    }
+
+    /// Logs the start and the end of trouble, and not each failure.
+    fn record(&self, request: &Request, outcome: &Outcome) {
+        let kind = match request {
+            Request::Get { .. } => RequestKind::Get,
+            Request::List { .. } => RequestKind::List,
+            Request::Delete { .. } | Request::Upload { step: UploadStep::Abort { .. }, .. } => RequestKind::Delete,
+            Request::Create { .. } | Request::Overwrite { .. } | Request::Upload { .. } => RequestKind::Put,
+        };
+        let (metrics, kind) = (self.0.metrics.of(kind), kind.word());
+        let Err(why) = outcome else {
+            if metrics.succeeded() {
+                tracing::info!(bucket = %self, kind, "requests to the bucket succeed again");
+            }
+            return;
+        };
+        tracing::debug!(key = request.key(), kind, %why, "a request to the bucket failed");
+        if metrics.failed(why.to_string(), matches!(why, StoreError::Refused(_)), Instant::now()) {
+            tracing::warn!(bucket = %self, kind, %why, "requests to the bucket fail");
+        }
+    }
+}
+
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.location.fmt(f)
+    }
+}
+
+impl Workers {
+    fn start(name: &str, threads: usize, client: Client) -> Result<Workers, String> {
+        let runtime = Builder::new_multi_thread().worker_threads(threads).thread_name(name).enable_all().build();
+        let runtime = runtime.map_err(|error| format!("cannot start the thread {name}: {error}"))?;
+        Ok(Workers { client, handle: runtime.handle().clone(), runtime: Some(runtime) })
+    }
+}
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        // The last handle may end inside a task, which must not wait for threads.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}

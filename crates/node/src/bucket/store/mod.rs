@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The node's client of an S3-compatible store.
+//!
+//! ```text
+//! machine <-> driver <-> handle: lanes, threads <-> s3: object_store <-> transport: timeouts, counters <-> store
+//! ```
+//! Must not know: the contents of objects, or whether a request may be repeated.
+
+mod connect;
+mod driver;
+mod handle;
+mod lanes;
+mod location;
+mod s3;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod xml;
+
+pub use connect::{ConnectError, Purpose};
+pub use driver::{Driver, StoreBlobs, now_us};
+pub use handle::Store;

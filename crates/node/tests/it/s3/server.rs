@@ -1,0 +1,113 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Starts real S3 servers on loopback. `cargo xtask` installs the programs, and names each in a variable.
+//!
+//! Invariant: a server and its files end with the test process, even after `kill -9`.
+
+use super::wire::Message;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use std::io::Write;
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+/// Garage accepts only keys of this form.
+pub const ACCESS_KEY: &str = "GK0123456789abcdef01234567";
+pub const SECRET_KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
+
+/// Runs `$START` in a temporary directory until the server ends or the test process closes standard input.
+const SUPERVISOR: &str = r#"
+    exec 3<&0; dir=$(mktemp -d) && cd "$dir" && mkdir data || exit
+    sh -c "$START" >log 2>&1 & server=$!
+    (read -r line <&3; kill -9 $server) & watcher=$!
+    wait $server 2>/dev/null
+    [ $? = 137 ] || { kill $watcher; cat log >&2; }
+    rm -rf "$dir""#;
+const MINIO: &str = r#"
+    export MINIO_ROOT_USER=$KEY MINIO_ROOT_PASSWORD=$SECRET MINIO_BROWSER=off MINIO_UPDATE=off
+    exec "$PROGRAM" server data --address $ADDRESS --certs-dir certs --quiet"#;
+const VERSITYGW: &str = r#"exec "$PROGRAM" --access $KEY --secret $SECRET --port $ADDRESS posix "$PWD/data""#;
+const GARAGE: &str = r#"
+    export GARAGE_CONFIG_FILE=garage.toml
+    printf '%s\n' "metadata_dir='meta'" "data_dir='data'" replication_factor=1 "rpc_bind_addr='$SPARE'" \
+        "rpc_public_addr='$SPARE'" "rpc_secret='$SECRET'" "[s3_api]" "s3_region='us-east-1'" \
+        "api_bind_addr='$ADDRESS'" >garage.toml
+    (
+        until "$PROGRAM" status; do kill -0 $$ && sleep 0.1 || exit; done
+        "$PROGRAM" layout assign -z a -c 1G "$("$PROGRAM" node id -q | cut -c1-16)"
+        "$PROGRAM" layout apply --version 1
+        "$PROGRAM" key import $KEY $SECRET --yes && "$PROGRAM" key allow --create-bucket $KEY
+    ) &
+    exec "$PROGRAM" server"#;
+
+pub struct Server {
+    pub address: SocketAddr,
+    supervisor: Child,
+}
+
+impl Server {
+    /// The server that all tests of this process share: versitygw in the nightly cross-check, otherwise MinIO.
+    pub fn sound() -> Option<&'static Server> {
+        static SERVER: OnceLock<Server> = OnceLock::new();
+        let cross_check = std::env::var("POLYLOG_VERSITYGW").ok().map(|program| (program, VERSITYGW));
+        let (program, script) = cross_check.or_else(|| Some((program("POLYLOG_MINIO")?, MINIO)))?;
+        Some(SERVER.get_or_init(|| Server::start(&program, script)))
+    }
+
+    /// A server that ignores the conditions of puts.
+    pub fn garage() -> Option<&'static Server> {
+        static SERVER: OnceLock<Server> = OnceLock::new();
+        program("POLYLOG_GARAGE").map(|program| SERVER.get_or_init(|| Server::start(&program, GARAGE)))
+    }
+
+    /// Signs and sends a request. HTTP/1.0 spares the reader chunked responses.
+    pub fn call(&self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Option<Message> {
+        let request = http::Request::builder().method(method).uri(format!("http://{}{target}", self.address));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let mut request = request.body(body.to_vec().into()).unwrap();
+        let keys = AwsCredential { key_id: ACCESS_KEY.into(), secret_key: SECRET_KEY.into(), token: None };
+        AwsAuthorizer::new(&keys, "s3", "us-east-1").try_authorize(&mut request, None).unwrap();
+        let mut head = format!("{method} {target} HTTP/1.0\r\nContent-Length: {}\r\n", body.len());
+        head.extend(request.headers().iter().map(|(name, value)| format!("{name}: {}\r\n", value.to_str().unwrap())));
+        Message { head: head + "\r\n", body: body.to_vec() }.send_to(self.address)
+    }
+
+    fn start(program: &str, script: &str) -> Server {
+        let began = Instant::now();
+        let mut server = Server::spawn(program, script);
+        while !server.call("PUT", "/ready", &[], b"").is_some_and(|response| matches!(response.status(), 200 | 409)) {
+            assert!(began.elapsed() < Duration::from_secs(120), "{program} did not start");
+            // Another test process may take a free port first.
+            if server.supervisor.try_wait().unwrap().is_some() {
+                server = Server::spawn(program, script);
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        server
+    }
+
+    fn spawn(program: &str, script: &str) -> Server {
+        // These servers cannot report a port of their own choice. Below 32768, no listener on port 0 takes the port.
+        let first = 20_000 + (std::process::id() % 1_000) as u16 * 10 + if script == GARAGE { 5 } else { 0 };
+        let mut free = (first..).filter_map(|port| TcpListener::bind(("127.0.0.1", port)).ok()?.local_addr().ok());
+        let (address, spare) = (free.next().unwrap(), free.next().unwrap());
+        let mut shell = Command::new("sh");
+        shell.args(["-c", SUPERVISOR]).env("ADDRESS", address.to_string()).env("SPARE", spare.to_string());
+        shell.envs([("START", script), ("PROGRAM", program), ("KEY", ACCESS_KEY), ("SECRET", SECRET_KEY)]);
+        // In a separate process group, the supervisor survives Ctrl-C and cleans up.
+        let supervisor = shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        Server { address, supervisor }
+    }
+}
+
+fn program(variable: &str) -> Option<String> {
+    let program = std::env::var(variable).ok();
+    if program.is_none() {
+        let test = std::thread::current().name().unwrap_or("a test").to_owned();
+        // The test harness would swallow the output of `eprintln`.
+        let line = format!("skipped: {test}, because {variable} names no S3 server\n");
+        std::io::stderr().write_all(line.as_bytes()).unwrap();
+    }
+    program
+}
