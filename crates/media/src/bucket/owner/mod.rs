@@ -19,6 +19,8 @@ mod lease;
 mod requests;
 mod take_over;
 mod terms;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 pub use terms::{End, Event, OwnerConfig, Tuning};
