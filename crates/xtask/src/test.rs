@@ -151,7 +151,7 @@ fn changed_files(workspace: &Workspace) -> Result<String, String> {
 /// Cargo's arguments for the crates that contain `files`. A change outside every crate selects the whole workspace.
 fn packages_of(files: &str) -> Vec<String> {
     let package = |file: &str| match file.split('/').collect::<Vec<_>>()[..] {
-        ["crates", name, _, ..] | [name @ "bench", ..] => Some(format!("--package={name}")),
+        ["crates", name, _, ..] | [name @ ("bench" | "specs"), ..] => Some(format!("--package={name}")),
         _ => None,
     };
     let packages: BTreeSet<String> = files.lines().filter_map(package).collect();

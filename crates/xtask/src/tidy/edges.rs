@@ -18,6 +18,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("sim", &["checker", "model", "media", "kernel", "cluster", "contract", "head", "ops"]),
     ("checker", &["model"]),
     ("bench", &["model", "checker"]),
+    ("specs", &[]),
     ("xtask", &[]),
 ];
 

@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Models of Polylog's protocols, small enough for the tests to visit every state.
+//!
+//! Must not know: the broker's code. A model checks the rules, and the simulator checks their implementation.
+
+pub mod ownership;
+pub mod search;
