@@ -234,6 +234,7 @@ impl Owner {
 impl StoreClient for Owner {
     fn poll_request(&mut self, now_us: u64) -> Option<(RequestId, Request)> {
         self.step(now_us).unwrap_or_else(|end| self.end(end));
+        self.collect_events();
         if self.has_ended() {
             return None;
         }
@@ -252,6 +253,8 @@ impl StoreClient for Owner {
     fn poll_timeout(&self) -> Option<u64> {
         let look_us = Some(self.lease.look_due_us());
         let own = match &self.phase {
+            // `poll_request` makes events too, and a driver must not sleep on those events.
+            _ if !self.events.is_empty() => return Some(0),
             Phase::Ended => return None,
             Phase::Claiming(_) => [None, None],
             Phase::TakingOver(_) | Phase::Doubting => [look_us, None],

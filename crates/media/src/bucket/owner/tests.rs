@@ -359,3 +359,13 @@ fn a_tiered_bucket_is_taken_over_only_after_a_clean_stop() {
         assert_eq!(world.take_over(4).inherited(), [8, 9]);
     }
 }
+
+#[test]
+fn a_waiting_event_wakes_the_driver() {
+    let mut world = World::default();
+    let mut node = world.take_over(0);
+    node.append();
+    while node.owner.poll_request(world.now_us).is_some() {}
+    assert_eq!(node.owner.poll_timeout(), Some(0));
+    assert!(matches!(node.owner.poll_event(), Some(Event::Wal(WalDone::Free))));
+}
