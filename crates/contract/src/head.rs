@@ -23,12 +23,13 @@ pub struct Protocol {
     pub title: &'static str,
     /// Marks the records that the head writes. A test of the node checks that no two protocols share an origin.
     pub origin: Origin,
-    /// The head's settings, each named `<name>.<key>`. The node itself reads three keys:
+    /// The head's settings, each named `<name>.<key>`. The node itself reads four keys:
     /// - `bind` (required) is the default listener. If its kind allows `off`, a taken default port only causes a
     ///   warning.
     /// - `advertise` (optional) is the address for [`Head::advertise`].
     /// - `grpc_bind` (optional) is a second default listener. With this key, every listener of the protocol offers TLS
     ///   for HTTP/2, if need be with a self-signed certificate.
+    /// - `stop_delay_ms` (optional) is the time that clients need to learn that a node of a cluster is leaving.
     ///
     /// Every protocol gets further listeners and TLS through `[[<name>.listener]]` in the settings file.
     pub settings: &'static [Declaration],
@@ -67,8 +68,8 @@ pub trait Head: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Sets the address that sessions of this clone tell their clients to connect to.
-    fn advertise(&mut self, _host: &str, _port: u16) {}
+    /// Sets the name of this clone's listener, and the address that its sessions tell their clients to connect to.
+    fn advertise(&mut self, _listener: &str, _host: &str, _port: u16) {}
 
     /// The driver stops reading from a client while more than this many bytes wait for its socket.
     ///

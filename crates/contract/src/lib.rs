@@ -15,6 +15,7 @@ mod head;
 pub mod login;
 pub mod memory;
 pub mod numbers;
+mod outage;
 mod session;
 pub mod settings;
 mod tickets;
@@ -22,5 +23,6 @@ pub mod users;
 pub mod view;
 
 pub use head::{Head, MachineHead, NodeInfo, Peer, Protocol, Volume};
+pub use outage::is_outage;
 pub use session::{Activity, CallId, Close, Event, Limits, Machine, Part, Served, Session, Stream, Submission};
 pub use tickets::Tickets;

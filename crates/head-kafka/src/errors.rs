@@ -176,8 +176,8 @@ pub fn producer(error: &ProducerError) -> ErrorCode {
         ProducerError::Denied => ErrorCode::ClusterAuthorizationFailed,
         ProducerError::Overloaded { .. } => ErrorCode::CoordinatorLoadInProgress,
         ProducerError::StorageFull => ErrorCode::KafkaStorageError,
-        ProducerError::LogFailed => ErrorCode::RequestTimedOut,
-        ProducerError::NotOwner => ErrorCode::NotController,
+        // Some clients retry only the coordinator's codes. An id that was issued in doubt is merely wasted.
+        ProducerError::LogFailed | ProducerError::NotOwner => ErrorCode::CoordinatorLoadInProgress,
     }
 }
 
@@ -367,8 +367,8 @@ mod tests {
             (ProducerError::Denied, 31),
             (ProducerError::Overloaded { retry_after_ms: 1 }, 14),
             (ProducerError::StorageFull, 56),
-            (ProducerError::LogFailed, 7),
-            (ProducerError::NotOwner, 41),
+            (ProducerError::LogFailed, 14),
+            (ProducerError::NotOwner, 14),
         ];
         for (error, number) in producers {
             assert_eq!(producer(&error).number(), number, "{error:?}");

@@ -251,6 +251,14 @@ impl FetchState {
         }
     }
 
+    /// Makes the next fetch read every partition, which sets new watches.
+    pub fn wake_all(&mut self) {
+        self.caught_up.clear();
+        if let Some(session) = &mut self.session {
+            session.slots().collect::<Vec<_>>().into_iter().for_each(|slot| session.enqueue(slot));
+        }
+    }
+
     /// Handles a fired watch: the partition has new data or was deleted.
     pub fn wake(&mut self, partition: PartitionId) {
         self.caught_up.remove(&partition);

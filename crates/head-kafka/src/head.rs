@@ -24,7 +24,7 @@ contract::declare_settings! {
     auto_create_topics: bool = "kafka.auto_create_topics", Kind::Switch, "true", None,
         "Create a topic when a client first names it.";
     accept_any_replication_factor: bool = "kafka.accept_any_replication_factor", Kind::Switch, "false", None,
-        "Accept replication factors other than 1 and -1, and treat them as 1.";
+        "Accept replication factors above the number of brokers. Every factor is treated as 1.";
     request_bytes_max: u64 = "kafka.request_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "100MiB", None,
         "Maximum request size. A larger request closes the connection.";
     fetch_bytes_max: u64 = "kafka.fetch_bytes_max", Kind::Size { min: 16 * KIB, max: GIB }, "55MiB", None,
@@ -93,8 +93,9 @@ impl Head for Kafka {
         coordinator::machines(&group_settings(&Declared::from_values(values)))
     }
 
-    fn advertise(&mut self, host: &str, port: u16) {
+    fn advertise(&mut self, listener: &str, host: &str, port: u16) {
         let settings = Arc::make_mut(&mut self.0);
+        settings.listener = listener.into();
         (settings.advertised_host, settings.advertised_port) = (host.into(), port);
     }
 

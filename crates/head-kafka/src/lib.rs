@@ -14,6 +14,7 @@
 
 mod acl;
 pub mod admin;
+mod brokers;
 mod config;
 pub mod coordinator;
 mod errors;
@@ -42,6 +43,8 @@ pub struct Settings {
     /// 22 characters, fixed for the life of the data directory.
     pub cluster_id: Arc<str>,
     pub node_id: i32,
+    /// The listener's name. Clients learn only of the nodes that have a listener with this name.
+    pub listener: Arc<str>,
     /// Where clients of this listener should connect.
     pub advertised_host: Arc<str>,
     pub advertised_port: u16,
@@ -49,7 +52,7 @@ pub struct Settings {
     pub default_partitions: u32,
     /// Metadata creates missing topics if the client allows it.
     pub auto_create_topics: bool,
-    /// Accepts replication factors other than 1 and -1, and treats them as 1.
+    /// Accepts replication factors above the number of brokers. Every factor is treated as 1.
     pub accept_any_replication_factor: bool,
     /// Largest request.
     pub request_bytes_max: u32,
@@ -87,6 +90,7 @@ impl Default for Settings {
         Settings {
             cluster_id: Arc::from("AAAAAAAAAAAAAAAAAAAAAA"),
             node_id: 0,
+            listener: Arc::from("default"),
             advertised_host: Arc::from("127.0.0.1"),
             advertised_port: 9092,
             default_partitions: 1,

@@ -265,6 +265,7 @@ pub fn published(
                 log_start_offset: offset(published.start),
                 record_errors: Vec::new(),
                 error_message: None,
+                current_leader: None,
             };
             (response, 0)
         }
@@ -305,6 +306,7 @@ pub fn unpublished(index: i32, refusal: Refusal) -> PartitionProduceResponse {
         log_start_offset: -1,
         record_errors: records.iter().copied().map(record_error).collect(),
         error_message: message,
+        current_leader: None,
     }
 }
 
@@ -403,6 +405,7 @@ pub fn partition_data(index: i32, found: PartitionRead) -> PartitionData {
         aborted_transactions: found.aborted,
         preferred_read_replica: -1,
         records: Records(found.pieces),
+        current_leader: None,
     }
 }
 

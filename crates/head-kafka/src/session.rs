@@ -14,8 +14,9 @@
 //! `request_bytes_max`) or one response may exceed its byte limit.
 
 use crate::Settings;
+use crate::brokers::{Brokers, LedShards};
 use crate::login::{Login, Phase};
-use crate::verbs::fetch::FetchState;
+use crate::verbs::fetch::{self, FetchState};
 use crate::verbs::{self, Cx, Outcome, Request, Running};
 use crate::wire::frame::{self, Frame};
 use crate::wire::{ApiKey, Format, Text};
@@ -52,6 +53,7 @@ pub struct Session {
     client_host: Arc<str>,
     random: Random,
     fetches: FetchState,
+    led: LedShards,
     /// Unanswered requests, in arrival order.
     queue: VecDeque<Queued>,
     /// The wrapping sequence number of `queue[0]`.
@@ -138,9 +140,12 @@ impl contract::Session for Session {
         match event {
             Event::Reply(ticket, reply) => self.handle_reply(now, catalog, ticket, reply),
             Event::Wake(watch) => self.handle_wake(now, catalog, watch),
-            Event::MemoryPressure => self.answer_fetch_early(now, catalog),
+            Event::MemoryPressure => self.step_fetch(now, catalog, fetch::Running::answer_early),
             Event::Disconnect(reason) => self.close(reason.to_string()),
-            Event::ShardLost(shard) => self.close(format!("shard {shard} has changed its owner")),
+            Event::ShardLost(_) => {
+                self.fetches.wake_all();
+                self.step_fetch(now, catalog, fetch::Running::wake_all);
+            }
             // Kafka clients consume from no queue.
             Event::Records(_) | Event::Notice(_) => {}
             Event::Certificate(_) => self.login.is_stranger = false,
@@ -159,13 +164,7 @@ impl contract::Session for Session {
             self.linger_until_us.take_if(|until_us| *until_us <= now.mono_us);
             return;
         }
-        if let Some(at) = self.running_fetch() {
-            self.step(now, catalog, at, |running, cx| match running {
-                Running::Fetch(fetch) => fetch.handle_timeout(cx),
-                _ => None,
-            });
-            self.advance(now, catalog);
-        }
+        self.step_fetch(now, catalog, fetch::Running::handle_timeout);
         if let Some(arriving) = self.arriving
             && now.mono_us >= arriving.arrival_deadline_us
         {
@@ -265,6 +264,7 @@ impl Session {
     pub fn new(settings: Arc<Settings>, ctx: Ctx, client_host: Arc<str>, seed: u64, now: Now) -> Session {
         Session {
             fetches: FetchState::new(&settings.memory),
+            led: LedShards::default(),
             charge: settings.memory.charge(),
             throttled_until_us: 0,
             settings,
@@ -293,6 +293,11 @@ impl Session {
     pub(crate) fn handle_reply(&mut self, now: Now, catalog: &Catalog, ticket: Ticket, reply: Reply) {
         let (sequence, part) = ((ticket.0 >> 32) as u32, ticket.0 as u32);
         let at = sequence.wrapping_sub(self.front) as usize;
+        if matches!(reply, Reply::Published(Err(_))) && contract::is_outage(catalog, &reply) {
+            // Pipelined batches would reach the next owner ahead of this batch's retry. Sequence numbers do not prevent
+            // that for a producer that the partition does not know yet. After a reconnect the client resends in order.
+            self.close("a batch was in flight while its shard lost its owner".to_owned());
+        }
         self.step(now, catalog, at, |running, cx| running.reply(cx, part, reply));
         self.advance(now, catalog);
     }
@@ -322,20 +327,19 @@ impl Session {
     pub(crate) fn handle_wake(&mut self, now: Now, catalog: &Catalog, watch: u64) {
         let partition = PartitionId(watch);
         self.fetches.wake(partition);
-        if let Some(at) = self.running_fetch() {
-            self.step(now, catalog, at, |running, cx| match running {
-                Running::Fetch(fetch) => fetch.wake(cx, partition),
-                _ => None,
-            });
-            self.advance(now, catalog);
-        }
+        self.step_fetch(now, catalog, |fetch, cx| fetch.wake(cx, partition));
     }
 
-    /// Completes a waiting fetch with the data read so far, because the driver needs the memory.
-    fn answer_fetch_early(&mut self, now: Now, catalog: &Catalog) {
+    /// Applies `step` to the running fetch, if there is one.
+    fn step_fetch(
+        &mut self,
+        now: Now,
+        catalog: &Catalog,
+        step: impl FnOnce(&mut fetch::Running, &mut Cx<'_>) -> Option<Outcome>,
+    ) {
         if let Some(at) = self.running_fetch() {
             self.step(now, catalog, at, |running, cx| match running {
-                Running::Fetch(fetch) => fetch.answer_early(cx),
+                Running::Fetch(fetch) => step(fetch, cx),
                 _ => None,
             });
             self.advance(now, catalog);
@@ -460,6 +464,7 @@ impl Session {
         let State::Waiting(request, client_id) = std::mem::replace(&mut self.queue[at].state, State::Moving) else {
             return;
         };
+        self.led.observe(Brokers::new(&self.settings, catalog));
         let mut cx = self.cx(now, catalog, at);
         match verbs::start(&mut cx, &client_id, request) {
             Ok(running) => self.queue[at].state = State::Running(running),
@@ -526,6 +531,7 @@ impl Session {
             login: &mut self.login,
             random: &mut self.random,
             fetches: &mut self.fetches,
+            led: &self.led,
             commands: &mut self.commands,
             sequence: self.front.wrapping_add(at as u32),
             correlation_id: queued.correlation_id,

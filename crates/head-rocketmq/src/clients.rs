@@ -99,17 +99,30 @@ pub struct Pushed {
     pub message: Option<Message>,
 }
 
+impl Client {
+    /// Adds the groups of the client's earlier description.
+    pub fn inherit(&mut self, earlier: &Client) {
+        self.producer_groups.extend(earlier.producer_groups.iter().cloned());
+        for (group, consumer) in &earlier.consumers {
+            self.consumers.entry(group.clone()).or_insert_with(|| consumer.clone());
+        }
+    }
+}
+
 impl Broker {
     /// Registers a client of this connection, or renews the registration. Groups add to the client's earlier groups.
     ///
     /// Needs the right to read each consumer group. Call [`Broker::group`] first to create a group.
     pub async fn join(&self, client: Client) -> Result<(), Error> {
-        self.coordinate(Verb::Join(client)).await
+        self.coordinate::<()>(Verb::Join(client.clone())).await?;
+        self.registrations.lock().joined(self, client);
+        Ok(())
     }
 
-    /// Takes a client of this connection out of the selected groups.
-    pub async fn leave(&self, client_id: &str, groups: Selection) -> Result<(), Error> {
-        self.coordinate(Verb::Leave { client_id: client_id.to_owned(), groups }).await
+    /// Takes a client of this connection out of the selected groups. Submits the request at once.
+    pub fn leave(&self, client_id: &str, groups: Selection) -> impl Future<Output = Result<(), Error>> + use<> {
+        self.registrations.lock().left(self.ctx.namespace, client_id, &groups);
+        self.coordinate(Verb::Leave { client_id: client_id.to_owned(), groups })
     }
 
     /// Lists clients in the order of their ids.

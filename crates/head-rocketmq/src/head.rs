@@ -39,8 +39,8 @@ impl Head for RocketMq {
         Some(Command::Coordinator { which: NUMBER, input: Verb::Purge.encode(&[]) })
     }
 
-    fn advertise(&mut self, host: &str, port: u16) {
-        Arc::make_mut(&mut self.0).advertise(host, port);
+    fn advertise(&mut self, listener: &str, host: &str, port: u16) {
+        Arc::make_mut(&mut self.0).advertise(listener, host, port);
     }
 
     fn open(&self, peer: &Peer) -> Session {

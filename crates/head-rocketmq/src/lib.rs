@@ -19,6 +19,7 @@ pub mod message;
 pub mod progress;
 pub mod properties;
 pub mod read;
+mod registrations;
 pub mod remoting;
 pub mod send;
 mod settings;

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 //! The `rocketmq.*` settings, and the identity that a listener shows to its clients.
 
+use crate::RocketMq;
 use crate::tasks::Shared;
 use crate::traffic::Traffic;
-use contract::NodeInfo;
 use contract::settings::{DAY, GIB, KIB, Kind, MIB, Values};
+use contract::{Head, NodeInfo};
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
-use model::NamespaceId;
+use model::nodes::NodeTable;
+use model::{NamespaceId, ShardId};
 use std::collections::BTreeSet;
 
 contract::declare_settings! {
@@ -48,6 +50,9 @@ contract::declare_settings! {
         "Maximum open long polls per connection. Further polls are rejected.";
     idle_ms_max: u64 = "rocketmq.idle_ms_max", Kind::Time { min_ms: 10, max_ms: DAY }, "2m", None,
         "A client without a heartbeat for this long leaves its groups, and a silent connection is closed.";
+    stop_delay_ms: u64 = "rocketmq.stop_delay_ms", Kind::Time { min_ms: 0, max_ms: 3_600_000 }, "35s", None,
+        "Time that a stopping node of a cluster keeps serving while RocketMQ clients are connected. Clients read new \
+         routes only every 30 s (pollNameServerInterval).";
 }
 
 /// The configuration of the sessions of one listener.
@@ -58,7 +63,8 @@ pub struct Settings {
     pub cluster_name: &'static str,
     /// Clients key their offsets by this name, so the name never changes.
     pub broker_name: &'static str,
-    /// The `host:port` in routes.
+    pub listener: String,
+    /// The `host:port` of this listener.
     pub address: String,
     /// The address in stored messages and in their ids, where the format has no room for a host name.
     pub store_host: SocketAddr,
@@ -85,6 +91,7 @@ impl Settings {
             node,
             cluster_name,
             broker_name,
+            listener: "default".to_owned(),
             address: store_host.to_string(),
             store_host,
             traffic: Shared::default(),
@@ -92,10 +99,26 @@ impl Settings {
         }
     }
 
-    pub fn advertise(&mut self, host: &str, port: u16) {
+    pub fn advertise(&mut self, listener: &str, host: &str, port: u16) {
+        listener.clone_into(&mut self.listener);
         let literal = host.parse::<IpAddr>().ok();
         self.store_host = SocketAddr::new(literal.unwrap_or(self.store_host.ip()), port);
         self.address = if literal.is_some() { self.store_host.to_string() } else { format!("{host}:{port}") };
+    }
+
+    /// The `host:port` in the routes of a namespace that lives in `cell`.
+    ///
+    /// Every node serves every queue, and the cell's owner saves the most hops. A client keeps a route for 30 s, so a
+    /// leaving node is named only if no node stays.
+    pub fn routed_address(&self, nodes: &NodeTable, cell: ShardId) -> String {
+        let preferred = nodes.owner(cell).into_iter().chain(nodes.node(nodes.local)).chain(&nodes.nodes);
+        let mut staying = preferred.filter(|node| !node.is_leaving);
+        let chosen = staying.find_map(|node| Some((node.id, node.address(RocketMq::PROTOCOL.name, &self.listener)?)));
+        match chosen.filter(|(id, _)| *id != nodes.local) {
+            Some((_, at)) if at.host.contains(':') => format!("[{}]:{}", at.host, at.port),
+            Some((_, at)) => format!("{}:{}", at.host, at.port),
+            None => self.address.clone(),
+        }
     }
 
     pub fn body_bytes_max(&self) -> usize {

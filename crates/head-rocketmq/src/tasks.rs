@@ -8,6 +8,8 @@
 //!
 //! Invariant: a task runs only inside [`Tasks::poll_done`]. A session that stops calling builds no further answers.
 
+use crate::coordinator::NUMBER;
+use crate::registrations::Registrations;
 use crate::settings::Settings;
 use contract::login::{self, Question, Verdict};
 use contract::{Limits, Submission};
@@ -22,6 +24,8 @@ use std::task::{Context, Poll, Waker};
 
 /// Tasks use the tickets from this number on. A session may use lower tickets for commands of its own.
 pub const TICKET_MIN: u64 = 1 << 62;
+/// Pulls watch partitions by their ids, which stay below this number. Only the session fires the other watches.
+pub const OWN_WATCH_MIN: u64 = 1 << 63;
 /// Reads leave in waves of this size, and a wave waits until tasks have taken the last wave's records.
 const WAVE_READS_MAX: usize = 16;
 
@@ -32,6 +36,7 @@ pub struct TaskId(u64);
 pub struct Tasks<T> {
     settings: Arc<Settings>,
     exchange: Shared<Exchange>,
+    registrations: Shared<Registrations>,
     running: BTreeMap<TaskId, Pin<Box<dyn Future<Output = T> + Send>>>,
 }
 
@@ -41,6 +46,7 @@ pub struct Broker {
     /// The identity of the request.
     pub ctx: Arc<Ctx>,
     pub settings: Arc<Settings>,
+    pub(crate) registrations: Shared<Registrations>,
     task: TaskId,
     exchange: Shared<Exchange>,
 }
@@ -106,7 +112,7 @@ impl<T> Tasks<T> {
             questions: VecDeque::new(),
             verdicts: BTreeMap::new(),
         };
-        Tasks { settings, exchange: Shared::new(exchange), running: BTreeMap::new() }
+        Tasks { settings, exchange: Shared::new(exchange), registrations: Shared::default(), running: BTreeMap::new() }
     }
 
     pub fn spawn<F>(&mut self, ctx: Arc<Ctx>, start: impl FnOnce(Broker) -> F) -> TaskId
@@ -114,7 +120,8 @@ impl<T> Tasks<T> {
         F: Future<Output = T> + Send + 'static,
     {
         let task = TaskId(self.exchange.lock().next_number());
-        let broker = Broker { ctx, settings: self.settings.clone(), task, exchange: self.exchange.clone() };
+        let (settings, registrations) = (self.settings.clone(), self.registrations.clone());
+        let broker = Broker { ctx, settings, registrations, task, exchange: self.exchange.clone() };
         self.running.insert(task, Box::pin(start(broker)));
         self.exchange.lock().ready.insert(task);
         task
@@ -152,6 +159,32 @@ impl<T> Tasks<T> {
 
     pub fn handle_wake(&mut self, number: u64) {
         self.exchange.lock().wake(number);
+    }
+
+    /// Makes all waiting pulls read again, and repeats the registrations in `shard` for its next owner.
+    ///
+    /// Returns the identity of a registered client, under which the session must listen for pushes again.
+    pub fn handle_shard_lost(&mut self, shard: ShardId) -> Option<Arc<Ctx>> {
+        let exchange = &mut *self.exchange.lock();
+        let fired = exchange.watches.extract_if(..(OWN_WATCH_MIN, TaskId(0)), |_| true);
+        exchange.ready.extend(fired.map(|(_, task)| task));
+        let mut listener = None;
+        for (ctx, verb) in self.registrations.lock().repetitions(exchange.now) {
+            if exchange.catalog.cell(ctx.namespace) == shard
+                && let Ok(ctx) = login::renew(ctx, &exchange.catalog.access)
+            {
+                // No task takes the reply. After a failure, the client's next heartbeat or lock request helps.
+                let ticket = Ticket(TICKET_MIN + exchange.next_number());
+                let command = Command::Coordinator { which: NUMBER, input: verb.encode(&[]) };
+                exchange.commands.push_back(Submission { shard, ctx: ctx.clone(), ticket, command });
+                listener = Some(ctx);
+            }
+        }
+        listener
+    }
+
+    pub fn is_in_cluster(&self) -> bool {
+        self.exchange.lock().catalog.nodes().is_cluster()
     }
 
     /// Answers a question from [`Tasks::poll_question`].

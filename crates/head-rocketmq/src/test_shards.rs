@@ -5,10 +5,12 @@ use crate::Declared;
 use crate::coordinator::Registry;
 use bytes::Bytes;
 use contract::{Event, Submission};
+use kernel::error::CoordinatorError;
+use kernel::lease::LeaseError;
 use kernel::shard::{Loaded, ShardConfig};
-use kernel::{Catalog, Effect, Shard};
+use kernel::{Catalog, Command, Effect, Reply, Shard};
 use model::media::{BlobDone, BlobName, BlobOp, BlobTag, Blobs, WalDone, WalOp, WalOpened};
-use model::{HolderId, Lsn, Now, ShardEpoch, ShardId};
+use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 
 const SHARD_COUNT: usize = 4;
@@ -18,6 +20,8 @@ pub struct Shards {
     pub now: Now,
     pub catalog: Catalog,
     shards: Vec<Shard>,
+    /// The reply that each unanswered long poll gets if its shard is lost.
+    in_doubt: BTreeMap<(HolderId, Ticket), Reply>,
     epoch: u32,
     logs: [Vec<(Lsn, Bytes)>; SHARD_COUNT],
     files: Files,
@@ -45,7 +49,20 @@ impl Shards {
         assert!(self.run().is_empty());
     }
 
+    /// Returns the events of a session that has outlived a restart, as sessions on other nodes do.
+    pub fn losses(&mut self, holder: HolderId) -> Vec<Event> {
+        let replies = self.in_doubt.extract_if(.., |key, _| key.0 == holder);
+        let lost = (0..SHARD_COUNT as u32).map(|shard| Event::ShardLost(ShardId(shard)));
+        replies.map(|((_, ticket), reply)| Event::Reply(ticket, reply)).chain(lost).collect()
+    }
+
     pub fn submit(&mut self, Submission { shard, ctx, ticket, command }: Submission) {
+        let in_doubt = match command {
+            Command::Acquire(_) => Some(Reply::Acquired(Err(LeaseError::LogFailed))),
+            Command::Coordinator { .. } => Some(Reply::Coordinated(Err(CoordinatorError::LogFailed))),
+            _ => None,
+        };
+        self.in_doubt.extend(in_doubt.map(|reply| ((ctx.holder, ticket), reply)));
         self.shards[shard.0 as usize].submit(self.now, &ctx, ticket, command);
     }
 
@@ -88,7 +105,10 @@ impl Shards {
     fn carry_out(&mut self, index: usize, effect: Effect) -> Option<(HolderId, Event)> {
         let (shard, now) = (&mut self.shards[index], self.now);
         match effect {
-            Effect::Reply { holder, ticket, reply } => return Some((holder, Event::Reply(ticket, reply))),
+            Effect::Reply { holder, ticket, reply } => {
+                self.in_doubt.remove(&(holder, ticket));
+                return Some((holder, Event::Reply(ticket, reply)));
+            }
             Effect::Wake { holder, watch } => return Some((holder, Event::Wake(watch))),
             Effect::Catalog(catalog) => self.catalog = self.catalog.merged(&catalog),
             Effect::Wal(WalOp::Append { lsn, body }) => {

@@ -24,6 +24,8 @@ use std::sync::Arc;
 /// RabbitMQ's close reason when the broker stops.
 const STOPPING: &str = "broker forced connection closure with reason 'shutdown'";
 
+const MOVING: &str = "the vhost or a topic in use moves to another node; connect again";
+
 /// The error code in the metrics for a nacked publish, which has no reply code.
 pub(super) const NACKED: i32 = -1;
 
@@ -49,7 +51,12 @@ impl contract::Session for Connection {
 
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         match event {
-            Event::Reply(ticket, reply) => return self.handle_reply(now, catalog, ticket, reply),
+            Event::Reply(ticket, reply) => {
+                if contract::is_outage(catalog, &reply) {
+                    self.session.handle_forced_close(now, MOVING);
+                }
+                return self.handle_reply(now, catalog, ticket, reply);
+            }
             Event::Wake(watch) => self.log_grew(PartitionId(watch)),
             Event::Records(deliveries) => {
                 let unwanted = deliveries.into_iter().filter_map(|delivery| self.deliver(now, delivery)).collect();
@@ -74,7 +81,9 @@ impl contract::Session for Connection {
                 self.session.handle_forced_close(now, "access to the vhost was withdrawn");
             }
             Event::Disconnect(reason) => self.session.handle_forced_close(now, &reason),
-            Event::ShardLost(_) => self.session.handle_forced_close(now, "the vhost moves to another node"),
+            // Outside its cell, a connection holds only the watches of its stream consumers.
+            Event::ShardLost(shard) if shard != self.cell => self.renew_watches(),
+            Event::ShardLost(_) => self.session.handle_forced_close(now, MOVING),
             // Deliveries never wait for more records.
             Event::MemoryPressure => {}
         }

@@ -211,6 +211,11 @@ impl Connection {
         woken.into_iter().for_each(|consumer| self.pump_stream(consumer));
     }
 
+    /// Rereads every stream that waits at its end, because a shard has forgotten its watches.
+    pub(super) fn renew_watches(&mut self) {
+        self.logs.partitions.clone().into_iter().for_each(|partition| self.log_grew(partition));
+    }
+
     /// Cancels the consumer, or fails its pending `basic.consume`, because the topic is deleted, corrupt or forbidden.
     fn give_up(&mut self, now: Now, consumer: ConsumerId, reply: &Reply) {
         let Some(reader) = self.logs.readers.remove(&consumer) else { return };

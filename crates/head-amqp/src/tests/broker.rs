@@ -22,8 +22,10 @@ use crate::wire::{Method, TableWriter, Value, frame};
 use bytes::{Bytes, BytesMut};
 use contract::login::{self, Proof, Question, Refusal, Verdict};
 use contract::{Event, Session, Stream, Submission};
-use kernel::Command;
-use model::{HolderId, Now, Ticket};
+use kernel::queue::QueueError;
+use kernel::{Command, Reply};
+use model::nodes::{NodeEntry, NodeTable};
+use model::{HolderId, Now, ShardId, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -127,7 +129,7 @@ impl Broker {
                 }
                 while let Some(Submission { ctx, ticket, command, .. }) = connection.poll_command() {
                     is_any = true;
-                    match kernel::Reply::not_owner(&command).filter(|_| (self.is_elsewhere)(&command)) {
+                    match Reply::not_owner(&command).filter(|_| (self.is_elsewhere)(&command)) {
                         Some(reply) => self.kernel.out.push_back((connection.ctx().holder, Out::Reply(ticket, reply))),
                         None => self.kernel.handle(now, &ctx, ticket, command),
                     }
@@ -546,5 +548,27 @@ fn no_answer_overtakes_the_refusal_of_an_earlier_publish() {
             let heard = broker.send(&format!("a 1 {method}"));
             assert!(heard.len() == 1 && heard[0].contains(expected), "{method}: {heard:?}");
         }
+    }
+}
+
+#[test]
+fn a_lost_cell_closes_the_connection_once_with_320_even_if_a_request_was_in_doubt() {
+    let mut broker = Broker::new();
+    let table = NodeTable { nodes: vec![NodeEntry::default()], ..NodeTable::default() };
+    let (now, catalog) = (broker.now, broker.kernel.catalog.with_nodes(Arc::new(table)));
+    for (name, request) in [("a", None), ("b", Some("1 queue.purge queue=q"))] {
+        broker.send(&format!("{name} 1 queue.declare queue=q"));
+        let Client { connection, input, .. } = broker.clients.get_mut(name).expect("a client");
+        connection.handle_event(now, &catalog, Event::ShardLost(ShardId(1)));
+        assert_eq!(connection.poll_output(now), None, "another shard holds nothing of this connection");
+        if let Some(request) = request {
+            lines::write(input, request);
+            connection.handle_input(now, &catalog, input);
+            let ticket = connection.poll_command().expect("a command").ticket;
+            connection.handle_event(now, &catalog, Event::Reply(ticket, Reply::Done(Err(QueueError::LogFailed))));
+        }
+        connection.handle_event(now, &catalog, Event::ShardLost(ShardId::META));
+        let heard = broker.run();
+        assert!(heard.len() == 1 && heard[0].contains("connection.close reply_code=320"), "{heard:?}");
     }
 }

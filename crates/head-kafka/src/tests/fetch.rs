@@ -26,7 +26,7 @@ fn topic(name: &str, wants: Wants<'_>) -> FetchTopic {
 }
 
 /// A fetch of topic `t` that does not wait.
-fn fetch(wants: Wants<'_>) -> FetchRequest {
+pub fn fetch(wants: Wants<'_>) -> FetchRequest {
     let topics = if wants.is_empty() { vec![] } else { vec![topic("t", wants)] };
     FetchRequest::default()
         .with_replica_id((-1).into())
@@ -38,7 +38,7 @@ fn fetch(wants: Wants<'_>) -> FetchRequest {
 }
 
 /// A session fetch for version 7, the first version with sessions.
-fn session(id: i32, epoch: i32, wants: Wants<'_>) -> FetchRequest {
+pub fn session(id: i32, epoch: i32, wants: Wants<'_>) -> FetchRequest {
     fetch(wants).with_session_id(id).with_session_epoch(epoch)
 }
 
@@ -63,16 +63,16 @@ fn values(data: &PartitionData) -> Vec<String> {
 }
 
 /// The (partition, error, values) rows of a response.
-fn rows(answer: &FetchResponse) -> Vec<(i32, i16, Vec<String>)> {
+pub fn rows(answer: &FetchResponse) -> Vec<(i32, i16, Vec<String>)> {
     let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|data| (data.partition_index, data.error_code, values(data))).collect()
 }
 
-fn row(index: i32, expected: &[&str]) -> (i32, i16, Vec<String>) {
+pub fn row(index: i32, expected: &[&str]) -> (i32, i16, Vec<String>) {
     (index, 0, expected.iter().map(|value| (*value).to_owned()).collect())
 }
 
-fn reads(client: &Client) -> usize {
+pub fn reads(client: &Client) -> usize {
     client.kernel.asked.iter().filter(|command| matches!(command, Command::Read(_))).count()
 }
 

@@ -506,10 +506,11 @@ fn produce_agrees() {
         log_start_offset: 12,
         record_errors: vec![error],
         error_message: Some(text("bad batch")),
+        current_leader: None,
     };
     let topic =
         produce::TopicProduceResponse { name: text("t"), topic_id: [8; 16], partition_responses: vec![partition] };
-    let response = produce::ProduceResponse { responses: vec![topic], throttle_time_ms: 9 };
+    let response = produce::ProduceResponse { responses: vec![topic], throttle_time_ms: 9, node_endpoints: None };
     agrees::<_, oracle::ProduceResponse>(ApiKey::Produce, &response);
 }
 
@@ -541,6 +542,7 @@ fn fetch_agrees() {
     for records in [Records::default(), Records(vec![Bytes::from_static(&[9; 700]), Bytes::from_static(&[8; 9])])] {
         let aborted = fetch::AbortedTransaction { producer_id: 5, first_offset: 6 };
         let partition = fetch::PartitionData {
+            current_leader: None,
             partition_index: 1,
             error_code: 0,
             high_watermark: 9,
@@ -554,6 +556,7 @@ fn fetch_agrees() {
         let topic =
             fetch::FetchableTopicResponse { topic: text("t"), topic_id: [1; 16], partitions: vec![partition, without] };
         let response = fetch::FetchResponse {
+            node_endpoints: None,
             throttle_time_ms: 1,
             error_code: 0,
             session_id: 77,

@@ -4,6 +4,7 @@
 
 mod any_bytes;
 mod client;
+mod cluster;
 mod configs;
 mod conversations;
 mod fetch;

@@ -45,7 +45,7 @@ pub struct PlainKernel {
     /// Withholds replies while set.
     pub holding: bool,
     held: VecDeque<Event>,
-    watches: BTreeSet<(PartitionId, u64)>,
+    pub watches: BTreeSet<(PartitionId, u64)>,
     topics: BTreeMap<TopicId, Arc<Topic>>,
     next_partition: u64,
     next_producer: i64,

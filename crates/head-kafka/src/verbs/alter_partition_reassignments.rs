@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! AlterPartitionReassignments: accepts only this broker, which already hosts every partition.
+//! AlterPartitionReassignments: accepts only a partition's present leader. Partitions move with their shard.
 
 use super::{Cx, Outcome, first_error};
 use crate::map::{self, Refusal};
@@ -28,7 +28,8 @@ pub fn answer(cx: &Cx<'_>, request: AlterPartitionReassignmentsRequest) -> Outco
             let decided = found
                 .and_then(|topic| map::place(cx.catalog, topic, index))
                 .map_err(|code| Refusal::new(code, "There is no such partition."))
-                .and_then(|_| decide(cx, replicas, request.allow_replication_factor_change));
+                .map(|place| cx.brokers().leader(place.shard).id)
+                .and_then(|leader| decide(leader, replicas, request.allow_replication_factor_change));
             let refusal = decided.err();
             ReassignablePartitionResponse {
                 partition_index: index,
@@ -44,16 +45,16 @@ pub fn answer(cx: &Cx<'_>, request: AlterPartitionReassignmentsRequest) -> Outco
     cx.answer(&response, first_error(codes))
 }
 
-fn decide(cx: &Cx<'_>, replicas: Option<&Vec<i32>>, may_change_count: bool) -> Result<(), Refusal> {
+fn decide(leader: i32, replicas: Option<&Vec<i32>>, may_change_count: bool) -> Result<(), Refusal> {
     let Some(replicas) = replicas else {
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "Nothing is being moved."));
     };
     match replicas.as_slice() {
-        [only] if *only == cx.settings.node_id => Ok(()),
+        [only] if *only == leader => Ok(()),
         // An unknown broker is reported before a wrong replica count.
-        others if others.is_empty() || others.iter().any(|broker| *broker != cx.settings.node_id) => Err(Refusal::new(
+        others if others.is_empty() || others.iter().any(|broker| *broker != leader) => Err(Refusal::new(
             ErrorCode::InvalidReplicaAssignment,
-            format!("Every partition has one replica, on broker {}.", cx.settings.node_id),
+            format!("Every partition has one replica, on broker {leader}."),
         )),
         _ if !may_change_count => Err(Refusal::new(ErrorCode::InvalidReplicationFactor, "There is one replica.")),
         _ => Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, "A broker is named more than once.")),

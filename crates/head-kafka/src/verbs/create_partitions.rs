@@ -104,8 +104,8 @@ fn plan(cx: &Cx<'_>, wanted: &CreatePartitionsTopic, validate_only: bool) -> Res
                 assignments.len()
             ));
         }
-        if assignments.iter().any(|assignment| assignment.broker_ids != [cx.settings.node_id]) {
-            return invalid(format!("Every partition has one replica, on broker {}.", cx.settings.node_id));
+        if let Err(why) = assignments.iter().try_for_each(|one| cx.brokers().check_replicas(&one.broker_ids)) {
+            return invalid(why);
         }
     }
     Ok(map::grow(cx.catalog, cx.who, topic, count as u32, validate_only))

@@ -105,7 +105,7 @@ fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refus
     if !is_replication_factor(cx, topic.replication_factor) {
         return Err(Refusal::new(
             ErrorCode::InvalidReplicationFactor,
-            format!("A replication factor of {} is invalid for a cluster of one broker.", topic.replication_factor),
+            format!("A replication factor of {} is not between 1 and the broker count.", topic.replication_factor),
         ));
     }
     match topic.num_partitions {
@@ -117,12 +117,14 @@ fn plan(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<(u32, TopicConfig), Refus
     }
 }
 
+/// The bucket replicates a cluster's records, so any factor that Apache Kafka would accept is treated as 1.
 fn is_replication_factor(cx: &Cx<'_>, factor: i16) -> bool {
-    matches!(factor, -1 | 1) || (cx.settings.accept_any_replication_factor && factor > 0)
+    let fits = || cx.settings.accept_any_replication_factor || factor as usize <= cx.brokers().all().len();
+    factor == -1 || (factor > 0 && fits())
 }
 
-/// Validates a manual assignment and returns its partition count. Indexes must start at 0, with this broker as the only
-/// replica.
+/// Validates a manual assignment and returns its partition count. Indexes must start at 0, with one replica each.
+/// The partitions still follow their shards, whichever brokers the assignment names.
 fn assigned(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<u32, Refusal> {
     if topic.num_partitions != -1 || topic.replication_factor != -1 {
         return Err(Refusal::new(
@@ -132,12 +134,8 @@ fn assigned(cx: &Cx<'_>, topic: &CreatableTopic) -> Result<u32, Refusal> {
     }
     let mut indexes = Vec::with_capacity(topic.assignments.len());
     for assignment in &topic.assignments {
-        if assignment.broker_ids != [cx.settings.node_id] {
-            return Err(Refusal::new(
-                ErrorCode::InvalidReplicaAssignment,
-                format!("Every partition has one replica, on broker {}.", cx.settings.node_id),
-            ));
-        }
+        let checked = cx.brokers().check_replicas(&assignment.broker_ids);
+        checked.map_err(|why| Refusal::new(ErrorCode::InvalidReplicaAssignment, why))?;
         indexes.push(assignment.partition_index);
     }
     indexes.sort_unstable();

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeCluster: reports this broker as the whole cluster.
+//! DescribeCluster: the brokers and the controller.
 
 use super::{Cx, Outcome};
 use crate::acl;
+use crate::brokers::Broker;
 use crate::wire::messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse};
 use crate::wire::{ErrorCode, Text};
 
@@ -15,11 +16,11 @@ pub fn answer(cx: &Cx<'_>, request: DescribeClusterRequest) -> Outcome {
         CONTROLLERS => (ErrorCode::MismatchedEndpointType, Some("This is a broker's listener, not a controller's.")),
         _ => (ErrorCode::UnsupportedEndpointType, Some("There is no such type of endpoint.")),
     };
-    let broker = DescribeClusterBroker {
-        broker_id: cx.settings.node_id,
-        host: Text::from(&*cx.settings.advertised_host),
-        port: i32::from(cx.settings.advertised_port),
-        rack: None,
+    let broker = |Broker { id, host, port, rack }: Broker<'_>| DescribeClusterBroker {
+        broker_id: id,
+        host: host.into(),
+        port: port.into(),
+        rack: rack.map(Text::from),
         is_fenced: false,
     };
     let is_refused = code != ErrorCode::None;
@@ -29,8 +30,8 @@ pub fn answer(cx: &Cx<'_>, request: DescribeClusterRequest) -> Outcome {
         error_message: message.map(Text::from),
         endpoint_type: BROKERS,
         cluster_id: if is_refused { Text::EMPTY } else { Text::from(&*cx.settings.cluster_id) },
-        controller_id: if is_refused { -1 } else { cx.settings.node_id },
-        brokers: if is_refused { Vec::new() } else { vec![broker] },
+        controller_id: if is_refused { -1 } else { cx.controller().id },
+        brokers: if is_refused { Vec::new() } else { cx.brokers().all().into_iter().map(broker).collect() },
         cluster_authorized_operations: if request.include_cluster_authorized_operations && !is_refused {
             acl::cluster_operations(cx.who)
         } else {

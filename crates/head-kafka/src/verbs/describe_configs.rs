@@ -199,7 +199,8 @@ impl Rows<'_> {
     }
 
     fn broker(&self, cx: &Cx<'_>, given: &DynamicConfigs) -> Vec<DescribeConfigsResourceResult> {
-        let own = broker::values_of(cx.settings);
+        let mut own = broker::values_of(cx.settings);
+        own.extend(cx.brokers().local().rack.map(|rack| ("broker.rack", rack.to_owned())));
         let mut rows = Vec::new();
         for (definition, mode) in broker::TABLE.iter().filter(|row| self.wants(row.0.name)) {
             let name = definition.name;

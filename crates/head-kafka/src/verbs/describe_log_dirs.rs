@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeLogDirs: the single log directory and the size of each partition.
+//! DescribeLogDirs: the single log directory and the size of each partition that this broker leads.
 //!
 //! A partition's size covers its stored records in both the memory tail and segments.
 
@@ -35,6 +35,7 @@ pub fn start(cx: &mut Cx<'_>, request: DescribeLogDirsRequest) -> Result<Running
         None => walk.add_all(cx),
         Some(topics) => topics.into_iter().for_each(|topic| walk.add(cx, topic.topic, &topic.partitions)),
     }
+    walk.keep_reported(cx);
     let mut running = Running { walk };
     match running.walk.advance(cx) {
         false => Ok(running),

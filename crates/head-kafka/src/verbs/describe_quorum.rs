@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! DescribeQuorum: reports this node as the only voter. All offsets are 0, because no metadata log exists.
+//! DescribeQuorum: reports the controller as the only voter. All offsets are 0, because no metadata log exists.
 
 use super::{Cx, Outcome, first_error};
 use crate::map;
@@ -19,12 +19,9 @@ pub fn answer(cx: &Cx<'_>, request: DescribeQuorumRequest) -> Outcome {
         return cx.answer(&response, code);
     }
     let topics: Vec<TopicData> = request.topics.iter().map(|topic| described(cx, topic)).collect();
-    let listener = Listener {
-        name: Text::from("PLAINTEXT"),
-        host: Text::from(&*cx.settings.advertised_host),
-        port: cx.settings.advertised_port,
-    };
-    let node = Node { node_id: cx.settings.node_id, listeners: vec![listener] };
+    let controller = cx.controller();
+    let listener = Listener { name: Text::from("PLAINTEXT"), host: controller.host.into(), port: controller.port };
+    let node = Node { node_id: controller.id, listeners: vec![listener] };
     let response = DescribeQuorumResponse { error_code: 0, error_message: None, topics, nodes: vec![node] };
     let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
     cx.answer(&response, first_error(codes))
@@ -36,7 +33,7 @@ fn described(cx: &Cx<'_>, topic: &QuorumTopic) -> TopicData {
         let is_known = is_metadata && index == 0;
         let now_ms = i64::try_from(cx.now.wall_ms).unwrap_or(i64::MAX);
         let voter = ReplicaState {
-            replica_id: cx.settings.node_id,
+            replica_id: cx.controller().id,
             replica_directory_id: [0; 16],
             log_end_offset: 0,
             last_fetch_timestamp: now_ms,
@@ -46,7 +43,7 @@ fn described(cx: &Cx<'_>, topic: &QuorumTopic) -> TopicData {
             partition_index: index,
             error_code: if is_known { 0 } else { ErrorCode::UnknownTopicOrPartition.number() },
             error_message: None,
-            leader_id: if is_known { cx.settings.node_id } else { -1 },
+            leader_id: if is_known { cx.controller().id } else { -1 },
             leader_epoch: if is_known { map::cell_epoch(cx.catalog, cx.who) } else { -1 },
             high_watermark: if is_known { 0 } else { -1 },
             current_voters: if is_known { vec![voter] } else { Vec::new() },

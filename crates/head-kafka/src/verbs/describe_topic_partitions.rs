@@ -82,17 +82,20 @@ fn nothing(name: Text, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic 
 }
 
 fn described(cx: &Cx<'_>, topic: &Topic, indexes: std::ops::Range<usize>) -> DescribeTopicPartitionsResponseTopic {
-    let node_id = cx.settings.node_id;
-    let partition = |index: usize| DescribeTopicPartitionsResponsePartition {
-        error_code: 0,
-        partition_index: index as i32,
-        leader_id: node_id,
-        leader_epoch: map::place(cx.catalog, topic, index as i32).map_or(-1, |place| place.leader_epoch),
-        replica_nodes: vec![node_id],
-        isr_nodes: vec![node_id],
-        eligible_leader_replicas: Some(Vec::new()),
-        last_known_elr: Some(Vec::new()),
-        offline_replicas: Vec::new(),
+    let partition = |index: usize| {
+        let placement = &topic.partitions[index];
+        let node_id = cx.brokers().leader(placement.shard).id;
+        DescribeTopicPartitionsResponsePartition {
+            error_code: 0,
+            partition_index: index as i32,
+            leader_id: node_id,
+            leader_epoch: cx.catalog.leader_epoch(placement).0,
+            replica_nodes: vec![node_id],
+            isr_nodes: vec![node_id],
+            eligible_leader_replicas: Some(Vec::new()),
+            last_known_elr: Some(Vec::new()),
+            offline_replicas: Vec::new(),
+        }
     };
     DescribeTopicPartitionsResponseTopic {
         error_code: 0,

@@ -18,11 +18,12 @@ use crate::map::{self, IsolationLevel, PartitionRead, TopicKey, Watermarks};
 use crate::wire::messages::fetch::{
     FetchRequest, FetchResponse, FetchableTopicResponse, ForgottenTopic, PartitionData,
 };
+use crate::wire::messages::leader_hint::LeaderIdAndEpoch;
 use crate::wire::{ErrorCode, Text};
 use kernel::error::ReadError;
 use kernel::reply::ReadReply;
 use model::PartitionId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// A Fetch request in flight.
@@ -68,7 +69,8 @@ enum PartResult {
     Found(PartitionRead),
     /// The partition has no new records.
     Nothing(Watermarks),
-    Failed(ErrorCode),
+    /// The error, and the new leader of a partition that has moved.
+    Failed(ErrorCode, Option<LeaderIdAndEpoch>),
 }
 
 /// The session id that means none.
@@ -184,8 +186,13 @@ fn want(session: &mut FetchSession, request: &FetchRequest) {
 }
 
 fn refuse(cx: &Cx<'_>, code: ErrorCode) -> Outcome {
-    let response =
-        FetchResponse { throttle_time_ms: 0, error_code: code.number(), session_id: NO_SESSION, responses: Vec::new() };
+    let response = FetchResponse {
+        throttle_time_ms: 0,
+        error_code: code.number(),
+        session_id: NO_SESSION,
+        responses: Vec::new(),
+        node_endpoints: None,
+    };
     cx.answer(&response, code.number())
 }
 
@@ -244,6 +251,14 @@ impl Running {
         self.advance(cx)
     }
 
+    /// Rereads every partition, because a shard has forgotten its watches.
+    pub fn wake_all(&mut self, cx: &mut Cx<'_>) -> Option<Outcome> {
+        self.reads.values_mut().for_each(|reading| reading.woken = true);
+        let due: BTreeSet<Slot> = self.reads.values().map(|reading| reading.slot).chain(self.turns.clone()).collect();
+        self.turns.extend(self.session.slots().filter(|slot| !due.contains(slot)));
+        self.advance(cx)
+    }
+
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<ReadReply, ReadError>) -> Option<Outcome> {
         let reading = self.reads.remove(&part)?;
         self.bytes_reserved -= reading.bytes_reserved;
@@ -253,7 +268,7 @@ impl Running {
             Err(error) => {
                 self.failed = true;
                 let code = errors::read(&error);
-                PartResult::Failed(if self.session.by_id { errors::by_id(code) } else { code })
+                PartResult::Failed(if self.session.by_id { errors::by_id(code) } else { code }, None)
             }
         };
         self.results.insert(reading.slot, result);
@@ -330,12 +345,14 @@ impl Running {
         let found = wanted.topic.find(cx.catalog, cx.who);
         let place = found.and_then(|topic| map::place(cx.catalog, topic, wanted.index));
         self.session.found_at(slot, place.as_ref().ok().map(|place| place.partition));
+        let new_leader = place.as_ref().ok().and_then(|place| cx.new_leader(place));
+        let place = if new_leader.is_some() { Err(ErrorCode::NotLeaderOrFollower) } else { place };
         let from = u64::try_from(want.fetch_offset).map_err(|_| ErrorCode::OffsetOutOfRange);
         let (place, from) = match place.and_then(|place| Ok((place, from?))) {
             Ok(both) => both,
             Err(code) => {
                 self.drop_result(slot);
-                self.results.insert(slot, PartResult::Failed(code));
+                self.results.insert(slot, PartResult::Failed(code, new_leader));
                 self.failed = true;
                 return true;
             }
@@ -372,18 +389,19 @@ impl Running {
             Kind::Sessionless | Kind::Full => session.slots().collect(),
         };
         let mut responses: Vec<(TopicKey, Vec<PartitionData>)> = Vec::new();
-        let mut first_error = ErrorCode::None;
+        let (mut first_error, mut names_leader) = (ErrorCode::None, false);
         for slot in answered {
             let result = results.remove(&slot);
             let Some(wanted) = session.get_mut(slot) else { continue };
             let data = match result {
-                Some(PartResult::Failed(code)) => {
+                Some(PartResult::Failed(code, current_leader)) => {
                     // Every response repeats the error until the client resolves it.
                     wanted.reported = None;
                     if first_error == ErrorCode::None {
                         first_error = code;
                     }
-                    PartitionData::refused(wanted.index, code)
+                    names_leader |= current_leader.is_some();
+                    PartitionData { current_leader, ..PartitionData::refused(wanted.index, code) }
                 }
                 Some(PartResult::Nothing(watermarks)) => {
                     let reported = Some((watermarks.high_watermark, watermarks.log_start_offset));
@@ -429,6 +447,7 @@ impl Running {
             error_code: 0,
             session_id,
             responses: responses.into_iter().map(named).collect(),
+            node_endpoints: names_leader.then(|| cx.node_endpoints()),
         };
         cx.answer(&response, first_error.number())
     }

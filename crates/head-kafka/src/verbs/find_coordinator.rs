@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! FindCoordinator: always returns this node.
+//! FindCoordinator: returns the leader of the namespace's cell. Every other broker forwards group requests.
 //!
 //! Transactional ids and share partitions get the same answer, although both are unsupported. The client then fails
 //! fast on the missing API instead of searching for a coordinator forever.
@@ -28,9 +28,9 @@ pub fn answer(cx: &mut Cx<'_>, request: FindCoordinatorRequest) -> Outcome {
 }
 
 fn coordinator(cx: &Cx<'_>, key_type: i8, key: Text) -> Coordinator {
-    let code = check(cx, key_type, key.as_str());
+    let (code, broker) = (check(cx, key_type, key.as_str()), cx.controller());
     let (node_id, host, port) = match code {
-        ErrorCode::None => (cx.settings.node_id, &*cx.settings.advertised_host, i32::from(cx.settings.advertised_port)),
+        ErrorCode::None => (broker.id, broker.host, i32::from(broker.port)),
         _ => (-1, "", -1),
     };
     let message = (code == ErrorCode::InvalidRequest).then(|| Text::from("There are no coordinators of that type."));

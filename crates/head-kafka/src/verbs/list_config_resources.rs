@@ -42,7 +42,9 @@ pub fn start(cx: &mut Cx<'_>, request: ListConfigResourcesRequest) -> Result<Run
                 let topics = map::topics(cx.catalog, &broker);
                 resources.extend(topics.map(|topic| resource(Text::from(&*topic.name), TOPIC)));
             }
-            BROKER | BROKER_LOGGER => resources.push(resource(Text::from(cx.settings.node_id.to_string()), kind)),
+            BROKER | BROKER_LOGGER => {
+                resources.extend(cx.brokers().all().iter().map(|broker| resource(broker.id.to_string().into(), kind)));
+            }
             // The coordinator supplies the groups. No client metrics resources exist.
             _ => {}
         }

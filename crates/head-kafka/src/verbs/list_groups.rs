@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 //! ListGroups: lists groups, filtered by state (from version 4) and type (from version 5). A list over 64 MiB fails,
-//! and the client must narrow its filters.
+//! and the client must narrow its filters. Only the coordinator's broker lists any group.
 
 use super::asks::GroupReply;
 use super::{Cx, Outcome, unexpected_reply};
@@ -8,8 +8,12 @@ use crate::coordinator::messages::{self, Answer, Ask, List, Listed};
 use crate::errors;
 use crate::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
-pub fn start(cx: &mut Cx<'_>, request: ListGroupsRequest) {
+pub fn start(cx: &mut Cx<'_>, request: ListGroupsRequest) -> Result<(), Outcome> {
+    if !cx.brokers().reports(cx.catalog.cell(cx.who.namespace)) {
+        return Err(cx.answer(&ListGroupsResponse { throttle_time_ms: 0, error_code: 0, groups: Vec::new() }, 0));
+    }
     cx.ask(&Ask::List(List { states: request.states_filter, types: request.types_filter }));
+    Ok(())
 }
 
 pub fn reply(cx: &Cx<'_>, coordinated: GroupReply) -> Outcome {

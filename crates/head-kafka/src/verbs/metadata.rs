@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Metadata: this broker and the requested topics.
+//! Metadata: the brokers and the requested topics.
 //!
 //! If the client allows it, a missing topic is created, and the response waits until the topic is usable. Apache Kafka
 //! instead returns LEADER_NOT_AVAILABLE and lets the client retry.
 
 use super::{Cx, Outcome, first_error, topic_defaults};
 use crate::acl;
+use crate::brokers::Broker;
 use crate::config::TopicConfig;
 use crate::errors;
 use crate::map;
@@ -203,15 +204,18 @@ impl Running {
     }
 
     fn topic(&self, cx: &Cx<'_>, topic: &Topic) -> MetadataTopic {
-        let node_id = cx.settings.node_id;
-        let partition = |index: usize| MetadataPartition {
-            error_code: 0,
-            partition_index: index as i32,
-            leader_id: node_id,
-            leader_epoch: map::place(cx.catalog, topic, index as i32).map_or(-1, |place| place.leader_epoch),
-            replica_nodes: vec![node_id],
-            isr_nodes: vec![node_id],
-            offline_replicas: Vec::new(),
+        let partition = |index: usize| {
+            let placement = &topic.partitions[index];
+            let node_id = cx.brokers().leader(placement.shard).id;
+            MetadataPartition {
+                error_code: 0,
+                partition_index: index as i32,
+                leader_id: node_id,
+                leader_epoch: cx.catalog.leader_epoch(placement).0,
+                replica_nodes: vec![node_id],
+                isr_nodes: vec![node_id],
+                offline_replicas: Vec::new(),
+            }
         };
         MetadataTopic {
             error_code: 0,
@@ -235,14 +239,9 @@ impl Running {
     fn response(&self, cx: &Cx<'_>, topics: Vec<MetadataTopic>) -> MetadataResponse {
         MetadataResponse {
             throttle_time_ms: 0,
-            brokers: vec![MetadataBroker {
-                node_id: cx.settings.node_id,
-                host: Text::from(&*cx.settings.advertised_host),
-                port: i32::from(cx.settings.advertised_port),
-                rack: None,
-            }],
+            brokers: cx.brokers().all().into_iter().map(broker).collect(),
             cluster_id: Some(Text::from(&*cx.settings.cluster_id)),
-            controller_id: cx.settings.node_id,
+            controller_id: cx.controller().id,
             topics,
             cluster_authorized_operations: if self.include_cluster_operations {
                 acl::cluster_operations(cx.who)
@@ -252,6 +251,10 @@ impl Running {
             error_code: 0,
         }
     }
+}
+
+fn broker(Broker { id, host, port, rack }: Broker<'_>) -> MetadataBroker {
+    MetadataBroker { node_id: id, host: host.into(), port: port.into(), rack: rack.map(Text::from) }
 }
 
 fn nothing(name: Option<Text>, topic_id: Uuid, code: ErrorCode) -> MetadataTopic {

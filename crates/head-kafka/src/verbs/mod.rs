@@ -53,10 +53,12 @@ pub mod sync_group;
 pub mod topic_defaults;
 
 use crate::Settings;
+use crate::brokers::{Broker, Brokers, LedShards};
 use crate::coordinator::messages::{Answer, Ask};
 use crate::login::Login;
 use crate::map;
 use crate::wire::messages as wire;
+use crate::wire::messages::leader_hint::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::wire::{ApiKey, ErrorCode, Field, Format, Malformed, Reader, Text, Writer};
 use asks::GroupReply;
 use bytes::Bytes;
@@ -79,6 +81,7 @@ pub struct Cx<'a> {
     pub login: &'a mut Login,
     pub random: &'a mut Random,
     pub fetches: &'a mut FetchState,
+    pub led: &'a LedShards,
     pub commands: &'a mut VecDeque<(ShardId, Ticket, Command, Sender)>,
     /// The request's sequence number on this connection.
     pub sequence: u32,
@@ -110,6 +113,32 @@ pub enum Outcome {
 }
 
 impl Cx<'_> {
+    pub fn brokers(&self) -> Brokers<'_> {
+        Brokers::new(self.settings, self.catalog)
+    }
+
+    /// The leader of the namespace's cell, which is controller and group coordinator at once.
+    pub fn controller(&self) -> Broker<'_> {
+        self.brokers().leader(self.catalog.cell(self.who.namespace))
+    }
+
+    /// The partition's new leader, if the client must send its records there.
+    pub fn new_leader(&self, place: &map::PartitionRef) -> Option<LeaderIdAndEpoch> {
+        let leader_id = self.led.successor(self.brokers(), place.shard)?;
+        Some(LeaderIdAndEpoch { leader_id, leader_epoch: place.leader_epoch })
+    }
+
+    /// The addresses for a response that names a new leader.
+    pub fn node_endpoints(&self) -> Vec<NodeEndpoint> {
+        let endpoint = |Broker { id, host, port, rack }: Broker<'_>| NodeEndpoint {
+            node_id: id,
+            host: host.into(),
+            port: port.into(),
+            rack: rack.map(Text::from),
+        };
+        self.brokers().all().into_iter().map(endpoint).collect()
+    }
+
     /// Sends a command; its reply comes back to this request with the same `part`.
     pub fn send(&mut self, part: u32, command: (ShardId, Command)) {
         self.send_as(Sender::Client, part, command);
@@ -333,10 +362,7 @@ pub fn start(cx: &mut Cx<'_>, client_id: &Text, request: Request) -> Result<Runn
         Request::ListConfigResources(request) => {
             list_config_resources::start(cx, request).map(Running::ListConfigResources)
         }
-        Request::ListGroups(request) => {
-            list_groups::start(cx, request);
-            Ok(Running::ListGroups)
-        }
+        Request::ListGroups(request) => list_groups::start(cx, request).map(|()| Running::ListGroups),
         Request::ListOffsets(request) => list_offsets::start(cx, request).map(Running::ListOffsets),
         Request::ListPartitionReassignments(request) => Err(list_partition_reassignments::answer(cx, request)),
         Request::Metadata(request) => metadata::start(cx, request).map(Running::Metadata),

@@ -67,6 +67,14 @@ impl Walk {
         self.topics.push(Visited { name, topic: None, partitions });
     }
 
+    /// Drops the partitions that another broker reports, and the unknown partitions.
+    pub fn keep_reported(&mut self, cx: &Cx<'_>) {
+        for Visited { topic, partitions, .. } in &mut self.topics {
+            let place = |index| map::place(cx.catalog, topic.as_ref()?, index).ok();
+            partitions.retain(|(index, _)| place(*index).is_some_and(|place| cx.brokers().reports(place.shard)));
+        }
+    }
+
     /// Fills the window. Returns true when every partition has a result.
     pub fn advance(&mut self, cx: &mut Cx<'_>) -> bool {
         while self.in_flight < WINDOW {

@@ -41,7 +41,7 @@ struct ResponseSlot {
 pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Result<Running, Outcome> {
     let mut running = Running {
         acks: request.acks,
-        response: ProduceResponse { responses: Vec::new(), throttle_time_ms: 0 },
+        response: ProduceResponse { responses: Vec::new(), throttle_time_ms: 0, node_endpoints: None },
         sent: PendingReplies::none(),
         inflated_left: map::INFLATED_HERE_MAX,
         holds_back: false,
@@ -78,6 +78,13 @@ impl Running {
         let mut responses = Vec::with_capacity(topic.partition_data.len());
         for partition in &topic.partition_data {
             let publishing = found.and_then(|topic| Ok((topic, map::place(cx.catalog, topic, partition.index)?)));
+            // A producer without acknowledgements would never resend its batch, so that batch is forwarded.
+            if let Some(leader) = publishing.ok().filter(|_| self.acks != 0).and_then(|(_, at)| cx.new_leader(&at)) {
+                let refused = map::unpublished(partition.index, Refusal::new(ErrorCode::NotLeaderOrFollower, ""));
+                responses.push(PartitionProduceResponse { current_leader: Some(leader), ..refused });
+                self.response.node_endpoints.get_or_insert_with(|| cx.node_endpoints());
+                continue;
+            }
             let publishing = match publishing {
                 Err(code) => Err(Refusal::new(code, "")),
                 Ok((topic, place)) => {

@@ -164,17 +164,32 @@ impl<T: Field> Field for Nullable<T> {
     }
 }
 
+/// Ends a flexible struct with one tagged field.
+pub(crate) fn write_only_tag(writer: &mut Writer, format: Format, tag: u32, value: &impl Field) {
+    let mut body = Writer::body();
+    value.write(&mut body, format);
+    let body = body.into_bytes();
+    writer.varint(1);
+    writer.varint(tag);
+    writer.varint(body.len() as u32);
+    writer.raw(&body);
+}
+
 /// Declares message structs with their fields in wire order. `name: Type [versions => default],` declares a field that
 /// only some versions have. In flexible versions, every struct ends with tagged fields.
+///
+/// `+ tag => name: Type [versions]` after a struct declares one tagged field, as an `Option`. Reading skips that field.
 macro_rules! messages {
     ($(
         $(#[$doc:meta])*
         $name:ident { $( $(#[$field_doc:meta])* $field:ident : $type:ty $([ $versions:expr => $otherwise:expr ])?, )* }
+        $( + $tag:literal => $tagged:ident : $tagged_type:ty [ $tagged_versions:expr ] )?
     )*) => { $(
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct $name {
             $( $(#[$field_doc])* pub $field: $type, )*
+            $( pub $tagged: Option<$tagged_type>, )?
         }
 
         impl $crate::wire::Field for $name {
@@ -186,6 +201,7 @@ macro_rules! messages {
                     $( $field: $crate::wire::field::messages!(
                         @read reader format $type $([ $versions => $otherwise ])?
                     ), )*
+                    $( $tagged: None, )?
                 };
                 reader.skip_tags(format)?;
                 Ok(message)
@@ -193,6 +209,9 @@ macro_rules! messages {
 
             fn write(&self, writer: &mut $crate::wire::Writer, format: $crate::wire::Format) {
                 $( $crate::wire::field::messages!(@write self writer format $field $([ $versions ])?); )*
+                $( if let Some(value) = self.$tagged.as_ref().filter(|_| ($tagged_versions).contains(&format.version)) {
+                    return $crate::wire::field::write_only_tag(writer, format, $tag, value);
+                } )?
                 writer.no_tags(format);
             }
         }
@@ -200,7 +219,7 @@ macro_rules! messages {
         #[cfg(test)]
         impl $crate::wire::sample::Sample for $name {
             fn sample(sampler: &mut $crate::wire::sample::Sampler) -> $name {
-                $name { $( $field: $crate::wire::sample::Sample::sample(sampler), )* }
+                $name { $( $field: $crate::wire::sample::Sample::sample(sampler), )* $( $tagged: None, )? }
             }
         }
     )* };

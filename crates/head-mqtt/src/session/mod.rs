@@ -300,6 +300,11 @@ impl Connection {
         }
     }
 
+    /// The client may reconnect to the same address, so the code is not "Use another server".
+    fn lose_cell(&mut self, now: Now) {
+        self.close(now, Some(Reason::SERVER_SHUTTING_DOWN.because("the vhost moves to another node")));
+    }
+
     fn finish_closing(&mut self) {
         self.phase = Phase::Closed;
         match self.fault.as_deref().copied() {
@@ -437,7 +442,12 @@ impl Session for Connection {
         let was_waiting = self.waits_for_broker();
         let mut outcome = Ok(());
         match event {
-            Event::Reply(ticket, reply) => outcome = self.handle_reply(now, ticket, reply),
+            Event::Reply(ticket, reply) => {
+                if contract::is_outage(catalog, &reply) {
+                    self.lose_cell(now);
+                }
+                outcome = self.handle_reply(now, ticket, reply);
+            }
             Event::Records(deliveries) => self.take_deliveries(deliveries),
             Event::Certificate(_) => self.login.iter_mut().for_each(|login| login.has_certificate = true),
             Event::Verdict(verdict) => outcome = self.handle_verdict(now, catalog, verdict),
@@ -446,9 +456,7 @@ impl Session for Connection {
             Event::Disconnect(_) => {
                 outcome = Err(Reason::ADMINISTRATIVE_ACTION.because("an operator closed the connection"))
             }
-            Event::ShardLost(_) => {
-                outcome = Err(Reason::SERVER_SHUTTING_DOWN.because("the vhost moves to another node"))
-            }
+            Event::ShardLost(_) => self.lose_cell(now),
             Event::Notice(Notice::Late { .. }) | Event::Wake(_) | Event::MemoryPressure => {}
         }
         if was_waiting {

@@ -3,6 +3,7 @@
 
 mod across;
 mod any_bytes;
+mod cluster;
 mod lines;
 mod rig;
 mod scale;

@@ -39,7 +39,7 @@ pub struct Rig {
     pub head: Mqtt,
     pub shard: Shard,
     now: Now,
-    catalog: Catalog,
+    pub catalog: Catalog,
     frames: Vec<(Lsn, Bytes)>,
     durable_count: usize,
     holders: BTreeMap<String, HolderId>,

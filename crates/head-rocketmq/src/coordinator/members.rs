@@ -161,15 +161,20 @@ impl Members {
 }
 
 impl Registry {
-    pub(super) fn join(&mut self, by: Caller<'_>, mut client: Client) -> Result<(), Error> {
+    pub(super) fn join(&mut self, by: Caller<'_>, client: Client) -> Result<(), Error> {
+        self.register(by, client)?.into_iter().for_each(|group| self.rebalance(by.ctx.namespace, group));
+        Ok(())
+    }
+
+    /// Stores a client without telling anybody, and returns the groups that have changed.
+    pub(super) fn register(&mut self, by: Caller<'_>, mut client: Client) -> Result<Vec<String>, Error> {
         check_id(&client.id)?;
         client.consumers.keys().try_for_each(|group| by.needs_group(group, Action::Read))?;
         let key = (by.ctx.holder, by.ctx.namespace, client.id.clone());
         let old = self.members.clients.get(&key);
         let changed: Vec<String> = changed_groups(old.map(|old| &old.client), &client).cloned().collect();
         if let Some(Member { client: old, .. }) = old {
-            client.producer_groups.extend(old.producer_groups.iter().cloned());
-            client.consumers = old.consumers.clone().into_iter().chain(client.consumers).collect();
+            client.inherit(old);
         }
         let (old_bytes, bytes) = (old.map_or(0, |old| old.bytes), client_bytes(&client));
         if bytes > CLIENT_BYTES_MAX {
@@ -178,8 +183,7 @@ impl Registry {
         self.reserve(bytes.saturating_sub(old_bytes))?;
         self.members.take(&key);
         self.members.insert(key, Member { ctx: by.ctx.clone(), client, seen_us: by.now.mono_us, bytes });
-        changed.into_iter().for_each(|group| self.rebalance(by.ctx.namespace, group));
-        Ok(())
+        Ok(changed)
     }
 
     pub(super) fn leave(&mut self, key: &ClientKey, groups: &Selection) {
@@ -293,7 +297,7 @@ fn check_id(id: &str) -> Result<(), Error> {
 }
 
 /// A subscription takes about three times its JSON in memory.
-fn client_bytes(client: &Client) -> usize {
+pub fn client_bytes(client: &Client) -> usize {
     3 * verbs::seal(client, &[]).len() + names(client).count() * (ENTRY_BYTES + client.id.len())
 }
 

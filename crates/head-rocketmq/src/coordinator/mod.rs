@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | `groups.rs`, `tunables.rs` | group settings, offsets, dynamic broker settings, the key-value store | yes |
 //! | `halves.rs` | half messages | yes |
-//! | `members.rs` | clients, subscriptions, queue locks | no: clients repeat them |
+//! | `members.rs` | clients, subscriptions, queue locks | no: clients and their sessions repeat them |
 //! | `inboxes.rs` | pushes and calls on their way to clients | no |
 //!
 //! Must not know: either wire protocol.
@@ -21,6 +21,7 @@ mod tunables;
 mod verbs;
 
 pub use halves::Half;
+pub use members::client_bytes;
 pub use tunables::Tunable;
 pub use verbs::{Verb, read_answer};
 
@@ -106,6 +107,7 @@ impl Registry {
                 now(Ok(()))
             }
             Verb::Join(client) => now(self.join(by, client)),
+            Verb::Rejoin(client) => now(self.register(by, client).map(drop)),
             Verb::Leave { client_id, groups } => {
                 self.leave(&(by.ctx.holder, by.ctx.namespace, client_id), &groups);
                 now(Ok(()))

@@ -69,6 +69,8 @@ pub enum Verb {
     },
 
     Join(Client),
+    /// Restores a client at the cell's new owner. A rebalance would show the members an incomplete group.
+    Rejoin(Client),
     Leave {
         client_id: String,
         groups: Selection,

@@ -11,9 +11,8 @@
 use super::messages::Status;
 use super::status::Code;
 use crate::clients::{Client, Selection};
-use crate::coordinator::Verb;
 use crate::error::Error;
-use crate::tasks::{Broker, Shared};
+use crate::tasks::{Broker, OWN_WATCH_MIN, Shared};
 use contract::memory::Charge;
 use contract::{CallId, Submission};
 use kernel::auth::Principal;
@@ -36,8 +35,6 @@ const MEMBERS_MAX: usize = 4096;
 const MEMBER_BYTES: usize = 2048;
 /// One lease or lite topic, with its share of a tree node.
 const ENTRY_BYTES: usize = 128;
-/// Pulls watch partitions by their ids, which stay below this number.
-const WATCH_MIN: u64 = 1 << 63;
 
 #[derive(Default)]
 pub struct Members {
@@ -104,8 +101,7 @@ impl Members {
         broker.wake(member.watch);
         give_back(broker, &member.ctx, &member.leases);
         // If this request fails, the coordinator expires the silent client.
-        let leave = Verb::Leave { client_id: id.to_owned(), groups: Selection::All };
-        drop(broker.acting_as(member.ctx).coordinate::<()>(leave));
+        drop(broker.acting_as(member.ctx).leave(id, Selection::All));
     }
 
     /// The commands that give back the messages of all clients.
@@ -125,7 +121,7 @@ impl Member {
             stream: None,
             registration: None,
             lite: None,
-            watch: WATCH_MIN + broker.unique_number(),
+            watch: OWN_WATCH_MIN + broker.unique_number(),
             leases: Leases::new(),
             expires_us: 0,
             renewal_us: broker.now().mono_us_after_ms(RENEWAL_INTERVAL_MS),

@@ -140,7 +140,11 @@ impl contract::Session for Session {
             Event::Access(Ok(ctx)) => self.ctx = ctx,
             Event::Access(Err(_)) => self.close = Some(Close::Fault("the user has lost access".to_owned())),
             Event::Disconnect(reason) => self.close = Some(Close::Fault(reason.to_string())),
-            Event::ShardLost(shard) => self.close = Some(Close::Fault(format!("shard {shard} has changed its owner"))),
+            Event::ShardLost(shard) => {
+                if let Some(ctx) = self.tasks.handle_shard_lost(shard).filter(|_| self.listening.insert(shard)) {
+                    self.listen(shard, ctx);
+                }
+            }
             Event::Records(_) | Event::Notice(_) | Event::Certificate(_) | Event::MemoryPressure => {}
         }
         self.run(now, catalog);
@@ -169,9 +173,17 @@ impl contract::Session for Session {
         self.tasks.handle_limits(limits);
     }
 
-    fn handle_stop(&mut self, _now: Now) -> bool {
+    /// In a cluster every call ends without an error, and the transport closes after the last call.
+    fn handle_stop(&mut self, now: Now) -> bool {
         self.is_stopping = true;
-        false
+        if !self.tasks.is_in_cluster() {
+            return false;
+        }
+        let streams = self.calls.iter().filter(|(_, call)| call.metadata.method == Method::Telemetry);
+        streams.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.complete(now, id));
+        // The next run ends the polls.
+        self.is_paused = true;
+        true
     }
 
     /// Consumers outlive a restart of the node, so a stop keeps their leases.
@@ -310,6 +322,9 @@ impl Session {
     }
 
     fn run(&mut self, now: Now, catalog: &Catalog) {
+        if self.is_stopping {
+            self.members.lock().by_id.values().for_each(|member| self.tasks.handle_wake(member.watch));
+        }
         while self.answer_bytes < ANSWER_BYTES_MAX
             && let Some((task, done)) = self.tasks.poll_done()
         {

@@ -7,14 +7,15 @@ use crate::error::Error;
 use crate::tasks::{Asked, Broker};
 use kernel::Reply;
 use kernel::catalog::Placement;
-use kernel::lease::{Acquire, Acquired, Source};
+use kernel::lease::{Acquire, Acquired, LeaseError, Source};
 use kernel::spread_poll::SpreadPoll;
 use model::ShardId;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Polls `sources` by the rules of `acquire`. An interrupted poll returns nothing.
+/// Polls `sources` by the rules of `acquire`. An interrupted poll returns nothing, and so does a poll
+/// whose shard changes its owner: the client polls again, but would show an error to its application.
 pub async fn run(
     broker: &Broker,
     acquire: Acquire,
@@ -48,10 +49,15 @@ impl Running<'_> {
             let outcome = self.spread.handle(self.broker.now(), shard, reply);
             self.submit();
             if let Some(outcome) = outcome {
-                return Poll::Ready(outcome.map_err(Error::from));
+                return Poll::Ready(outcome.or_else(|error| self.excuse(error)));
             }
         }
         Poll::Pending
+    }
+
+    fn excuse(&self, error: LeaseError) -> Result<Acquired, Error> {
+        let has_moved = error == LeaseError::LogFailed && self.broker.catalog().nodes().is_cluster();
+        if has_moved { Ok(Acquired::default()) } else { Err(error.into()) }
     }
 
     fn submit(&mut self) {

@@ -323,7 +323,11 @@ impl contract::Session for Session {
             Event::Access(Ok(ctx)) => self.login.ctx = ctx,
             Event::Access(Err(why)) => self.close = Some(Close::Fault(format!("access has ended: {why:?}"))),
             Event::Disconnect(reason) => self.close = Some(Close::Fault(reason.to_string())),
-            Event::ShardLost(shard) => self.close = Some(Close::Fault(format!("shard {shard} has changed its owner"))),
+            Event::ShardLost(shard) => {
+                if let Some(ctx) = self.tasks.handle_shard_lost(shard) {
+                    self.listen(shard, ctx);
+                }
+            }
             Event::Records(_) | Event::Notice(_) | Event::Certificate(_) | Event::MemoryPressure => {}
         }
         self.run_tasks(now);

@@ -43,11 +43,13 @@ pub struct Fetcher {
     topic: Topic,
     /// Partition and next offset. The most recently served partition comes last.
     positions: VecDeque<(i32, i64)>,
+    /// The last fetch brought records.
+    has_backlog: bool,
 }
 
 impl Fetcher {
     pub fn new(topic: Topic, positions: impl IntoIterator<Item = (i32, i64)>) -> Fetcher {
-        Fetcher { topic, positions: positions.into_iter().collect() }
+        Fetcher { topic, positions: positions.into_iter().collect(), has_backlog: false }
     }
 
     pub fn positions(&self) -> BTreeMap<i32, i64> {
@@ -128,6 +130,8 @@ impl Fetcher {
             };
             by_leader.entry(self.topic.leader(*partition)).or_default().push(asked);
         }
+        // The responses are read in turn, so an idle leader's long poll delays the records of every other leader.
+        let wait = if by_leader.len() > 1 && self.has_backlog { Duration::ZERO } else { wait };
         let mut sent = Vec::new();
         let mut data = Vec::new();
         for (leader, partitions) in by_leader {
@@ -164,6 +168,7 @@ impl Fetcher {
             }
             data.extend(answer.responses.into_iter().flat_map(|topic| topic.partitions));
         }
+        self.has_backlog = data.iter().any(|partition| !partition.records.0.is_empty());
         Ok(data)
     }
 

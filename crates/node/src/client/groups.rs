@@ -48,6 +48,9 @@ impl Client {
                 None => (answer.error_code, answer.error_message, answer.node_id),
             };
             if is_ok(error_code) {
+                if !self.brokers.contains_key(&node_id) {
+                    self.metadata(Some(&[]))?;
+                }
                 return Ok(node_id);
             }
             if !tries.again_after(error_code) {
@@ -67,7 +70,7 @@ impl Client {
         let tries = Retries::within(self.timeout());
         loop {
             let coordinator = self.coordinator(group)?;
-            let answer = self.broker(coordinator)?.call(request)?;
+            let Some(answer) = self.try_broker(coordinator, request, &tries)? else { continue };
             if !is_retriable(error_of(&answer)) || !tries.again() {
                 return Ok(answer);
             }

@@ -73,6 +73,22 @@ impl Client {
         self.others.get_mut(&id).ok_or_else(|| ClientError::NoLeader { what: format!("broker {id}") })
     }
 
+    /// Sends a repeatable request to one broker. `None` means that the broker has left a cluster, and the caller must
+    /// look up the successor.
+    fn try_broker<R: Request>(
+        &mut self,
+        id: i32,
+        request: &R,
+        tries: &Retries,
+    ) -> Result<Option<R::Response>, ClientError> {
+        match self.broker(id).and_then(|broker| broker.call(request)) {
+            Err(error) if error.is_lost_connection() && self.brokers.len() > 1 && tries.again() => {
+                self.metadata(Some(&[])).map(|_| None)
+            }
+            answer => answer.map(Some),
+        }
+    }
+
     /// Sends a read-only request. Reconnects and retries once, because brokers close idle connections.
     pub fn look_up<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         match self.call(request) {
@@ -87,7 +103,8 @@ impl Client {
     /// Replaces broken connections. Retries until the request timeout, because the broker may be restarting, and also
     /// tries the other brokers.
     pub fn reconnect(&mut self) -> Result<(), ClientError> {
-        self.others.retain(|_, connection| !connection.is_broken());
+        // A healthy connection may still owe the response to an abandoned request.
+        self.others.clear();
         let tries = Retries::within(self.timeout);
         let mut servers = vec![self.named.server().to_owned()];
         if self.brokers.len() > 1 {

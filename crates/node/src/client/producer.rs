@@ -332,9 +332,7 @@ impl Producer {
             }
             Ok(sent) => self.in_flight.push_back(InFlight { broker: leader, sent: Some(sent), batches }),
             // Treat the failure as a lost response. The retry reports a broker that stays unreachable.
-            Err(
-                error @ (ClientError::Unreachable { .. } | ClientError::Silent { .. } | ClientError::NoLeader { .. }),
-            ) if acks != 0 => {
+            Err(error) if error.is_lost_connection() && acks != 0 => {
                 self.why_again = error.to_string();
                 self.in_flight.push_back(InFlight { broker: leader, sent: None, batches });
             }

@@ -41,7 +41,7 @@ impl ClientError {
 
     /// Whether the caller must reconnect.
     pub fn is_lost_connection(&self) -> bool {
-        matches!(self, ClientError::Unreachable { .. } | ClientError::Silent { .. })
+        matches!(self, ClientError::Unreachable { .. } | ClientError::Silent { .. } | ClientError::NoLeader { .. })
     }
 }
 

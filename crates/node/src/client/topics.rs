@@ -123,7 +123,11 @@ impl Client {
                     topics: vec![ListOffsetsTopic { name: topic.name.as_str().into(), partitions }],
                     timeout_ms: millis(self.timeout()),
                 };
-                let answer = self.broker(leader)?.call(&request)?;
+                let Some(answer) = self.try_broker(leader, &request, &tries)? else {
+                    refused =
+                        Some((request.topics[0].partitions[0].partition_index, ErrorCode::LeaderNotAvailable.number()));
+                    break;
+                };
                 for partition in answer.topics.iter().flat_map(|topic: &ListOffsetsTopicResponse| &topic.partitions) {
                     if is_ok(partition.error_code) {
                         found.insert(partition.partition_index, partition.offset);

@@ -92,7 +92,7 @@ impl<H: Head> Advertiser<H> {
         }
         let host = self.endpoint.advertised_host.clone().unwrap_or_else(|| local.to_canonical().to_string());
         let mut head = self.head.clone();
-        head.advertise(&host, self.endpoint.advertised_port);
+        head.advertise(&self.endpoint.name, &host, self.endpoint.advertised_port);
         if self.by_address.len() < LOCAL_ADDRESSES_MAX {
             self.by_address.insert(local, head.clone());
         }

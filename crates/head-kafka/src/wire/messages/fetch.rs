@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Fetch. A response's records are slices of the stored batches. Tagged fields are skipped and never written: they
-//! concern only followers and leader changes.
+//! Fetch. A response's records are slices of the stored batches. The tagged fields for followers are left out.
 
+use super::leader_hint::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::wire::{ErrorCode, Records, Text, Uuid};
 
 crate::wire::field::messages! {
@@ -45,7 +45,7 @@ crate::wire::field::messages! {
         error_code: i16 [7.. => 0],
         session_id: i32 [7.. => 0],
         responses: Vec<FetchableTopicResponse>,
-    }
+    } + 0 => node_endpoints: Vec<NodeEndpoint> [16..]
 
     FetchableTopicResponse {
         topic: Text [..=12 => Text::EMPTY],
@@ -63,7 +63,7 @@ crate::wire::field::messages! {
         aborted_transactions: Option<Vec<AbortedTransaction>>,
         preferred_read_replica: i32 [11.. => -1],
         records: Records,
-    }
+    } + 1 => current_leader: LeaderIdAndEpoch [12..]
 
     AbortedTransaction {
         producer_id: i64,
@@ -83,6 +83,7 @@ impl PartitionData {
             aborted_transactions: None,
             preferred_read_replica: -1,
             records: Records::default(),
+            current_leader: None,
         }
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Produce. Records are slices of the request buffer. The response's tagged fields (a new leader's address) are never
-//! written, because leaders never move.
+//! Produce. Records are slices of the request buffer.
 
+use super::leader_hint::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::wire::{Text, Uuid};
 use bytes::Bytes;
 
@@ -28,7 +28,7 @@ crate::wire::field::messages! {
     ProduceResponse {
         responses: Vec<TopicProduceResponse>,
         throttle_time_ms: i32,
-    }
+    } + 0 => node_endpoints: Vec<NodeEndpoint> [10..]
 
     TopicProduceResponse {
         name: Text [..=12 => Text::EMPTY],
@@ -44,7 +44,7 @@ crate::wire::field::messages! {
         log_start_offset: i64 [5.. => -1],
         record_errors: Vec<BatchIndexAndErrorMessage> [8.. => Vec::new()],
         error_message: Option<Text> [8.. => None],
-    }
+    } + 0 => current_leader: LeaderIdAndEpoch [10..]
 
     BatchIndexAndErrorMessage {
         batch_index: i32,

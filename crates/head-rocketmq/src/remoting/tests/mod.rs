@@ -2,6 +2,7 @@
 //! Tests Remoting sessions against four real shards on a virtual clock.
 
 mod bad_input;
+mod cluster;
 mod codec;
 mod consuming;
 mod popping;

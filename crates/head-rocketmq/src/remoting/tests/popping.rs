@@ -8,7 +8,7 @@ use serde_json::json;
 const ACK: i32 = 200_051;
 const CHANGE_INVISIBLE_TIME: i32 = 200_053;
 
-fn pop(fields: &str) -> Frame {
+pub fn pop(fields: &str) -> Frame {
     request(200_050, &format!("{fields} queueId=-1 maxMsgNums=32 invisibleTime=10000"))
 }
 

@@ -50,15 +50,18 @@ pub(super) async fn members(call: Call) -> Response {
 
 pub(super) async fn lock(call: Call) -> Response {
     let LockBody { consumer_group: group, client_id, mq_set } = call.body()?;
-    let verb = Verb::Lock { group, client_id, queues: known_queues(&call, mq_set) };
+    let verb = Verb::Lock { group: group.clone(), client_id: client_id.clone(), queues: known_queues(&call, mq_set) };
     let locked: Vec<(String, u32)> = call.broker.coordinate(verb).await?;
+    call.broker.registrations.lock().locked(&call.broker, &group, &client_id, &locked);
     let queues = locked.iter().map(|(topic, queue)| message_queue(&call, topic, *queue));
     respond(json!({"lockOKMQSet": Value::from_iter(queues)}))
 }
 
 pub(super) async fn unlock(call: Call) -> Response {
     let LockBody { consumer_group: group, client_id, mq_set } = call.body()?;
-    call.broker.coordinate::<()>(Verb::Unlock { group, client_id, queues: known_queues(&call, mq_set) }).await?;
+    let queues = known_queues(&call, mq_set);
+    call.broker.registrations.lock().unlocked(call.broker.ctx.namespace, &group, &client_id, &queues);
+    call.broker.coordinate::<()>(Verb::Unlock { group, client_id, queues }).await?;
     Ok(Frame::success())
 }
 

@@ -24,7 +24,7 @@ pub(super) fn map(entries: impl IntoIterator<Item = (Value, impl Display)>) -> S
 
 pub(super) fn broker_data(call: &Call) -> Value {
     let settings = &call.broker.settings;
-    let addresses = json!({"0": settings.address});
+    let addresses = json!({"0": settings.routed_address(call.broker.catalog().nodes(), call.broker.cell())});
     json!({"cluster": settings.cluster_name, "brokerName": settings.broker_name, "brokerAddrs": addresses})
 }
 

@@ -124,6 +124,7 @@ fn answer(
                 return false;
             }
             let partition = PartitionProduceResponse {
+                current_leader: None,
                 index: 0,
                 error_code,
                 base_offset,
@@ -134,7 +135,7 @@ fn answer(
             };
             let topic =
                 TopicProduceResponse { name: "t".into(), topic_id: [1; 16], partition_responses: vec![partition] };
-            ProduceResponse { responses: vec![topic], throttle_time_ms: 0 }.write(writer, format);
+            ProduceResponse { responses: vec![topic], throttle_time_ms: 0, node_endpoints: None }.write(writer, format);
         }
         other => panic!("unexpected request {other:?}"),
     }

@@ -69,8 +69,8 @@ impl<H: MachineHead<Machine: Service>> Head for WithGrpc<H> {
         H::purge()
     }
 
-    fn advertise(&mut self, host: &str, port: u16) {
-        self.head.advertise(host, port);
+    fn advertise(&mut self, listener: &str, host: &str, port: u16) {
+        self.head.advertise(listener, host, port);
     }
 
     fn unsent_bytes_max(&self) -> usize {

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Recognizes the error replies that precede [`crate::Event::ShardLost`].
+//!
+//! On a single node these errors mean a broken disk. In a cluster another node takes over, so a head must react as it
+//! does to the event, and must not report a permanent failure first.
+
+use kernel::error::{
+    AlterError, CoordinatorError, DeclareError, DeleteError, DescribeError, LocateError, ProducerError, PublishError,
+    ReadError, TrimError,
+};
+use kernel::find::FindError;
+use kernel::lease::LeaseError;
+use kernel::queue::QueueError;
+use kernel::{Catalog, Reply};
+
+/// True if a shard of a cluster could not serve the command. The command may or may not have had its effect.
+pub fn is_outage(catalog: &Catalog, reply: &Reply) -> bool {
+    catalog.nodes().is_cluster() && is_unserved(reply)
+}
+
+fn is_unserved(reply: &Reply) -> bool {
+    match reply {
+        Reply::Published(result) => matches!(result, Err(PublishError::NotOwner | PublishError::LogFailed)),
+        Reply::Read(result) => matches!(result, Err(ReadError::NotOwner | ReadError::Storage)),
+        Reply::Located(result) => matches!(result, Err(LocateError::NotOwner | LocateError::Storage)),
+        Reply::Found(result) => matches!(result, Err(FindError::NotOwner | FindError::Storage)),
+        Reply::Trimmed(result) => matches!(result, Err(TrimError::NotOwner | TrimError::LogFailed)),
+        Reply::Declared(result) => matches!(result, Err(DeclareError::NotOwner | DeclareError::LogFailed)),
+        Reply::Altered(result) => matches!(result, Err(AlterError::NotOwner | AlterError::LogFailed)),
+        Reply::Deleted(result) => matches!(result, Err(DeleteError::NotOwner | DeleteError::LogFailed)),
+        Reply::Described(result) => matches!(result, Err(DescribeError::NotOwner | DescribeError::LogFailed)),
+        Reply::Producer(result) => matches!(result, Err(ProducerError::NotOwner | ProducerError::LogFailed)),
+        Reply::Coordinated(result) => matches!(result, Err(CoordinatorError::NotOwner | CoordinatorError::LogFailed)),
+        Reply::Acquired(result) => is_lease_unserved(result),
+        Reply::Resolved(result) => is_lease_unserved(result),
+        Reply::Ledgers(result) => is_lease_unserved(result),
+        Reply::RoutedTopic(result) => is_queue_unserved(result),
+        Reply::Queue(result) => is_queue_unserved(result),
+        Reply::Done(result) => is_queue_unserved(result),
+        Reply::Routed(result) => is_queue_unserved(result),
+        Reply::Received(result) => is_queue_unserved(result),
+        Reply::Committed(result) => is_queue_unserved(result),
+        Reply::Taken(result) => is_queue_unserved(result),
+        Reply::Surveyed(result) => is_queue_unserved(result),
+    }
+}
+
+fn is_lease_unserved<T>(result: &Result<T, LeaseError>) -> bool {
+    matches!(result, Err(LeaseError::NotOwner | LeaseError::LogFailed))
+}
+
+fn is_queue_unserved<T>(result: &Result<T, QueueError>) -> bool {
+    matches!(result, Err(QueueError::NotOwner | QueueError::LogFailed))
+}

@@ -1,0 +1,113 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The cluster as the clients of one listener see it: brokers, leaders, and the connections that must move on.
+//!
+//! A broker is a node with a listener of the same name. A partition's leader is the owner of its shard. While no broker
+//! owns a shard, each node names itself, because a node holds and forwards commands. Clients thus always have a leader.
+//!
+//! Must not know: the layout of any response. Source: KIP-36 (racks), KIP-951 (leader hints).
+
+use crate::{Kafka, Settings};
+use contract::Head;
+use kernel::Catalog;
+use model::ShardId;
+use model::nodes::{NodeEntry, NodeTable};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Broker<'a> {
+    pub id: i32,
+    pub host: &'a str,
+    pub port: u16,
+    pub rack: Option<&'a str>,
+}
+
+#[derive(Clone, Copy)]
+pub struct Brokers<'a> {
+    settings: &'a Settings,
+    table: &'a Arc<NodeTable>,
+}
+
+/// The shards that this node has led during the life of one connection.
+///
+/// The client may still believe in that leader, and would pay a second hop for minutes. Records for any other shard
+/// are forwarded, because their client chose this node without being told to.
+#[derive(Debug, Default)]
+pub struct LedShards {
+    shards: BTreeSet<ShardId>,
+    observed: Option<Arc<NodeTable>>,
+}
+
+impl<'a> Brokers<'a> {
+    pub fn new(settings: &'a Settings, catalog: &'a Catalog) -> Brokers<'a> {
+        Brokers { settings, table: catalog.nodes() }
+    }
+
+    /// All brokers, sorted by id.
+    pub fn all(self) -> Vec<Broker<'a>> {
+        let listed = self.table.nodes.iter().filter_map(|node| self.broker(node));
+        let mut all: Vec<_> = listed.filter(|broker| !self.is_local(broker)).chain([self.local()]).collect();
+        all.sort_by_key(|broker| broker.id);
+        all
+    }
+
+    pub fn local(self) -> Broker<'a> {
+        let (settings, node) = (self.settings, self.table.node(self.table.local));
+        // Several nodes must agree on each other's addresses. A lone node can name the address that the client dialled.
+        node.filter(|_| self.table.nodes.len() > 1).and_then(|node| self.broker(node)).unwrap_or(Broker {
+            id: settings.node_id,
+            host: &settings.advertised_host,
+            port: settings.advertised_port,
+            rack: node.and_then(|node| node.zone.as_deref()),
+        })
+    }
+
+    pub fn leader(self, shard: ShardId) -> Broker<'a> {
+        self.remote_owner(shard).unwrap_or_else(|| self.local())
+    }
+
+    /// True on exactly one broker. Clients ask all brokers for groups and log sizes, and add the answers up.
+    pub fn reports(self, shard: ShardId) -> bool {
+        let mut candidates = self.table.owner(shard).into_iter().chain(&self.table.nodes);
+        candidates.find_map(|node| self.broker(node)).is_none_or(|broker| self.is_local(&broker))
+    }
+
+    /// Checks the replicas of a manual assignment. The error is the message for the client.
+    pub fn check_replicas(self, replicas: &[i32]) -> Result<(), String> {
+        let all = self.all();
+        if all.iter().any(|broker| replicas == [broker.id]) {
+            return Ok(());
+        }
+        let ids: Vec<String> = all.iter().map(|broker| broker.id.to_string()).collect();
+        Err(format!("Every partition has one replica, on broker {}.", ids.join(" or ")))
+    }
+
+    fn remote_owner(self, shard: ShardId) -> Option<Broker<'a>> {
+        self.broker(self.table.owner(shard).filter(|owner| owner.id != self.table.local)?)
+    }
+
+    fn is_local(self, broker: &Broker<'_>) -> bool {
+        broker.id == self.table.local.0 as i32
+    }
+
+    fn broker(self, node: &'a NodeEntry) -> Option<Broker<'a>> {
+        let address = node.address(Kafka::PROTOCOL.name, &self.settings.listener)?;
+        Some(Broker { id: node.id.0 as i32, host: &address.host, port: address.port, rack: node.zone.as_deref() })
+    }
+}
+
+impl LedShards {
+    /// Notes the shards that this node leads now. An unchanged table costs one comparison.
+    pub fn observe(&mut self, brokers: Brokers<'_>) {
+        if self.observed.as_ref().is_none_or(|observed| !Arc::ptr_eq(observed, brokers.table)) {
+            let all = (0..brokers.table.shards.len() as u32).map(ShardId);
+            self.shards.extend(all.filter(|shard| brokers.remote_owner(*shard).is_none()));
+            self.observed = Some(brokers.table.clone());
+        }
+    }
+
+    /// Returns the id of the broker that has succeeded this node as the leader of `shard`.
+    pub fn successor(&self, brokers: Brokers<'_>, shard: ShardId) -> Option<i32> {
+        brokers.remote_owner(shard).filter(|_| self.shards.contains(&shard)).map(|broker| broker.id)
+    }
+}

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+//! A session on node 0 of three. Node 2 lacks the client's listener.
+
+use super::client::{Client, batch_of, produce_request, text};
+use super::fetch::{fetch, reads, row, rows, session};
+use contract::{Event, Session};
+use kafka_protocol::messages::{
+    DescribeClusterRequest, DescribeLogDirsRequest, FetchRequest, FindCoordinatorRequest, ListGroupsRequest,
+    MetadataRequest, ProduceResponse,
+};
+use kernel::error::{CoordinatorError, PublishError};
+use kernel::{Command, Reply};
+use model::nodes::{Advertised, NodeEntry, NodeTable, ShardEntry};
+use model::{NodeId, ShardEpoch, ShardId};
+use std::sync::Arc;
+
+const NOT_LEADER: i16 = 6;
+
+/// Gives all shards to `owner`, under epoch 7.
+fn assign(client: &mut Client, owner: Option<u32>) {
+    let node = |(id, listener): (u32, &str)| {
+        let host = format!("host{id}").into();
+        let listeners = vec![Advertised { protocol: "kafka".into(), listener: listener.into(), host, port: 9092 }];
+        NodeEntry { id: NodeId(id), zone: Some(format!("zone{id}").into()), is_leaving: false, listeners }
+    };
+    let nodes = (0..).zip(["default", "default", "inner"]).map(node).collect();
+    let shards = vec![ShardEntry { owner: owner.map(NodeId), epoch: ShardEpoch(7) }; 4];
+    client.kernel.catalog = client.kernel.catalog.with_nodes(Arc::new(NodeTable { local: NodeId(0), nodes, shards }));
+}
+
+fn owned_by(owner: Option<u32>) -> Client {
+    let mut client = Client::with_topic("t", 1);
+    assign(&mut client, owner);
+    client
+}
+
+fn lose_shard(client: &mut Client) {
+    client.kernel.watches.clear();
+    client.session.handle_event(client.now, &client.kernel.catalog, Event::ShardLost(ShardId(0)));
+    client.run();
+}
+
+fn produce(client: &mut Client, version: i16) -> ProduceResponse {
+    client.call(version, &produce_request("t", 0, -1, Some(batch_of(&["v"]))))
+}
+
+#[test]
+fn the_owner_leads_if_the_client_can_reach_it_and_otherwise_this_node_does() {
+    for (owner, leader) in [(Some(0), 0), (Some(1), 1), (Some(2), 0), (None, 0)] {
+        let mut client = owned_by(owner);
+        let metadata = client.call(12, &MetadataRequest::default().with_topics(None));
+        let brokers: Vec<_> = metadata.brokers.iter().map(|one| (one.host.as_str(), one.rack.as_deref())).collect();
+        assert_eq!(brokers, [("host0", Some("zone0")), ("host1", Some("zone1"))]);
+        let partition = &metadata.topics[0].partitions[0];
+        assert_eq!((metadata.controller_id.0, partition.leader_id.0, partition.leader_epoch), (leader, leader, 7));
+        let cluster = client.call(1, &DescribeClusterRequest::default());
+        assert_eq!((cluster.controller_id.0, cluster.brokers.len()), (leader, 2));
+        let coordinator = client.call(3, &FindCoordinatorRequest::default().with_key(text("g")));
+        assert_eq!((coordinator.node_id.0, coordinator.host.to_string()), (leader, format!("host{leader}")));
+    }
+}
+
+#[test]
+fn one_broker_reports_a_shards_groups_and_log_sizes() {
+    for (owner, reports) in [(Some(0), true), (Some(1), false), (None, true)] {
+        let mut client = owned_by(owner);
+        client.call(4, &DescribeLogDirsRequest::default().with_topics(None));
+        assert_eq!(matches!(client.kernel.asked.last(), Some(Command::Describe(_))), reports);
+        client.kernel.instead.push_back(Reply::Coordinated(Err(CoordinatorError::NotOwner)));
+        assert_eq!(client.call(4, &ListGroupsRequest::default()).error_code != 0, reports);
+    }
+}
+
+#[test]
+fn a_former_leader_names_its_successor_and_any_other_broker_forwards() {
+    let mut client = owned_by(Some(0));
+    client.produce("t", 0, &["a"]);
+    assign(&mut client, Some(1));
+    for (version, hint, endpoint_count) in [(9, (-1, -1), 0), (10, (1, 7), 2)] {
+        let response = produce(&mut client, version);
+        let partition = &response.responses[0].partition_responses[0];
+        assert_eq!((partition.error_code, response.node_endpoints.len()), (NOT_LEADER, endpoint_count));
+        assert_eq!((partition.current_leader.leader_id.0, partition.current_leader.leader_epoch), hint);
+    }
+    client.send(9, &produce_request("t", 0, 0, Some(batch_of(&["unacknowledged"]))));
+    client.reconnect();
+    client.produce("t", 0, &["b"]);
+    assert_eq!(rows(&client.call(12, &fetch(&[(0, 0)]))), [row(0, &["a", "unacknowledged", "b"])]);
+}
+
+#[test]
+fn a_waiting_fetch_learns_of_the_new_leader_at_once() {
+    let mut client = owned_by(Some(0));
+    client.send(12, &fetch(&[(0, 0)]).with_max_wait_ms(60_000));
+    assign(&mut client, Some(1));
+    lose_shard(&mut client);
+    let (_, response) = client.receive::<FetchRequest>(12).unwrap();
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!((partition.error_code, partition.current_leader.leader_id.0), (NOT_LEADER, 1));
+}
+
+#[test]
+fn a_fetch_session_reads_again_after_its_watches_were_lost() {
+    let mut client = owned_by(Some(1));
+    let id = client.call(7, &session(0, 0, &[(0, 0)])).session_id;
+    lose_shard(&mut client);
+    client.produce("t", 0, &["a"]);
+    assert_eq!(rows(&client.call(7, &session(id, 1, &[]))), [row(0, &["a"])]);
+    assert_eq!(reads(&client), 2);
+}
+
+#[test]
+fn no_batch_follows_a_batch_that_was_lost_with_its_shard() {
+    let mut client = owned_by(Some(1));
+    client.kernel.instead.push_back(Reply::Published(Err(PublishError::LogFailed)));
+    assert_eq!(produce(&mut client, 9).responses[0].partition_responses[0].error_code, 7);
+    client.send(9, &produce_request("t", 0, -1, Some(batch_of(&["next"]))));
+    assert!(client.closed.is_some());
+    assert_eq!(client.kernel.partition("t", 0).high(), 0);
+}

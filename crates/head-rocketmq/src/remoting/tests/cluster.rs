@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Sessions on node 0 of three, which outlive the owners of their shards.
+
+use super::popping::pop;
+use super::world::*;
+use crate::remoting::wire::code;
+use contract::Session;
+use model::NodeId;
+use model::nodes::{Advertised, NodeEntry, NodeTable, ShardEntry};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+const LOCK: i32 = 41;
+const UNLOCK: i32 = 42;
+const REBALANCE: i32 = 40;
+
+fn cluster(owner: Option<u32>, leaving: &[u32]) -> World {
+    let node = |id| {
+        let host = format!("host{id}").into();
+        let listeners = vec![Advertised { protocol: "rocketmq".into(), listener: "default".into(), host, port: 1 }];
+        NodeEntry { id: NodeId(id), zone: None, is_leaving: leaving.contains(&id), listeners }
+    };
+    let shards = vec![ShardEntry { owner: owner.map(NodeId), ..ShardEntry::default() }; 4];
+    let table = NodeTable { local: NodeId(0), nodes: (0..3).map(node).collect(), shards };
+    let mut world = World::new();
+    world.shards.catalog = world.shards.catalog.with_nodes(Arc::new(table));
+    world
+}
+
+fn change_owners(world: &mut World) {
+    world.shards.restart();
+    for Client { session, pushes, .. } in &mut world.clients {
+        pushes.clear();
+        for event in world.shards.losses(session.ctx().holder) {
+            session.handle_event(world.shards.now, &world.shards.catalog, event);
+        }
+    }
+    world.settle();
+}
+
+fn body(world: &mut World, code: i32) -> Value {
+    serde_json::from_slice(&world.ok(request(code, "")).body).unwrap()
+}
+
+#[test]
+fn a_route_names_the_owner_and_avoids_leaving_nodes() {
+    let here = "127.0.0.1:9876";
+    let cases: [(_, &[u32], _); 5] = [
+        (Some(2), &[], "host2:1"),
+        (None, &[], here),
+        (Some(2), &[2], here),
+        (Some(0), &[0], "host1:1"),
+        (Some(1), &[0, 1, 2], here),
+    ];
+    for (owner, leaving, address) in cases {
+        let broker = json!({"cluster": "DefaultCluster", "brokerName": "broker-a", "brokerAddrs": {"0": address}});
+        assert_eq!(body(&mut cluster(owner, leaving), 105)["brokerDatas"], json!([broker]));
+    }
+}
+
+#[test]
+fn members_stay_in_their_group_without_a_rebalance_and_still_get_pushes() {
+    let mut world = cluster(Some(1), &[]);
+    world.write(0, [heartbeat("a")]);
+    world.write(1, [heartbeat("b"), heartbeat("c")]);
+    world.call(1, request(35, "clientID=c"));
+    change_owners(&mut world);
+    assert_eq!(body(&mut world, 38), json!({"consumerIdList": ["a", "b"]}));
+    assert_eq!(world.pushes(0, REBALANCE).len(), 0);
+    world.reconnect(1);
+    assert_eq!(world.pushes(0, REBALANCE).len(), 1);
+}
+
+#[test]
+fn the_next_owner_knows_exactly_the_locks_that_clients_still_trust() {
+    let mut world = cluster(Some(1), &[]);
+    let ask = |world: &mut World, code, id: &str, queue: u32| {
+        let body = json!({"consumerGroup": "g", "clientId": id, "mqSet": [{"topic": "t", "queueId": queue}]});
+        String::from_utf8_lossy(&world.ok(request(code, "").with_body(body.to_string())).body).contains("queueId")
+    };
+    assert!(ask(&mut world, LOCK, "a", 0));
+    world.wait(30_000);
+    assert!(ask(&mut world, LOCK, "a", 1) && ask(&mut world, LOCK, "a", 2));
+    ask(&mut world, UNLOCK, "a", 2);
+    change_owners(&mut world);
+    assert_eq!([0, 1, 2].map(|queue| ask(&mut world, LOCK, "b", queue)), [true, false, true]);
+}
+
+#[test]
+fn a_waiting_pull_goes_on_and_a_waiting_pop_ends_without_an_error() {
+    let mut world = cluster(Some(1), &[]);
+    assert!(world.write(1, [pull("suspendTimeoutMillis=20000"), pop("pollTime=20000")]).is_empty());
+    change_owners(&mut world);
+    assert_eq!(world.write(1, []).iter().map(|popped| popped.code).collect::<Vec<_>>(), [code::POLLING_TIMEOUT]);
+    world.ok(send("a", "", ""));
+    assert_eq!(world.write(1, []).iter().map(bodies).collect::<Vec<_>>(), ["a"]);
+}
