@@ -1,23 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """Starts, kills, restarts and monitors the real `polylog` binary. Also defines the interface of any broker under test.
 
-Owns: the process, its data directory, its ready line.
+Owns: the nodes of a broker, their data directory, and the choice of a node for each client.
 Must not know: the clients' traffic.
 """
 
+import atexit
 import itertools
-import json
 import os
-import select
 import shutil
-import signal
 import subprocess
-import time
-import urllib.request
 
-from case import expect, until
-
-READY_S_MAX = 60
+import cluster
+from case import until
+from node_process import Node
 
 
 class Served:
@@ -46,35 +42,36 @@ class Served:
         host, port = self.host_port
         return f"{host}:{port}"
 
+    @property
+    def addresses(self):
+        """The address of each node."""
+        return [self.address]
+
+    @property
+    def processes(self):
+        return [self.process]
+
     def kill(self):
         """Sends SIGKILL, which clients experience like a power cut."""
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait(self.stop_s_max)
+        for process in self.processes:
+            process.kill()
+        for process in self.processes:
+            process.wait(self.stop_s_max)
 
     def demoted(self):
         """Returns the broker for the client suites. Only Polylog changes its default user."""
         return self
 
     def alive(self):
-        return self.process.poll() is None
+        return all(process.poll() is None for process in self.processes)
 
     def resident_bytes(self):
-        with open(f"/proc/{self.process.pid}/status", encoding="ascii") as status:
-            for line in status:
-                if line.startswith("VmRSS:"):
-                    return int(line.split()[1]) * 1024
-        raise AssertionError("the broker has no memory figure")
+        """The memory of the largest node."""
+        return max(map(resident_bytes, self.processes))
 
     def connection_count(self):
-        """Sockets that the broker's process holds."""
-        folder = f"/proc/{self.process.pid}/fd"
-        count = 0
-        for name in os.listdir(folder):
-            try:
-                count += os.readlink(os.path.join(folder, name)).startswith("socket:")
-            except FileNotFoundError:
-                pass  # Closed since it was listed.
-        return count
+        """Sockets that the broker's processes hold."""
+        return sum(map(socket_count, self.processes))
 
     def log(self):
         with open(self.log_path, encoding="utf-8", errors="replace") as log:
@@ -82,13 +79,14 @@ class Served:
 
     def stop(self):
         """Stops the broker with SIGTERM and deletes its data."""
-        if self.alive():
-            self.process.send_signal(signal.SIGTERM)
-            try:
-                self.process.wait(self.stop_s_max)
-            except subprocess.TimeoutExpired:
-                self.kill()
-                raise AssertionError(f"SIGTERM did not end the broker within {self.stop_s_max} s:\n{self.log()}") from None
+        for process in self.processes:
+            process.terminate()
+        try:
+            for process in self.processes:
+                process.wait(self.stop_s_max)
+        except subprocess.TimeoutExpired:
+            self.kill()
+            raise AssertionError(f"SIGTERM did not end the broker within {self.stop_s_max} s:\n{self.log()}") from None
         if self.own_data:
             shutil.rmtree(self.data_dir, ignore_errors=True)
 
@@ -99,52 +97,46 @@ class Served:
         if kind is None:
             self.stop()
         else:
-            if self.alive():
+            if any(process.poll() is None for process in self.processes):
                 self.kill()
             if self.own_data:
                 shutil.rmtree(self.data_dir, ignore_errors=True)
 
 
 class Broker(Served):
+    """One node, or the three nodes of `cluster.py`. Each look at an address yields the next node."""
+
     brand = "Polylog"
     program = None
+    stop_s_max = 60 if cluster.IS_ON else 10
     # The protocol of the clients under test. The broker serves the other protocols too.
     protocol = "kafka"
 
     def __init__(self, settings=None, data_dir=None, arguments=()):
         # RabbitMQ's management port stays off unless a case needs it.
-        super().__init__({"amqp.management_bind": "off", **(settings or {})}, data_dir)
-        self.arguments = list(arguments)
-        self.ready = None
+        usual = {"amqp.management_bind": "off", **(cluster.SETTINGS if cluster.IS_ON else {})}
+        super().__init__({**usual, **(settings or {})}, data_dir)
+        place = [Broker.program, "serve", *arguments], self.data_dir, self.log_path
+        self.nodes = list(cluster.nodes(*place)) if cluster.IS_ON else [Node(*place)]
+        self.turns = itertools.cycle(self.nodes)
         self.start()
+        # A suite abandons a broker of which one node has died.
+        atexit.register(self.kill)
 
-    def start(self, settings=None):
+    def start(self, settings=None, keeps_ports=True):
         """Starts the broker, reusing the previous ports after a restart so that clients can reconnect."""
         self.settings.update(settings or {})
-        read_end, write_end = os.pipe()
-        environment = {key: value for key, value in os.environ.items() if not key.startswith("POLYLOG_")}
-        for name, value in self.settings.items():
-            environment["POLYLOG_" + name.upper().replace(".", "_")] = str(value)
-        command = [Broker.program, "serve", "--data-dir", self.data_dir]
-        for door in ("kafka", "amqp", "mqtt", "http"):
-            command += [f"--{door}", self.served_at(door) if self.ready else "127.0.0.1:0"]
-        command += ["--ready-json", str(write_end), *self.arguments]
-        with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=[write_end], env=environment
-            )
-        os.close(write_end)
-        line = b""
-        end = time.monotonic() + READY_S_MAX
-        with os.fdopen(read_end, "rb", buffering=0) as pipe:
-            while not line.endswith(b"\n"):
-                left = end - time.monotonic()
-                expect(left > 0, lambda: f"the broker is not ready within {READY_S_MAX} s:\n{self.log()}")
-                if select.select([pipe], [], [], left)[0]:
-                    piece = pipe.read(4096)
-                    expect(piece, lambda: f"the broker ended before it was ready:\n{self.log()}")
-                    line += piece
-        self.ready = json.loads(line)
+        for node in self.nodes:
+            node.ready = node.ready if keeps_ports else None
+            node.launch(self.settings)
+        try:
+            for node in self.nodes:
+                node.await_ready()
+            if cluster.IS_ON:
+                cluster.await_balance(self.nodes)
+        except BaseException:
+            self.kill()
+            raise
 
     def demoted(self):
         """Takes the administrator tag from `guest`, so that every client must get by with an ordinary user's grants."""
@@ -157,14 +149,25 @@ class Broker(Served):
 
     def operate(self, method, path, body):
         """Sends a request to /v1 as the owner of the data directory."""
-        with open(os.path.join(self.data_dir, "operator.token"), encoding="ascii") as file:
-            headers = {"Content-Type": "application/json", "Authorization": f"Bearer {file.read().split()[1]}"}
-        request = urllib.request.Request(f"http://{self.http_address}/v1/{path}", json.dumps(body).encode(), headers, method=method)
-        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=READY_S_MAX).close()
+        next(self.turns).operate(method, path, body)
 
     def served_at(self, door):
-        told = self.ready[door]
-        return told if door == "http" else told[0]["address"]
+        return next(self.turns).served_at(door)
+
+    def log(self):
+        return "\n".join(node.log() for node in self.nodes)
+
+    @property
+    def processes(self):
+        return [node.process for node in self.nodes]
+
+    @property
+    def ready(self):
+        return next(self.turns).ready
+
+    @property
+    def addresses(self):
+        return [node.served_at(self.protocol) for node in self.nodes]
 
     @property
     def host_port(self):
@@ -174,6 +177,24 @@ class Broker(Served):
     @property
     def http_address(self):
         return self.served_at("http")
+
+
+def resident_bytes(process):
+    with open(f"/proc/{process.pid}/status", encoding="ascii") as status:
+        for line in status:
+            if line.startswith("VmRSS:"):
+                return int(line.split()[1]) * 1024
+    raise AssertionError("the broker has no memory figure")
+
+
+def socket_count(process):
+    folder, count = f"/proc/{process.pid}/fd", 0
+    for name in os.listdir(folder):
+        try:
+            count += os.readlink(os.path.join(folder, name)).startswith("socket:")
+        except FileNotFoundError:
+            pass  # Closed since it was listed.
+    return count
 
 
 def settled_memory(broker):

@@ -68,6 +68,11 @@ def until(probe, deadline_s, what):
         select.select([], [], [], 0.02)
 
 
+def selected(cases, only):
+    """The cases whose names contain one of the comma-separated parts of `only`."""
+    return [case for case in cases if any(part in case.name for part in (only or "").split(","))]
+
+
 # Cases in this lane run alone, because they measure memory or open very many sockets.
 ALONE = "alone"
 

@@ -11,15 +11,16 @@ import across
 import applications
 import clients
 import features
+import in_cluster
 import own_tests
 import perf_test
 from broker import Broker, Served
 from brokers import Elsewhere, Polylog, RabbitMq
-from case import Case, Refused, Skip, expect, run_all
+from case import Case, Refused, Skip, expect, run_all, selected
 from missing import FEATURES
 
 # Modules with their own cases, listed by `cases(shared)`.
-MORE = [across, applications, perf_test, own_tests]
+MORE = [across, applications, perf_test, own_tests, in_cluster]
 # Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 
@@ -66,15 +67,16 @@ class Shared:
 class Borrowed:
     """The clients of one case. After a pass, they disconnect and return to the pool."""
 
-    def __init__(self, shared, kind, address):
+    def __init__(self, shared, kind, broker):
         self.idle = shared.idle.setdefault(kind.name, [])
         self.kind = kind
-        self.address = address
+        self.broker = broker
         self.out = []
 
     def fresh(self):
-        client = self.idle.pop() if self.idle else self.kind(self.address)
-        client.host, port = self.address.rsplit(":", 1)
+        address = self.broker.address
+        client = self.idle.pop() if self.idle else self.kind(address)
+        client.host, port = address.rsplit(":", 1)
         client.port = int(port)
         self.out.append(client)
         return client
@@ -103,11 +105,11 @@ def feature_case(shared, kind, feature):
         number = next(tries)
         name = f"{kind.name}.{feature.name}" + (f".{number}" if number > 1 else "")
         if feature.own_broker:
-            with shared.fresh() as broker, Borrowed(shared, kind, broker.address) as borrowed:
+            with shared.fresh() as broker, Borrowed(shared, kind, broker) as borrowed:
                 feature.run(features.Fixture(broker, borrowed.fresh, name))
             return
         broker = shared.broker()
-        with Borrowed(shared, kind, broker.address) as borrowed:
+        with Borrowed(shared, kind, broker) as borrowed:
             feature.run(features.Fixture(broker, borrowed.fresh, name))
         expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")
 
@@ -161,7 +163,7 @@ def main():
     arguments.add_argument("--scratch", required=True, help="folder for data directories and logs")
     arguments.add_argument("--with", dest="programs", type=pair, action="append", default=[], help="client=program")
     arguments.add_argument("--without", dest="absent", type=pair, action="append", default=[], help="client=reason")
-    arguments.add_argument("--only", help="part of the names of the cases to run")
+    arguments.add_argument("--only", help="parts of the names of the cases to run, separated by commas")
     arguments.add_argument("--quick", action="store_true", help="what fits into a run of all tests")
     arguments.add_argument("--peer", action="store_true", help="against RabbitMQ instead")
     arguments.add_argument("--address", help="against a broker that runs there: 127.0.0.1:5672")
@@ -176,7 +178,7 @@ def main():
     os.makedirs(Served.scratch)
     kind = (lambda: Elsewhere(given.address)) if given.address else RabbitMq if given.peer else Polylog
     shared = Shared(kind, programs, dict(given.absent), given.quick)
-    cases = [case for case in all_cases(shared) if (given.only or "") in case.name]
+    cases = selected(all_cases(shared), given.only)
     if given.list:
         for case in cases:
             print(case.name)

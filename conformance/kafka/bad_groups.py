@@ -161,7 +161,7 @@ def settings_and_counts_of_every_wrong_kind():
                 equal(wire.change_configs(TOPIC, "t", [(key, 0, value)]), INVALID_CONFIG, what)
                 equal(wire.alter_configs(TOPIC, "t", {key: value}), INVALID_CONFIG, f"{what} among all")
         for key, value in [("log.retention.ms", "soon"), ("background.threads", "many"), ("background.threads", "0")]:
-            error = wire.change_configs(BROKER, "0", [(key, 0, value)])
+            error = wire.change_configs(BROKER, str(wire.broker_id()), [(key, 0, value)])
             expect(error in (INVALID_CONFIG, INVALID_REQUEST), f"the broker's {key}={value}: error {error}")
         equal(wire.describe_configs(TOPIC, "t"), told, "the topic's settings")
         for count in (1_000_000, 2**31 - 1, 0, -2):

@@ -8,6 +8,7 @@ import contextlib
 import os
 import subprocess
 
+import cluster
 from broker import Broker
 from case import Refused, Skip, equal, expect, until
 from records import Record, noise
@@ -43,6 +44,7 @@ def small_disk(place):
 
 
 def disk_full():
+    cluster.needs_one_node("a cluster keeps no records on its disks")
     with small_disk(os.path.join(Broker.scratch, f"disk-{os.getpid()}")) as folder:
         with Broker(SETTINGS, data_dir=os.path.join(folder, "data")) as broker, Wire(broker.host_port, timeout_s=60) as wire:
             wire.made("t")

@@ -178,7 +178,16 @@ class GroupWire(Wire):
         return described
 
     def groups(self):
-        """Group -> protocol type."""
+        """Group -> protocol type, from all brokers. No two brokers may list the same group."""
+        listed = {}
+        for host_port in self.brokers().values():
+            with GroupWire(host_port) as wire:
+                own = wire.own_groups()
+            equal(own.keys() & listed.keys(), set(), "the groups that two brokers list")
+            listed.update(own)
+        return listed
+
+    def own_groups(self):
         answer = self.ask(LIST_GROUPS, 0, b"")
         error = answer.take("h")
         if error:

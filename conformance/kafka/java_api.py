@@ -105,7 +105,7 @@ def cases(shared):
                 raise Skip(missing)
             broker = shared.broker()
             try:
-                shared.client(JavaApi).ask(name, CASE_S_MAX, name=f"{NAME}.{name}")
+                shared.client(JavaApi).ask(name, CASE_S_MAX, name=f"{NAME}.{name}", brokers=sorted(broker.addresses))
             except Refused as failed:
                 raise AssertionError(str(failed)) from None
             expect(broker.alive(), lambda: f"the broker ended:\n{broker.log()}")

@@ -20,18 +20,19 @@ import cross
 import disk_full
 import features
 import group_input
+import in_cluster
 import java_api
 import kafka_python_tests
 import logins
 import tools
 from apache_kafka import ApacheKafka
 from broker import Broker, Served
-from case import ALONE, Case, Skip, expect, run_all
+from case import ALONE, Case, Skip, expect, run_all, selected
 from group_wire import GroupWire
 
 
 # Modules with their own cases, listed by `cases(shared)`.
-MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, acls, logins, connect, command_line]
+MORE = [group_input, committed_offsets, compacted, kafka_python_tests, java_api, tools, acls, logins, connect, command_line, in_cluster]
 # Concurrent lanes. Most cases mainly wait, but more lanes would contend on two cores.
 LANES_MAX = 3
 
@@ -167,7 +168,7 @@ def main():
     arguments.add_argument("--scratch", required=True, help="folder for data directories and logs")
     arguments.add_argument("--with", dest="programs", type=pair, action="append", default=[], help="client=program")
     arguments.add_argument("--without", dest="absent", type=pair, action="append", default=[], help="client=reason")
-    arguments.add_argument("--only", help="part of the names of the cases to run")
+    arguments.add_argument("--only", help="parts of the names of the cases to run, separated by commas")
     arguments.add_argument("--rounds", type=int, default=5, help="of kill -9, where a case has rounds")
     arguments.add_argument("--peer", action="store_true", help="against Apache Kafka instead")
     arguments.add_argument("--list", action="store_true")
@@ -183,7 +184,7 @@ def main():
     shutil.rmtree(Served.scratch, ignore_errors=True)
     os.makedirs(Served.scratch)
     shared = Shared(ApacheKafka if given.peer else Broker, programs, dict(given.absent), given.rounds)
-    cases = [case for case in all_cases(shared) if (given.only or "") in case.name and (case.peer or not given.peer)]
+    cases = [case for case in selected(all_cases(shared), given.only) if case.peer or not given.peer]
     if given.list:
         for case in cases:
             print(case.name)

@@ -221,7 +221,7 @@ def topics_create(place):
     other = place.name + ".other"
     place.tools.fails("no.such.setting", TOPICS, "--create", "--topic", other, "--config", "no.such.setting=1")
     place.tools.fails("retention.ms", TOPICS, "--create", "--topic", other, "--config", "retention.ms=soon")
-    place.tools.fails("replication", TOPICS, "--create", "--topic", other, "--replication-factor", 3)
+    place.tools.fails("replication", TOPICS, "--create", "--topic", other, "--replication-factor", len(place.broker.addresses) + 1)
     place.tools.fails("partitions", TOPICS, "--create", "--topic", other, "--partitions", 0)
     place.tools.well(TOPICS, "--create", "--topic", other, "--replica-assignment", "0,0")
     equal(sorted(place.wire.metadata([other])[other][1]), [0, 1], "partitions of an assignment by hand")
@@ -436,7 +436,8 @@ def groups_describe(place):
     equal((row[2:5], f"{place.name}:0" in row), (["/127.0.0.1", "one", "1"], True), "the member's row")
     state = place.tools.well(GROUPS, "--describe", "--group", place.name, "--state")
     (row,) = [row for row in state.rows() if row[0] == place.name]
-    equal((row[1], row[-3:]), (place.broker.address, ["range", "Stable", "1"]), "the state's row")
+    expect(row[1] in place.broker.addresses, f"the coordinator is {row[1]}")
+    equal(row[-3:], ["range", "Stable", "1"], "the state's row")
     leave(place, run)
     state = place.tools.well(GROUPS, "--describe", "--group", place.name, "--state")
     (row,) = [row for row in state.rows() if row[0] == place.name]
@@ -648,18 +649,18 @@ def log_dirs(place):
     made(place, 2)
     place.wire.produce(place.name, batch(numbered(1000)))
     told = place.tools.well(LOG_DIRS, "--describe", "--topic-list", place.name)
-    (broker,) = json.loads(told.lines()[-1])["brokers"]
-    (folder,) = broker["logDirs"]
-    equal(folder["error"], None, "the folder's error")
-    sizes = {each["partition"]: each["size"] for each in folder["partitions"]}
-    equal(sorted(sizes), [f"{place.name}-0", f"{place.name}-1"], "partitions")
+    folders = [folder for broker in json.loads(told.lines()[-1])["brokers"] for folder in broker["logDirs"]]
+    equal([folder["error"] for folder in folders], [None] * len(place.broker.addresses), "the folders' errors")
+    rows = sorted((each["partition"], each["size"]) for folder in folders for each in folder["partitions"])
+    equal([name for name, _ in rows], [f"{place.name}-0", f"{place.name}-1"], "partitions")
+    sizes = dict(rows)
     expect(sizes[f"{place.name}-0"] > 10_000, lambda: f"bytes of the written partition: {sizes}")
 
 
 @tool("kafka-broker-api-versions")
 def api_versions(place):
     told = place.tools.well(API_VERSIONS)
-    expect(told.out.startswith(f"{place.broker.address} (id: "), lambda: f"its first line: {told.out[:100]}")
+    equal(sorted(re.findall(r"^(\S+) \(id: ", told.out, re.MULTILINE)), sorted(place.broker.addresses), "the brokers")
     says(told, "Produce(0): 0 to 13 [usable: 13]", "Fetch(1): 4 to 18 [usable: 18]", "JoinGroup(11): 0 to 9 [usable: 9]")
 
 
@@ -707,7 +708,8 @@ def leader_election(place):
 def reassign(place):
     made(place)
     says(place.tools.well(REASSIGN, "--list"), "No partition reassignments found.")
-    where = [{"topic": place.name, "partition": 0, "replicas": [int(broker_id(place))]}]
+    leader = re.search(r"Leader: (\d+)", place.tools.well(TOPICS, "--describe", "--topic", place.name).out).group(1)
+    where = [{"topic": place.name, "partition": 0, "replicas": [int(leader)]}]
     plan = place.file("json", json.dumps({"partitions": where, "version": 1}))
     told = place.tools.well(REASSIGN, "--verify", "--reassignment-json-file", plan)
     says(told, f"Reassignment of partition {place.name}-0 is completed.")

@@ -184,6 +184,16 @@ class Wire:
         expect(answer[0] == correlation, "the answer is for another request")
         return Reading(answer[1])
 
+    def brokers(self):
+        """{id: (host, port)}."""
+        answer = self.ask(METADATA, 1, struct.pack(">i", 0))
+        rows = answer.each(lambda: (answer.take("i"), answer.string(), answer.take("i"), answer.string()))
+        return {number: (host, port) for number, host, port, _rack in rows}
+
+    def broker_id(self):
+        """The id of this connection's broker."""
+        return next(number for number, host_port in self.brokers().items() if host_port == self.socket.getpeername())
+
     def metadata(self, topics, auto_create=False):
         """{topic: (error, [partition])}."""
         body = struct.pack(">i", len(topics)) + b"".join(map(string, topics)) + struct.pack(">?", auto_create)

@@ -8,8 +8,9 @@ import socket
 import subprocess
 import tempfile
 
-from broker import READY_S_MAX, Broker, Served
+from broker import Broker, Served
 from case import Skip, until
+from node_process import READY_S_MAX
 
 KEYS = os.path.normpath(os.path.join(os.path.abspath(__file__), "../../../crates/node/tests/it/testdata/tls"))
 CA = os.path.join(KEYS, "ca.pem")
@@ -31,8 +32,7 @@ class Polylog(Broker):
 
     def start(self, settings=None):
         # Another process may have taken the old ports, and each connect asks for the current port.
-        self.ready = None
-        super().start(settings)
+        super().start(settings, keeps_ports=False)
 
     def port(self, transport="tcp"):
         return int(self.ready["mqtt"][transport == "tls"]["address"].rsplit(":", 1)[1])

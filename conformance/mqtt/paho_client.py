@@ -37,6 +37,8 @@ class Paho:
         client.on_connect = lambda _client, _data, flags, reason, _properties: answers.put((flags, [reason]))
         client.on_subscribe = client.on_unsubscribe = lambda _client, _data, *answer: answers.put(answer[:2])
         client.on_message = lambda _client, _data, message: messages.put(message)
+        self.endings = endings = queue.Queue()
+        client.on_disconnect = lambda _client, _data, _flags, reason, _properties: endings.put(reason.value)
         if transport == "tls":
             client.tls_set(ca)
         if will:
@@ -88,6 +90,10 @@ class Paho:
                 "user": [list(pair) for pair in getattr(message.properties, "UserProperty", [])],
             }
         return told
+
+    def ending(self):
+        """Waits until the broker ends the connection, and returns the reason code. Only this driver has the request."""
+        return self.endings.get(timeout=WAIT_S_MAX)
 
     def disconnect(self):
         if self.client:

@@ -11,10 +11,11 @@ import shutil
 import threading
 
 import features
+import in_cluster
 import programs
 from broker import Broker, Served
 from brokers import Mosquitto, Polylog
-from case import Case, Skip, run_all
+from case import Case, Skip, run_all, selected
 from client import Client
 from paho_client import Paho
 from program import Program
@@ -110,6 +111,13 @@ class Run:
             for case in cases if installed in known else []:
                 run = functools.partial(self.program, installed, case)
                 yield Case(f"mqtt/programs/{case.__name__}", title, "", case.__doc__, run)
+        for case in in_cluster.ALL:
+            name = f"mqtt/cluster/{case.__name__}"
+            yield Case(name, "Paho Python", "", "", functools.partial(self.alone, case), lane=name)
+
+    def alone(self, case):
+        with self.kind().demoted() as broker:
+            case(broker)
 
     def close(self):
         for driver in self.drivers.values():
@@ -125,7 +133,7 @@ def main():
     arguments.add_argument("--scratch", required=True, help="folder for data directories and logs")
     arguments.add_argument("--with", dest="paths", action="append", default=[], help="client=program")
     arguments.add_argument("--without", dest="absent", action="append", default=[], help="client=reason")
-    arguments.add_argument("--only", default="", help="part of the names of the cases to run")
+    arguments.add_argument("--only", default="", help="parts of the names of the cases to run, separated by commas")
     arguments.add_argument("--quick", action="store_true", help="no effect here: a quick run installs fewer clients")
     arguments.add_argument("--peer", action="store_true", help="run against Mosquitto")
     arguments.add_argument("--list", action="store_true")
@@ -135,7 +143,7 @@ def main():
     os.makedirs(Served.scratch)
     paths, absent = (dict(pair.split("=", 1) for pair in pairs) for pairs in (given.paths, given.absent))
     with contextlib.closing(Run(Mosquitto if given.peer else Polylog, paths, absent)) as run:
-        cases = [case for case in run.cases() if given.only in case.name]
+        cases = selected(run.cases(), given.only)
         if given.list:
             print("\n".join(case.name for case in cases))
         else:

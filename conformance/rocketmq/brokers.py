@@ -22,19 +22,17 @@ READY_S_MAX = 180
 
 class Polylog(Broker):
     protocol = "rocketmq"
+    broker_address = grpc_address = Broker.address
 
     def __init__(self, settings=None, admin=None):
         quick_checks = {"rocketmq.transaction_timeout_ms": "1s", "rocketmq.transaction_check_ms": "1s"}
-        super().__init__({"rocketmq.bind": "127.0.0.1:0", **quick_checks, **(settings or {})})
-        self.settings["rocketmq.bind"] = self.broker_address = self.grpc_address = self.address
+        super().__init__({**quick_checks, **(settings or {})})
         if admin:
             with Wire(self.address) as wire:
                 wire.call(AUTH_CREATE_USER, {"username": admin[0]}, {"password": admin[1], "userType": "Super"})
             self.kill()
             # No client knows the ports yet, and another process may take a port while the broker is down.
-            self.ready = None
-            self.start({"auth.require_login": "true", "rocketmq.bind": "127.0.0.1:0"})
-            self.settings["rocketmq.bind"] = self.broker_address = self.grpc_address = self.address
+            self.start({"auth.require_login": "true"}, keeps_ports=False)
 
     def demoted(self):
         """mqadmin also reads and changes the broker's settings."""

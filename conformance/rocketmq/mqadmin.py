@@ -24,7 +24,7 @@ class Tool:
         return self.ask("run", words=words, user=user or self.user)
 
     def ask(self, do, **fields):
-        return self.program.ask(do, DEADLINE_S, address=self.broker.address, **fields)["printed"]
+        return self.program.ask(do, DEADLINE_S, address=";".join(self.broker.addresses), **fields)["printed"]
 
     def find(self, pattern, printed):
         return re.search(pattern.replace("NAME", self.name), printed, re.DOTALL)

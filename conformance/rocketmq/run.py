@@ -7,14 +7,15 @@ import shutil
 import threading
 
 import grpc_clients
+import in_cluster
 import mqadmin
 import remoting_clients
 from broker import Broker, Served
 from brokers import Apache, Polylog
-from case import Skip, run_all
+from case import Skip, run_all, selected
 
 # Each module lists its cases with `cases(shared)`. A case's name is `rocketmq/CLIENT/FEATURE`.
-MODULES = [remoting_clients, mqadmin, grpc_clients]
+MODULES = [remoting_clients, mqadmin, grpc_clients, in_cluster]
 # The cases mostly wait for timers.
 LANES_MAX = 3
 
@@ -73,7 +74,7 @@ def main():
     given = arguments.parse_args()
     shared = Shared(Apache if given.peer else Polylog, dict(given.programs), dict(given.absent), given.quick)
     cases = [case for module in MODULES for case in module.cases(shared) if case.peer or not given.peer]
-    cases = [case for case in cases if any(part in case.name for part in given.only.split(","))]
+    cases = selected(cases, given.only)
     if given.list:
         print("\n".join(case.name for case in cases))
         return

@@ -6,6 +6,7 @@ import threading
 from case import Refused, equal, expect, refused_with, until
 from features.groups import SETTLED_S_MAX, Group, collected, written
 from features.listing import feature
+from group_wire import GroupWire
 from records import contents, numbered
 
 OFFSET_OUT_OF_RANGE, INVALID_PARTITIONS, INVALID_CONFIG, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND = 1, 37, 40, 68, 69
@@ -57,7 +58,7 @@ def admin_config_reset(place):
 
 @feature("a broker's settings are described and changed")
 def admin_broker_configs(place):
-    _, _, ((number, _, _),) = place.client.describe_cluster()
+    _, _, ((number, _, _), *_) = place.client.describe_cluster()
     told = place.client.describe_configs("broker", str(number))
     expect(told["advertised.listeners"][1] in (STATIC_BROKER, UNTOLD), f"advertised.listeners: {told['advertised.listeners']}")
     # The broker is shared with the cases of other clients.
@@ -71,7 +72,8 @@ def admin_broker_configs(place):
             )
             expect(told[1] in (DYNAMIC_BROKER, UNTOLD), f"the source is {told[1]}")
         finally:
-            place.wire.change_configs(4, str(number), [("background.threads", 1, None)])
+            with GroupWire(place.wire.brokers()[number]) as wire:
+                wire.change_configs(4, str(number), [("background.threads", 1, None)])
 
 
 def changed(told, key, value):
@@ -167,6 +169,5 @@ def admin_set_offsets(place):
 def admin_cluster(place):
     cluster, controller, brokers = place.client.describe_cluster()
     expect(isinstance(cluster, str) and len(cluster) == 22, f"the cluster's id is {cluster!r}")
-    ((number, host, port),) = brokers
-    equal((host, port), place.broker.host_port, "where the broker is")
-    equal(controller, number, "the controller")
+    equal(sorted(f"{host}:{port}" for _, host, port in brokers), sorted(place.broker.addresses), "where the brokers are")
+    expect(controller in [number for number, _, _ in brokers], f"the controller {controller} is no broker")

@@ -152,6 +152,9 @@ public final class ApiCases {
     private final Admin admin;
     private final List<AutoCloseable> opened = new ArrayList<>();
 
+    /** The sorted addresses of all brokers, as the suite has started them. */
+    private List<String> brokers;
+
     private ApiCases(String address, Admin admin, String name) {
         this.address = address;
         this.admin = admin;
@@ -171,6 +174,7 @@ public final class ApiCases {
                     answer.put("version", AppInfoParser.getVersion());
                 } else {
                     ApiCases here = new ApiCases(address, admin, request.get("name").asText());
+                    here.brokers = List.of(JSON.treeToValue(request.get("brokers"), String[].class));
                     try {
                         CASES.get(request.get("do").asText()).run(here);
                     } catch (Throwable error) {
@@ -634,7 +638,7 @@ public final class ApiCases {
         Map<Class<? extends Throwable>, NewTopic> wrong = new LinkedHashMap<>();
         wrong.put(InvalidTopicException.class, new NewTopic("no/such:name", 1, (short) 1));
         wrong.put(InvalidPartitionsException.class, new NewTopic(name + ".p", 0, (short) 1));
-        wrong.put(InvalidReplicationFactorException.class, new NewTopic(name + ".r", 1, (short) 3));
+        wrong.put(InvalidReplicationFactorException.class, new NewTopic(name + ".r", 1, (short) (brokers.size() + 1)));
         wrong.put(
             InvalidConfigurationException.class, new NewTopic(name + ".c", 1, (short) 1).configs(Map.of("no.such.setting", "1")));
         wrong.put(InvalidReplicaAssignmentException.class, new NewTopic(name + ".a", Map.of(0, List.of(7000))));
@@ -796,12 +800,14 @@ public final class ApiCases {
         equal(consumer.position(place(0)), 6L, "where a consumer begins");
     }
 
+    private Node leader(int partition) throws Exception {
+        return admin.describeTopics(List.of(name)).allTopicNames().get().get(name).partitions().get(partition).leader();
+    }
+
     private void adminCluster() throws Exception {
         var told = admin.describeCluster(new DescribeClusterOptions().includeAuthorizedOperations(true));
         Collection<Node> nodes = told.nodes().get();
-        equal(nodes.size(), 1, "brokers");
-        Node node = nodes.iterator().next();
-        equal(node.host() + ":" + node.port(), address, "its address");
+        equal(nodes.stream().map(node -> node.host() + ":" + node.port()).sorted().toList(), brokers, "the brokers");
         check(nodes.contains(told.controller().get()), "the controller is none of the brokers");
         check(!told.clusterId().get().isEmpty(), "the cluster has no id");
         check(told.authorizedOperations().get().contains(AclOperation.ALTER), "what one may do: " + told.authorizedOperations().get());
@@ -815,13 +821,13 @@ public final class ApiCases {
     private void adminLogDirs() throws Exception {
         topic(2);
         records(2, 5);
-        Node node = admin.describeCluster().nodes().get().iterator().next();
+        Node node = leader(0);
         var folders = admin.describeLogDirs(List.of(node.id())).allDescriptions().get().get(node.id());
         equal(folders.size(), 1, "folders");
         var folder = folders.entrySet().iterator().next();
         equal(folder.getValue().error(), null, "the folder's error");
         var replicas = folder.getValue().replicaInfos();
-        check(replicas.keySet().containsAll(Set.of(place(0), place(1))), "a partition is not there");
+        equal(replicas.containsKey(place(1)), leader(1).equals(node), "the broker has the second partition");
         check(replicas.get(place(0)).size() > 0, "a written partition has no bytes");
         check(!replicas.get(place(0)).isFuture(), "it is about to come");
         check(folder.getValue().totalBytes().orElse(0) > 0, "the folder has no size");
@@ -846,7 +852,7 @@ public final class ApiCases {
 
     private void adminElections() throws Exception {
         topic(2);
-        int node = admin.describeCluster().nodes().get().iterator().next().id();
+        int node = leader(0).id();
         var outcome = admin.electLeaders(ElectionType.PREFERRED, Set.of(place(0))).partitions().get();
         check(outcome.get(place(0)).orElse(null) instanceof ElectionNotNeededException, "an election: " + outcome);
         equal(admin.listPartitionReassignments().reassignments().get(), Map.of(), "partitions on their way");
@@ -871,7 +877,7 @@ public final class ApiCases {
         equal(told.groupState(), GroupState.STABLE, "the state");
         equal(told.type(), GroupType.CLASSIC, "the type");
         equal(told.partitionAssignor(), "range", "the protocol");
-        equal(told.coordinator().host() + ":" + told.coordinator().port(), address, "the coordinator");
+        check(brokers.contains(told.coordinator().host() + ":" + told.coordinator().port()), "the coordinator is no broker");
         check(told.authorizedOperations().contains(AclOperation.READ), "what one may do: " + told.authorizedOperations());
         MemberDescription one = told.members().iterator().next();
         equal(one.clientId(), "one", "the member's client");

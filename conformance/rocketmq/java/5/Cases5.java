@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.FutureTask;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
@@ -22,6 +25,28 @@ public class Cases5 extends Cases {
 
     void compresses(DefaultMQProducer producer, CompressionType type) {
         producer.setCompressType(type);
+    }
+
+    /** Sends until the standard input ends. No send may fail, and every message must arrive. */
+    public void rolling() throws Exception {
+        DefaultMQPushConsumer consumer = consumer();
+        DefaultMQProducer stock = new DefaultMQProducer(name);
+        consumer.setPollNameServerInterval(stock.getPollNameServerInterval());
+        consumer.setHeartbeatBrokerInterval(stock.getHeartbeatBrokerInterval());
+        consumer.start();
+        stock.start();
+        stock.send(message("first"), DEADLINE_MS);
+        receives("first");
+        System.out.println("\nSENDING");
+        FutureTask<byte[]> input = new FutureTask<>(System.in::readAllBytes);
+        new Thread(input).start();
+        Set<String> missing = new HashSet<>();
+        for (; !input.isDone(); Thread.sleep(100)) {
+            missing.add(stock.send(message("next")).getMsgId());
+        }
+        while (!missing.isEmpty()) {
+            missing.remove(next().getMsgId());
+        }
     }
 
     public void timer() throws Exception {

@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The cases that need three nodes. Each case gets a cluster of its own."""
+
+import types
+
+import cluster
+from case import equal
+from client import Client
+from paho_client import Paho
+
+SERVER_SHUTTING_DOWN, SESSION_TAKEN_OVER = 0x8B, 0x8E
+
+
+def connected(node, client_id, **options):
+    port = int(node.served_at("mqtt").rsplit(":", 1)[1])
+    client = Client(Paho(), 5, types.SimpleNamespace(port=lambda _transport: port), client_id)
+    client.connect(**options)
+    return client
+
+
+def by_role(broker):
+    """The nodes, with the owner of the default vhost first."""
+    first = cluster.owners(broker.nodes[0])[0]
+    return broker.nodes[first:] + broker.nodes[:first]
+
+
+def rolling_restart(broker):
+    """A restart closes a connection with its code, and a session goes on at another node."""
+    connected(broker.nodes[0], "reader", durable=True).subscribe("t")
+    for number, node in enumerate(broker.nodes):
+        # The writer loses either its own node or the owner behind its node.
+        owner, other, _ = by_role(broker)
+        writer = connected(other if node is owner else node, "writer")
+        cluster.restart(broker, node)
+        equal(writer.driver.ask("ending"), SERVER_SHUTTING_DOWN, "the reason of the close")
+        connected(node, "writer").publish("t", str(number))
+    reader = connected(broker.nodes[1], "reader", durable=True)
+    for number in range(len(broker.nodes)):
+        reader.expect("t", str(number))
+
+
+def wills(broker):
+    """A will follows a take-over from another node, and the death of the owner."""
+    owner, one, other = by_role(broker)
+    reader = connected(one, "reader", durable=True)
+    reader.subscribe("will/#")
+    first = connected(one, "device", will="will/first")
+    second = connected(other, "device", will="will/second")
+    equal(first.driver.ask("ending"), SESSION_TAKEN_OVER, "the reason of the first close")
+    reader.expect("will/first", "gone")
+    owner.process.kill()
+    equal(second.driver.ask("ending"), SERVER_SHUTTING_DOWN, "the reason of the second close")
+    reader = connected(other, "reader", durable=True)
+    # The acknowledgement of the first will may have died with the owner.
+    while reader.receive()["topic"] != "will/second":
+        pass
+
+
+ALL = [rolling_restart, wills] if cluster.IS_ON else []

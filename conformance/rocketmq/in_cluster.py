@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The cases that need three nodes. The clients know all nodes, and keep their default intervals and retries."""
+
+import concurrent.futures
+import subprocess
+
+import cluster
+import grpc_clients
+import grpc_features
+import remoting_clients
+from case import Case, equal, expect
+from wire import Wire
+
+
+def remoting(shared):
+    """Takes up to two minutes, because a stopping node waits until its clients have read new routes."""
+    command = remoting_clients.java(shared.program("java-5"), "Trial", "Cases5")
+    with shared.kind({"rocketmq.stop_delay_ms": "35s"}) as broker:
+        with Wire(broker.address) as wire:
+            wire.create_topic("rolling", 4)
+        command += [";".join(broker.addresses), "", "rolling"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
+            expect("SENDING\n" in program.stdout, "the program ended before its first message arrived")
+            for node in broker.nodes:
+                cluster.restart(broker, node)
+            printed, _ = program.communicate(timeout=remoting_clients.RUN_S_MAX)
+        expect("CASE rolling passed" in printed, printed)
+
+
+def grpc(shared):
+    """No send, receive or acknowledgement fails. A poll is open nearly all the time."""
+    command = grpc_clients.java(shared.program("grpc-java"))
+    with shared.kind() as broker, grpc_clients.Driver("rolling", command) as driver:
+        trial = grpc_clients.Trial(broker, driver, grpc_features.fields)
+        consumer, producer = (trial.open(kind, address=";".join(broker.addresses)) for kind in ("simple", "producer"))
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            polls = [pool.submit(consumer.take, 1)]
+
+            def exchange(is_last=False):
+                sent = producer.ask("send", body="next")["message_id"]
+                equal([message["message_id"] for message in polls.pop().result()], [sent], "the received messages")
+                if not is_last:
+                    polls.append(pool.submit(consumer.take, 1))
+
+            cluster.rolling_restart(broker, exchange)
+            exchange(is_last=True)
+
+
+def cases(shared):
+    runs = {"java-5": remoting, "grpc-java": grpc} if cluster.IS_ON else {}
+    return [
+        Case(f"rocketmq/cluster/rolling restart/{name}", name, "", "", lambda run=run: run(shared))
+        for name, run in runs.items()
+    ]
