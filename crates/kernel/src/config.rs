@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// consumed.
 pub const SHARED_BYTES_MIN: u64 = 16 * 1024;
 
+/// The default of [`ShardConfig::merged_bytes_max`].
+pub const MERGED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
+
 /// Settings that are fixed when a shard opens.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
@@ -25,6 +28,10 @@ pub struct ShardConfig {
     /// A segment stores consecutive shared records once if they reach this size. Shorter sequences are copied per
     /// queue.
     pub shared_bytes_min: u64,
+    /// Segments move to a bucket, where WAL slots cannot follow. The shard borrows no slots, and rewrites old borrowers.
+    pub is_tiered: bool,
+    /// No segment grows beyond this size by merging.
+    pub merged_bytes_max: u64,
     pub declared: DeclaredBudget,
     /// Memory budget for read-ahead.
     pub read_ahead_bytes_max: u64,
@@ -51,6 +58,8 @@ impl Default for ShardConfig {
             tail_bytes_max: 256 * 1024 * 1024,
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
+            is_tiered: false,
+            merged_bytes_max: MERGED_BYTES_MAX,
             declared: DeclaredBudget::new(u64::MAX, 1),
             read_ahead_bytes_max: 32 * 1024 * 1024,
             retention_check_ms: 5_000,

@@ -23,7 +23,7 @@ mod peers;
 mod producers;
 mod queues;
 
-pub use crate::config::{DeclaredBudget, SHARED_BYTES_MIN, ShardConfig};
+pub use crate::config::{DeclaredBudget, MERGED_BYTES_MAX, SHARED_BYTES_MIN, ShardConfig};
 pub use crate::effect::ShardMessage;
 pub use crate::error::OpenError;
 pub use crate::figures::{Churn, ShardFigures};
@@ -45,7 +45,7 @@ use admission::{Gate, Verdict};
 use coordinators::CoordinatorOps;
 use inbox::Inbox;
 use leases::{LeaseOps, Leases};
-use model::media::{BlobDone, BlobTag, WalDone, WalOpened};
+use model::media::{BlobDone, BlobTag, ShardImage, WalDone, WalOpened};
 use model::planted::{Bug, planted};
 use model::{HolderId, Now, ShardEpoch, ShardId, Ticket};
 use peers::{PeerOps, Peers};
@@ -374,6 +374,16 @@ impl Shard {
             && self.producers.is_idle()
             && self.peers.is_idle();
         self.journal.has_failed() || at_rest
+    }
+
+    /// Describes the durable state for a backup. Images of all shards at one instant fit together, as after a crash.
+    pub fn image(&self) -> ShardImage {
+        self.journal.image()
+    }
+
+    /// Notes that only a bucket holds this segment. Its reads then wait in their own line, and merges avoid the segment.
+    pub fn mark_evicted(&mut self, segment: u64) {
+        self.journal.mark_evicted(segment);
     }
 
     /// The catalog as decided, durable or not. For tests and offline tools.

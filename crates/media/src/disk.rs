@@ -35,6 +35,14 @@ pub enum FileName {
     BlobTmp(BlobName),
     /// `reserve/<shard>/<part>`: preallocated space without contents.
     Reserve { shard: ShardId, part: u32 },
+    /// A segment's name with `.stub`: the index of a segment whose records lie only in the bucket.
+    Stub(BlobName),
+    /// `tier`: the directory's newest claim on its bucket.
+    Tier,
+    /// `tier.tmp`, before its rename.
+    TierTmp,
+    /// `tier.spare`: preallocated space that lets evictions start on a full disk.
+    TierSpare,
 }
 
 /// A directory.
@@ -51,8 +59,9 @@ impl FileName {
     pub fn dir(self) -> DirName {
         match self {
             FileName::Identity | FileName::IdentityTmp => DirName::Root,
+            FileName::Tier | FileName::TierTmp | FileName::TierSpare => DirName::Root,
             FileName::WalSlot { shard, .. } | FileName::WalSlotNew { shard, .. } => DirName::Wal(shard),
-            FileName::Blob(name) | FileName::BlobTmp(name) => DirName::Blobs(name.shard, name.kind),
+            FileName::Blob(name) | FileName::BlobTmp(name) | FileName::Stub(name) => DirName::Blobs(name.shard, name.kind),
             FileName::Reserve { shard, .. } => DirName::Reserve(shard),
         }
     }
@@ -67,6 +76,10 @@ impl fmt::Display for FileName {
             FileName::WalSlotNew { shard, slot } => write!(f, "wal/{:02}/{slot:04}.new", shard.0),
             FileName::Blob(name) => name.fmt(f),
             FileName::BlobTmp(name) => write!(f, "{name}.tmp"),
+            FileName::Stub(name) => write!(f, "{name}.stub"),
+            FileName::Tier => f.write_str("tier"),
+            FileName::TierTmp => f.write_str("tier.tmp"),
+            FileName::TierSpare => f.write_str("tier.spare"),
             FileName::Reserve { shard, part } => write!(f, "reserve/{:02}/{part:04}", shard.0),
         }
     }
@@ -126,6 +139,20 @@ pub trait Disk {
     /// # Panics
     /// When nothing was submitted.
     fn wait_done(&mut self) -> (u64, Result<DiskDone, DiskError>);
+}
+
+impl<D: Disk + ?Sized> Disk for &mut D {
+    fn submit(&mut self, tag: u64, op: DiskOp) {
+        (**self).submit(tag, op);
+    }
+
+    fn poll_done(&mut self) -> Option<(u64, Result<DiskDone, DiskError>)> {
+        (**self).poll_done()
+    }
+
+    fn wait_done(&mut self) -> (u64, Result<DiskDone, DiskError>) {
+        (**self).wait_done()
+    }
 }
 
 /// Runs one operation to completion. For startup and offline tools, when the handle has nothing else in flight.

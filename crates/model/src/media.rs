@@ -84,6 +84,19 @@ pub struct WalOpened {
     pub torn_at: Option<(String, u64)>,
 }
 
+/// Everything that recovery needs to rebuild a shard at its durable mark.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShardImage {
+    /// The live segments and the newest chain of checkpoints.
+    pub blobs: Vec<BlobName>,
+    /// The first frame after the newest checkpoint.
+    pub from: Lsn,
+    /// The bodies of the durable frames, starting at `from`.
+    pub frames: Vec<Bytes>,
+    /// The segments whose records lie partly in WAL slots. The image is incomplete without those slots.
+    pub borrowers: Vec<BlobName>,
+}
+
 /// Immutable named byte strings. A [`BlobKind::Slot`] is read-only: putting, listing or deleting one MUST fail.
 pub trait Blobs {
     /// Submits an operation. Its result carries `tag`.

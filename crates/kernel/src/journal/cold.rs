@@ -7,6 +7,7 @@
 //! Bounds: at most `FETCHES_MAX` fetches totalling `FETCH_BYTES_MAX` are in flight, though one fetch is always allowed.
 //! Up to `WAITING_MAX` more are queued; further reads get the retriable storage error. Read-ahead (`read_ahead.rs`) has
 //! its own budget and starts only under light load, so it never delays a requested read.
+//! Reads of evicted segments have a lane of their own with these bounds, so a slow bucket delays no other read.
 
 use crate::command::Read;
 use crate::effect::Effect;
@@ -26,7 +27,7 @@ use crate::journal::searches::Search;
 use crate::journal::upkeep::Timer;
 use model::batch::Header;
 use model::{Corrupt, HolderId, Now, Offset, PartitionId, Ticket};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Maximum fetches in flight.
 const FETCHES_MAX: usize = 64;
@@ -165,15 +166,45 @@ pub(crate) enum BlobUse {
     UseReserve,
 }
 
+/// The fetches that share one set of bounds.
+#[derive(Debug, Default)]
+struct Lane {
+    /// The tags of the fetches in flight.
+    tags: BTreeSet<u64>,
+    bytes: u64,
+    waiting: VecDeque<Fetch>,
+}
+
+impl Lane {
+    fn fits(&self, range: &BlockRange) -> bool {
+        let bytes = self.bytes + u64::from(range.bytes());
+        self.tags.is_empty() || (self.tags.len() < FETCHES_MAX && bytes <= FETCH_BYTES_MAX)
+    }
+
+    fn began(&mut self, tag: u64, range: &BlockRange) {
+        self.tags.insert(tag);
+        self.bytes += u64::from(range.bytes());
+    }
+
+    fn ended(&mut self, tag: u64, range: &BlockRange) {
+        if self.tags.remove(&tag) {
+            self.bytes -= u64::from(range.bytes());
+        }
+    }
+
+    fn take_fitting(&mut self) -> Option<Fetch> {
+        if self.fits(&self.waiting.front()?.range) { self.waiting.pop_front() } else { None }
+    }
+}
+
 /// The in-flight and queued blob operations of a shard.
 #[derive(Debug)]
 pub(crate) struct Cold {
     next_tag: u64,
     under_way: BTreeMap<u64, BlobUse>,
-    fetches: usize,
-    fetch_bytes: u64,
+    /// The second lane reads evicted segments.
+    lanes: [Lane; 2],
     aheads: usize,
-    waiting: VecDeque<Fetch>,
     pub(super) ahead: ReadAhead,
     /// The read-ahead expiry timer is armed.
     timer_set: bool,
@@ -184,23 +215,15 @@ impl Cold {
         Cold {
             next_tag: 0,
             under_way: BTreeMap::new(),
-            fetches: 0,
-            fetch_bytes: 0,
+            lanes: Default::default(),
             aheads: 0,
-            waiting: VecDeque::new(),
             ahead: ReadAhead::new(read_ahead_bytes_max),
             timer_set: false,
         }
     }
 
-    fn fits(&self, range: &BlockRange) -> bool {
-        let bytes = self.fetch_bytes + u64::from(range.bytes());
-        self.fetches == 0 || (self.fetches < FETCHES_MAX && bytes <= FETCH_BYTES_MAX)
-    }
-
-    fn began(&mut self, range: &BlockRange) {
-        self.fetches += 1;
-        self.fetch_bytes += u64::from(range.bytes());
+    fn waiting(&self) -> impl Iterator<Item = &Fetch> {
+        self.lanes.iter().flat_map(|lane| &lane.waiting)
     }
 
     /// Claims an in-flight prefetch if it covers the first wanted block.
@@ -217,15 +240,12 @@ impl Cold {
         }
     }
 
-    fn ended(&mut self, range: &BlockRange) {
-        self.fetches -= 1;
-        self.fetch_bytes -= u64::from(range.bytes());
-    }
-
     /// Drops a disconnected holder's queued reads, and keeps its in-flight reads from setting watches.
     pub(super) fn forget(&mut self, holder: HolderId) {
         // A search holds a slot that only the end of the search frees.
-        self.waiting.retain(|fetch| fetch.holder != holder || matches!(fetch.ask, FetchPurpose::Search { .. }));
+        for lane in &mut self.lanes {
+            lane.waiting.retain(|fetch| fetch.holder != holder || matches!(fetch.ask, FetchPurpose::Search { .. }));
+        }
         for what in self.under_way.values_mut() {
             if let BlobUse::Fetch(Fetch { holder: of, ask: FetchPurpose::Read(read), .. }) = what
                 && *of == holder
@@ -248,7 +268,7 @@ impl Cold {
             let is_left = matches!(what, Ahead { .. } | MergeRead { .. } | CompactRead { .. } | ScratchPut { .. });
             is_left || matches!(what, MergePut | Reserve | UseReserve)
         };
-        self.under_way.values().all(may_be_left) && self.waiting.is_empty()
+        self.under_way.values().all(may_be_left) && self.waiting().next().is_none()
     }
 
     /// True if a read of this segment is queued or in flight.
@@ -258,7 +278,7 @@ impl Cold {
             BlobUse::Ahead { range, .. } | BlobUse::CompactRead { range } => range.segment == segment,
             _ => false,
         });
-        under_way || self.waiting.iter().any(|fetch| fetch.range.segment == segment)
+        under_way || self.waiting().any(|fetch| fetch.range.segment == segment)
     }
 }
 
@@ -287,7 +307,7 @@ impl Journal {
             Some(PrefetchState::UnderWay(operation, ahead_bytes)) => {
                 if let Some(held) = self.cold.take_ahead(operation, &range) {
                     self.figures.read_ahead_hits += 1;
-                    self.cold.began(&held);
+                    self.lane(&held).began(operation, &held);
                     let fetch =
                         Fetch { holder, ticket, range: held, ask: FetchPurpose::Read(read), goes_on, ahead_bytes };
                     self.cold.under_way.insert(operation, BlobUse::Fetch(fetch));
@@ -316,7 +336,7 @@ impl Journal {
 
     /// Starts a fetch that belongs to no holder.
     pub(super) fn fetch_for(&mut self, range: BlockRange, ask: FetchPurpose) -> QueueRead {
-        if self.cold.waiting.len() >= WAITING_MAX {
+        if self.lane(&range).waiting.len() >= WAITING_MAX {
             return QueueRead::Overloaded;
         }
         self.fetch(Fetch { holder: NOBODY, ticket: Ticket(0), range, ask, goes_on: false, ahead_bytes: 0 });
@@ -343,19 +363,24 @@ impl Journal {
         self.delete_blob(self.scratch_name(number));
     }
 
+    fn lane(&mut self, range: &BlockRange) -> &mut Lane {
+        &mut self.cold.lanes[usize::from(self.segments.is_evicted(range.segment))]
+    }
+
     fn fetch(&mut self, fetch: Fetch) {
-        if self.cold.waiting.is_empty() && self.cold.fits(&fetch.range) {
+        let lane = self.lane(&fetch.range);
+        if lane.waiting.is_empty() && lane.fits(&fetch.range) {
             self.start_fetch(fetch);
-        } else if self.cold.waiting.len() >= WAITING_MAX {
+        } else if lane.waiting.len() >= WAITING_MAX {
             self.answer_fetch_error(&fetch, ReadError::Storage);
         } else {
-            self.cold.waiting.push_back(fetch);
+            lane.waiting.push_back(fetch);
         }
     }
 
     fn start_fetch(&mut self, fetch: Fetch) {
-        let range = fetch.range.clone();
-        self.cold.began(&range);
+        let (tag, range) = (self.cold.next_tag, fetch.range.clone());
+        self.lane(&range).began(tag, &range);
         self.start_read(BlobUse::Fetch(fetch), range);
     }
 
@@ -374,7 +399,8 @@ impl Journal {
         };
         let Some(range) = read::blocks_from(partition, &self.segments, from, COLD_READ_BYTES_MAX) else { return };
         let bytes = u64::from(range.bytes());
-        let is_calm = self.cold.waiting.is_empty() && self.cold.fetches + self.cold.aheads < AHEAD_UNDER_WAY_MAX;
+        let (aheads, lane) = (self.cold.aheads, self.lane(&range));
+        let is_calm = lane.waiting.is_empty() && lane.tags.len() + aheads < AHEAD_UNDER_WAY_MAX;
         if !is_calm || !self.cold.ahead.make_room(now, bytes) {
             return self.expect(now, (id, from), PrefetchState::Stopped);
         }
@@ -448,10 +474,8 @@ impl Journal {
     pub(crate) fn blocks_done(&mut self, now: Now, tag: BlobTag, checked: VerifiedBlocks) -> Option<QueueIo> {
         match self.cold.under_way.remove(&tag.0) {
             Some(BlobUse::Fetch(fetch)) => {
-                self.cold.ended(&fetch.range);
-                while self.cold.waiting.front().is_some_and(|next| self.cold.fits(&next.range))
-                    && let Some(next) = self.cold.waiting.pop_front()
-                {
+                self.cold.lanes.iter_mut().for_each(|lane| lane.ended(tag.0, &fetch.range));
+                while let Some(next) = self.cold.lanes.iter_mut().find_map(Lane::take_fitting) {
                     self.start_fetch(next);
                 }
                 self.figures.cold_read_bytes += checked.bytes() as u64;

@@ -116,7 +116,8 @@ impl Journal {
 
     /// Requests a checkpoint to free dead segments and a merge check. An idle shard has no other trigger for them.
     fn free_space(&mut self) {
-        if self.segments.unreferred_bytes() >= UNREFERRED_BYTES_MIN && !self.spill.is_under_way() {
+        let is_due = self.segments.unreferred_bytes() >= UNREFERRED_BYTES_MIN || self.has_dead_borrower();
+        if is_due && !self.spill.is_under_way() {
             self.spill.request();
         }
         self.merge.reconsider();

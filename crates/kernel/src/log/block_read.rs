@@ -16,6 +16,8 @@ use model::{Corrupt, Offset, PartitionId, ShardId};
 
 /// A read spans a gap if the preceding block is at least this many times as long.
 const GAP_PART_MIN: u64 = 8;
+/// Damage that outlasts this many fresh downloads is in the stored object.
+const RETRIES_MAX: u8 = 3;
 
 /// Consecutive blocks of one run, possibly in different files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +95,7 @@ pub struct BlockRead {
     count: usize,
     /// A coalesced read failed, so blocks are now read singly.
     one_by_one: bool,
+    retry_count: u8,
     checked: VerifiedBlocks,
 }
 
@@ -163,6 +166,7 @@ impl BlockRead {
             range,
             count: 0,
             one_by_one: false,
+            retry_count: 0,
             checked: VerifiedBlocks::default(),
         }
     }
@@ -207,6 +211,20 @@ impl BlockRead {
         } else {
             self.checked.stopped = Some(error);
         }
+    }
+
+    /// After a read has met damage, returns the bytes that a cache must forget: a blob and a range of positions.
+    ///
+    /// The first few calls also restart the read, because a download can damage bytes. The driver checks `next_op` again.
+    pub fn retry_damaged(&mut self) -> Option<(BlobName, std::ops::Range<u64>)> {
+        if !matches!(self.checked.stopped, Some(MediaError::Corrupt(_))) || self.retry_count > RETRIES_MAX {
+            return None;
+        }
+        self.retry_count += 1;
+        if self.retry_count <= RETRIES_MAX {
+            (self.count, self.checked) = (0, VerifiedBlocks::default());
+        }
+        Some((self.segment, self.range.at()..self.range.blocks.last().map_or(0, Block::end)))
     }
 
     pub fn finish(self) -> VerifiedBlocks {

@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub struct Segments {
     live: BTreeMap<u64, Live>,
+    /// The live segments that only a bucket holds.
+    evicted: BTreeSet<u64>,
     bytes: u64,
     lent_slots: u64,
     /// Total size of the referenced runs. A shared run counts once.
@@ -143,9 +145,25 @@ impl Segments {
     /// Removes a dead segment and returns its WAL slots.
     pub fn remove(&mut self, number: u64) -> Vec<u32> {
         let Some(live) = self.live.remove(&number) else { return Vec::new() };
+        self.evicted.remove(&number);
         self.bytes -= stored_bytes(&live.index);
         self.lent_slots -= live.index.slots.len() as u64;
         live.index.slots.iter().map(|lent| lent.slot).collect()
+    }
+
+    pub fn mark_evicted(&mut self, number: u64) {
+        if self.live.contains_key(&number) {
+            self.evicted.insert(number);
+        }
+    }
+
+    pub fn is_evicted(&self, number: u64) -> bool {
+        self.evicted.contains(&number)
+    }
+
+    /// Numbers of the segments that have borrowed WAL slots, ascending.
+    pub fn borrowers(&self) -> impl Iterator<Item = u64> {
+        self.live.iter().filter(|(_, live)| !live.index.slots.is_empty()).map(|(number, _)| *number)
     }
 
     pub fn count(&self) -> u64 {

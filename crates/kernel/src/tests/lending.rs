@@ -168,3 +168,17 @@ fn small_batches_ask_for_no_slot_and_neither_does_a_full_disk() {
     system.crash(0);
     assert_eq!(all(&mut system), whole());
 }
+
+#[test]
+fn a_switch_to_tiered_storage_returns_every_slot() {
+    let mut system = with_large();
+    checkpoint(&mut system);
+    system.members[0].config.is_tiered = true;
+    system.crash(0);
+    assert_eq!(system.members[0].shard.image().borrowers.len(), 1);
+    system.advance(10_000);
+    assert_eq!(all(&mut system), whole());
+    (0..8).for_each(|_| publish(&mut system, 0, 600_000));
+    checkpoint(&mut system);
+    assert_eq!((system.members[0].shard.image().borrowers.len(), system.members[0].wal.lent.len()), (0, 0));
+}

@@ -2,7 +2,7 @@
 //! Tests that interrupt a merge at every step.
 
 use super::system::{System, ctx};
-use crate::command::{Command, DeclareTopic, Origin, Publish, TopicSettings, Trim};
+use crate::command::{Command, DeclareTopic, Isolation, Origin, Publish, Read, TopicSettings, Trim};
 use crate::format::v1::segment::{BlockLocation, SegmentWriter};
 use crate::journal::spill::merge::SOURCES_MAX;
 use crate::log::read::Walk;
@@ -303,4 +303,41 @@ fn a_merge_stays_within_its_budget_beside_small_spills() {
     assert!(figures.merges == 0 && (1..10_000_000).contains(&figures.merge_read_bytes), "{figures:?}");
     system.pump();
     assert_ne!(system.members[0].shard.figures().merges, 0);
+}
+
+fn evict_all(system: &mut System) {
+    for number in system.segment_files() {
+        system.members[0].shard.mark_evicted(number);
+    }
+}
+
+#[test]
+fn small_runs_are_no_reason_to_merge_evicted_segments() {
+    for is_evicted in [false, true] {
+        let mut system = with_segments();
+        if is_evicted {
+            evict_all(&mut system);
+        }
+        system.pump();
+        assert_eq!(system.members[0].shard.figures().merges, u64::from(!is_evicted));
+    }
+}
+
+#[test]
+fn a_local_read_overtakes_waiting_reads_of_evicted_segments() {
+    let mut system = declared();
+    publish(&mut system, 0, 1_000);
+    checkpoint(&mut system);
+    evict_all(&mut system);
+    publish(&mut system, 1, 1_000);
+    checkpoint(&mut system);
+    let mut reads_in_flight_after = |partition, count| {
+        for ticket in 0..count {
+            let (partition, from, isolation) = (PartitionId(partition), Offset(0), Isolation::High);
+            let read = Read { partition, from, bytes_max: 1, isolation, leader_epoch: None, watch: None };
+            system.submit(ShardId(0), 1, ticket, Command::Read(read));
+        }
+        system.members[0].reads.len()
+    };
+    assert_eq!([reads_in_flight_after(0, 100), reads_in_flight_after(1, 1)], [64, 65]);
 }

@@ -227,7 +227,7 @@ pub struct Member {
     pub blobs: TestBlobs,
     pub reads: BTreeMap<BlobTag, BlockRead>,
     work: VecDeque<Work>,
-    config: ShardConfig,
+    pub config: ShardConfig,
 }
 
 /// An effect addressed to a holder.

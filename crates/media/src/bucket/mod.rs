@@ -11,4 +11,5 @@ pub mod objects;
 pub mod owner;
 pub mod probe;
 pub mod retry;
+pub mod cache;
 pub mod store;

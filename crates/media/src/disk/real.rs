@@ -444,6 +444,9 @@ fn parse(dir: DirName, name: &str) -> Option<FileName> {
     let file = match dir {
         DirName::Root if name == "identity" => FileName::Identity,
         DirName::Root if name == "identity.tmp" => FileName::IdentityTmp,
+        DirName::Root if name == "tier" => FileName::Tier,
+        DirName::Root if name == "tier.tmp" => FileName::TierTmp,
+        DirName::Root if name == "tier.spare" => FileName::TierSpare,
         DirName::Root => return None,
         DirName::Wal(shard) => match name.strip_suffix(".new") {
             Some(slot) => FileName::WalSlotNew { shard, slot: slot.parse().ok()? },
@@ -451,9 +454,10 @@ fn parse(dir: DirName, name: &str) -> Option<FileName> {
         },
         // The WAL's directory holds no blobs.
         DirName::Blobs(_, BlobKind::Slot) => return None,
-        DirName::Blobs(shard, kind) => match name.strip_suffix(".tmp") {
-            Some(number) => FileName::BlobTmp(blob(shard, kind, number)?),
-            None => FileName::Blob(blob(shard, kind, name)?),
+        DirName::Blobs(shard, kind) => match name.split_once('.') {
+            Some((number, "tmp")) => FileName::BlobTmp(blob(shard, kind, number)?),
+            Some((number, "stub")) => FileName::Stub(blob(shard, kind, number)?),
+            _ => FileName::Blob(blob(shard, kind, name)?),
         },
         DirName::Reserve(shard) => FileName::Reserve { shard, part: name.parse().ok()? },
     };

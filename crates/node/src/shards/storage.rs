@@ -216,6 +216,8 @@ impl Storage {
             producers_max: (self.settings.producers_max / self.shard_count.max(1)).max(1),
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
+            is_tiered: false,
+            merged_bytes_max: kernel::shard::MERGED_BYTES_MAX,
             lease_bytes_max: self.settings.lease_bytes_max / u64::from(self.shard_count.max(1)),
             // Every shard can hold queues, so the shards split both budgets.
             volatile_bytes_max: self.settings.volatile_bytes_max / u64::from(self.shard_count.max(1)),

@@ -98,7 +98,7 @@ impl Journal {
         let is_bounded = self.segments.lent_slots() < LENT_SLOTS_MAX;
         let Some(job) = &mut self.spill.job else { return };
         let large: u64 = job.larges.iter().map(|large| u64::from(large.bytes)).sum();
-        if no_space || !is_bounded || large == 0 || large < job.captured_bytes / 2 {
+        if no_space || self.config.is_tiered || !is_bounded || large == 0 || large < job.captured_bytes / 2 {
             job.larges = Vec::new();
             return self.build_segment(BTreeMap::new());
         }

@@ -23,7 +23,8 @@
 //!
 //! Selection: among segments with small average runs, take `FAN_IN` of one size class (powers of four of live bytes).
 //! Each byte is thus copied about once per class. Otherwise take segments that are more than half dead. Large runs gain
-//! nothing from copying.
+//! nothing from copying. Tiered storage first rewrites the segments with WAL slots, and spares evicted segments until
+//! they are almost dead.
 //!
 //! A source can only lose runs during a merge. No merge starts while a spill installs its runs, and none selects the
 //! sources of a merge that is being committed.
@@ -32,6 +33,7 @@
 //! at most `SHARE` times the spill's bytes, enough for every size class. If they fall behind, a later merge takes up to
 //! `SOURCES_MAX` segments and so copies less.
 
+use crate::config::ShardConfig;
 use crate::effect::Effect;
 use crate::format::v1::object::Compacted;
 use crate::format::v1::segment::{SHARED, SegmentIndex, SegmentWriter};
@@ -58,8 +60,8 @@ pub(crate) const SOURCES_MAX: usize = 16;
 const LATE: usize = 2 * FAN_IN;
 /// Runs of this average size already read sequentially and need no merging.
 const RUN_BYTES_LARGE: u64 = 256 * 1024;
-/// No segment grows beyond this by merging.
-const MERGED_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
+/// Only a segment with this many dead bytes for each live byte is worth fetching back from a bucket.
+const EVICTED_DEAD_RATIO_MIN: u64 = 7;
 /// Minimum dead bytes that justify rewriting a segment.
 const DEAD_BYTES_MIN: u64 = 64 * 1024;
 /// Bytes that merges and compactions may read per spilled byte. Growing 128 MiB to 512 MiB and 2 GiB takes two copies,
@@ -268,37 +270,45 @@ impl Merge {
 }
 
 /// Selects the sources of the next merge, skipping segments for which `is_left_out` is true.
-fn choose(segments: &Segments, is_left_out: impl Fn(u64) -> bool) -> Option<BTreeSet<u64>> {
+fn choose(config: &ShardConfig, segments: &Segments, is_left_out: impl Fn(u64) -> bool) -> Option<BTreeSet<u64>> {
     let candidates: Vec<(u64, Usage)> =
         segments.usages().filter(|(number, usage)| usage.live_runs > 0 && !is_left_out(*number)).collect();
+    if config.is_tiered
+        && let Some(borrower) = segments.borrowers().find(|number| segments.live_runs(*number) > 0 && !is_left_out(*number))
+    {
+        return Some(BTreeSet::from([borrower]));
+    }
     let has_small_runs = |usage: &Usage| usage.live_bytes / usage.live_runs < RUN_BYTES_LARGE;
     let mut by_class: Vec<(u32, u64, Usage)> = candidates
         .iter()
-        .filter(|(_, usage)| has_small_runs(usage))
+        .filter(|(number, usage)| has_small_runs(usage) && !segments.is_evicted(*number))
         .map(|(number, usage)| (usage.live_bytes.max(1).ilog2() / 2, *number, *usage))
         .collect();
     by_class.sort_by_key(|(class, number, _)| (*class, *number));
     let classes = by_class.chunk_by(|(a, _, _), (b, _, _)| a == b);
     for (least, class) in classes.clone().map(|class| (LATE, class)).chain(classes.map(|class| (FAN_IN, class))) {
-        let taken = within_bounds(class.iter().map(|(_, number, usage)| (*number, *usage)));
+        let taken = within_bounds(config, class.iter().map(|(_, number, usage)| (*number, *usage)));
         if taken.len() >= least {
             return Some(taken);
         }
     }
-    let is_half_dead =
-        |usage: &Usage| usage.data_bytes.saturating_sub(usage.live_bytes) >= usage.live_bytes.max(DEAD_BYTES_MIN);
-    let half_dead = within_bounds(candidates.into_iter().filter(|(_, usage)| is_half_dead(usage)));
-    (!half_dead.is_empty()).then_some(half_dead)
+    let is_mostly_dead = |(number, usage): &(u64, Usage)| {
+        let ratio_min = if segments.is_evicted(*number) { EVICTED_DEAD_RATIO_MIN } else { 1 };
+        let dead_bytes = usage.data_bytes.saturating_sub(usage.live_bytes);
+        dead_bytes >= (ratio_min * usage.live_bytes).max(DEAD_BYTES_MIN) && usage.live_bytes <= config.merged_bytes_max
+    };
+    let mostly_dead = within_bounds(config, candidates.into_iter().filter(is_mostly_dead));
+    (!mostly_dead.is_empty()).then_some(mostly_dead)
 }
 
 /// The longest prefix of the candidates that fits into one merge.
-fn within_bounds(candidates: impl Iterator<Item = (u64, Usage)>) -> BTreeSet<u64> {
+fn within_bounds(config: &ShardConfig, candidates: impl Iterator<Item = (u64, Usage)>) -> BTreeSet<u64> {
     let mut bytes = 0;
     candidates
         .take(SOURCES_MAX)
         .take_while(|(_, usage)| {
             bytes += usage.live_bytes;
-            bytes <= MERGED_BYTES_MAX
+            bytes <= config.merged_bytes_max
         })
         .map(|(number, _)| number)
         .collect()
@@ -362,7 +372,7 @@ impl Journal {
             self.merge.excluded.contains(&number)
                 || committing_merge.is_some_and(|merged| merged.sources.contains(&number))
         };
-        let merge = if self.merge.look { choose(&self.segments, is_left_out) } else { None };
+        let merge = if self.merge.look { choose(&self.config, &self.segments, is_left_out) } else { None };
         let is_late = merge.as_ref().is_some_and(|sources| sources.len() >= LATE);
         self.merge.waits = false;
         if self.merge.is_compactions_turn && !is_late {
@@ -509,8 +519,10 @@ impl Journal {
         let Some(job) = &mut self.merge.job else { return };
         let next = job.round.read;
         let Some(piece) = job.round.pieces.get_mut(next).filter(|piece| piece.segment == segment) else { return };
+        // An outage of the bucket ends, so a later merge may try again.
+        let is_outage = self.segments.is_evicted(segment) && matches!(got, Err(MediaError::Io { .. }));
         let Some(bytes) = got.ok().filter(|bytes| bytes.len() as u64 == piece.end - piece.at) else {
-            return self.merge_abort(Some(segment));
+            return self.merge_abort((!is_outage).then_some(segment));
         };
         piece.bytes = bytes;
         job.round.read += 1;

@@ -29,6 +29,7 @@ pub(super) mod compaction;
 mod lending;
 pub(crate) mod merge;
 pub(super) mod reserve;
+mod tiering;
 
 use crate::effect::Effect;
 use crate::format::v1::entry::Record;

@@ -184,6 +184,7 @@ impl Journal {
                 && usage.live_bytes <= copy_bytes_max
                 && dead >= gain_bytes_min.max(usage.live_bytes / 8)
                 && !self.merge.is_excluded(*number)
+                && !self.segments.is_evicted(*number)
                 && committing_merge.is_none_or(|merged| !merged.sources.contains(number))
         })
     }
