@@ -61,7 +61,9 @@ impl FileName {
             FileName::Identity | FileName::IdentityTmp => DirName::Root,
             FileName::Tier | FileName::TierTmp | FileName::TierSpare => DirName::Root,
             FileName::WalSlot { shard, .. } | FileName::WalSlotNew { shard, .. } => DirName::Wal(shard),
-            FileName::Blob(name) | FileName::BlobTmp(name) | FileName::Stub(name) => DirName::Blobs(name.shard, name.kind),
+            FileName::Blob(name) | FileName::BlobTmp(name) | FileName::Stub(name) => {
+                DirName::Blobs(name.shard, name.kind)
+            }
             FileName::Reserve { shard, .. } => DirName::Reserve(shard),
         }
     }

@@ -11,3 +11,4 @@ pub mod disk;
 pub mod identity;
 pub mod local;
 pub mod memory;
+pub mod tiered;

@@ -256,7 +256,10 @@ mod tests {
     #[test]
     fn an_outage_and_a_missing_object_give_different_errors() {
         let mut cache = ReadCache::new(1, BYTES_MAX);
-        assert!(matches!(read(&mut cache, &mut MemoryStore::new(), 0, 4), BlobDone::Got(Err(MediaError::Missing { .. }))));
+        assert!(matches!(
+            read(&mut cache, &mut MemoryStore::new(), 0, 4),
+            BlobDone::Got(Err(MediaError::Missing { .. }))
+        ));
         cache.get(BlobTag(0), segment(1), 0, 25);
         let (_, done) = run(&mut cache, &mut 0, |_| Err(StoreError::Unavailable("503".into())), ReadCache::poll_done);
         assert!(matches!(done, BlobDone::Got(Err(MediaError::Io { .. }))));

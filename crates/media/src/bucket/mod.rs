@@ -4,6 +4,7 @@
 //! Must not know: HTTP, credentials, threads or clocks. `node` and `sim` carry out the requests.
 
 pub mod blobs;
+pub mod cache;
 pub mod identity;
 pub mod memory;
 pub mod names;
@@ -11,5 +12,4 @@ pub mod objects;
 pub mod owner;
 pub mod probe;
 pub mod retry;
-pub mod cache;
 pub mod store;

@@ -274,7 +274,8 @@ fn choose(config: &ShardConfig, segments: &Segments, is_left_out: impl Fn(u64) -
     let candidates: Vec<(u64, Usage)> =
         segments.usages().filter(|(number, usage)| usage.live_runs > 0 && !is_left_out(*number)).collect();
     if config.is_tiered
-        && let Some(borrower) = segments.borrowers().find(|number| segments.live_runs(*number) > 0 && !is_left_out(*number))
+        && let Some(borrower) =
+            segments.borrowers().find(|number| segments.live_runs(*number) > 0 && !is_left_out(*number))
     {
         return Some(BTreeSet::from([borrower]));
     }
@@ -697,7 +698,7 @@ impl Journal {
         let Some(job) = self.merge.job.take() else { return };
         // A read from a bucket may fail in transit, so only the second failure in a row excludes the source.
         let is_repeated = std::mem::replace(&mut self.merge.suspect, rotten) == rotten;
-        let rotten = rotten.filter(|_| is_repeated || !self.config.is_in_bucket);
+        let rotten = rotten.filter(|_| is_repeated || !(self.config.is_in_bucket || self.config.is_tiered));
         if let (Some(compacting), Some(_)) = (&job.compacting, rotten) {
             self.compaction.exclude(compacting.partition);
         }

@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Lets only one copy of a data directory use the bucket.
+//!
+//! ```text
+//! write claim n+1 to the file `tier` -> put-if-absent tier/claim/<n+1> -> list: no higher claim exists
+//! ```
+//! A directory may continue the row of claims only from the claim in its own file. Once one copy of a directory has
+//! added a claim, every other copy is outdated for ever. The file comes first, so no crash outdates the owner.
+//!
+//! Invariant: a new claim precedes every step that an older copy of the directory could not survive. Those steps are
+//! the deletion of an object, and the eviction of a segment that the copy lacks. No clock takes part.
+//! Must not know: the contents of backups.
+
+use super::formats::{self, BackupRef, Claim};
+use super::io::Fetched;
+use super::{Event, Refusal, Shared};
+use crate::bucket::names;
+use crate::disk::FileName;
+use crate::identity::{self, Identity};
+use model::planted::{Bug, planted};
+
+const DISK_RETRY_US: u64 = 2_000_000;
+
+impl Shared {
+    /// Checks that the bucket belongs to this directory, and completes the previous process's last claim.
+    pub(super) async fn resume_claims(&self) -> Result<(), Refusal> {
+        let (cluster_id, shard_count) = (self.config.cluster_id, self.config.epochs.len() as u32);
+        let has_identity = self.check_identity().await?;
+        let newest = formats::newest_claim(&self.io.list(formats::PREFIX).await);
+        if planted(Bug::EpochOfCloneAccepted)
+            && let Fetched::Found(claim) = self.io.fetch(&formats::claim_key(newest), Claim::decode).await
+            && self.state().claim.as_ref().is_none_or(|own| own.number <= newest)
+        {
+            self.state().claim = Some(claim);
+        }
+        let own = self.state().claim.clone();
+        let number = own.as_ref().map_or(0, |own| own.number);
+        if newest > number {
+            return Err(Refusal::Outdated);
+        }
+        if newest + 1 < number {
+            return Err(Refusal::OtherBucket);
+        }
+        let identity = identity::encode(Identity { cluster_id, shard_count, made: true });
+        if !has_identity && !self.io.create(names::IDENTITY, identity).await {
+            self.check_identity().await?;
+        }
+        match own {
+            Some(own) => self.put_claim(&own).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether the bucket has an identity yet.
+    async fn check_identity(&self) -> Result<bool, Refusal> {
+        match self.io.fetch(names::IDENTITY, |bytes| identity::decode(&bytes).ok()).await {
+            Fetched::Found(found) if found.cluster_id == self.config.cluster_id => Ok(true),
+            Fetched::Found(_) => Err(Refusal::OtherCluster),
+            Fetched::Missing => Ok(false),
+            Fetched::Damaged => Err(Refusal::Damaged(names::IDENTITY.to_owned())),
+        }
+    }
+
+    /// Makes sure that the newest claim is younger than a blob.
+    pub(super) async fn cover_by_claim(&self, arrival: u64) {
+        let is_covered = || self.state().claimed_arrivals >= arrival;
+        self.io.until(|| is_covered() || !self.state().is_claiming).await;
+        if !is_covered() {
+            self.renew_claim(None).await;
+        }
+    }
+
+    /// Adds a claim that names `backup`, or else the previous backup. Returns the keys that the claim supersedes.
+    /// Never returns if another directory has taken the bucket.
+    pub(super) async fn renew_claim(&self, backup: Option<BackupRef>) -> Vec<String> {
+        self.io.until(|| !self.state().is_claiming).await;
+        self.state().is_claiming = true;
+        let (previous, arrivals) = (self.state().claim.clone(), self.inventory().arrival_count);
+        let claim = Claim {
+            cluster_id: self.config.cluster_id,
+            number: previous.as_ref().map_or(1, |previous| previous.number + 1),
+            nonce: self.io.random(),
+            backup: backup.or(previous.and_then(|previous| previous.backup)),
+            epochs: self.config.epochs.clone(),
+        };
+        self.write_claim(&claim).await;
+        if let Err(refusal) = self.put_claim(&claim).await {
+            self.give_up(refusal).await;
+        }
+        // The put alone proves nothing, because a successor deletes old claims.
+        let listed = self.io.list(formats::PREFIX).await;
+        if formats::newest_claim(&listed) > claim.number {
+            self.give_up(Refusal::Outdated).await;
+        }
+        let superseded = listed.into_iter().map(|(key, _)| key).filter(|key| claim.supersedes(key)).collect();
+        let state = &mut *self.state();
+        (state.claim, state.claimed_arrivals, state.is_claiming) = (Some(claim), arrivals, false);
+        superseded
+    }
+
+    async fn write_claim(&self, claim: &Claim) {
+        while let Err(error) = self.write_on_full_disk(FileName::TierTmp, FileName::Tier, vec![claim.encode()]).await {
+            self.warn(format!("backups and evictions wait for the disk: {error}"));
+            self.state().cannot_claim = true;
+            self.io.sleep(DISK_RETRY_US).await;
+        }
+        self.state().cannot_claim = false;
+    }
+
+    async fn put_claim(&self, claim: &Claim) -> Result<(), Refusal> {
+        let key = formats::claim_key(claim.number);
+        if self.io.create(&key, claim.encode()).await {
+            return Ok(());
+        }
+        match self.io.fetch(&key, Claim::decode).await {
+            Fetched::Found(found) if found == *claim => Ok(()),
+            Fetched::Found(_) | Fetched::Missing => Err(Refusal::Outdated),
+            Fetched::Damaged => Err(Refusal::Damaged(key)),
+        }
+    }
+
+    /// Starts no further work on the bucket, and never returns.
+    pub(super) async fn give_up(&self, refusal: Refusal) {
+        self.state().owns_bucket = false;
+        self.state().cannot_claim = true;
+        self.emit(Event::Refused(refusal));
+        self.io.until(|| false).await;
+    }
+}
