@@ -28,7 +28,7 @@ pub struct ShardConfig {
     /// A segment stores consecutive shared records once if they reach this size. Shorter sequences are copied per
     /// queue.
     pub shared_bytes_min: u64,
-    /// Segments move to a bucket, where WAL slots cannot follow. The shard borrows no slots, and rewrites old borrowers.
+    /// Segments move to a bucket, where WAL slots cannot follow. The shard borrows none, and returns its old slots.
     pub is_tiered: bool,
     /// No segment grows beyond this size by merging.
     pub merged_bytes_max: u64,

@@ -381,7 +381,7 @@ impl Shard {
         self.journal.image()
     }
 
-    /// Notes that only a bucket holds this segment. Its reads then wait in their own line, and merges avoid the segment.
+    /// Notes that only a bucket holds this segment. Its reads then use their own lane, and merges avoid the segment.
     pub fn mark_evicted(&mut self, segment: u64) {
         self.journal.mark_evicted(segment);
     }

@@ -215,7 +215,7 @@ impl BlockRead {
 
     /// After a read has met damage, returns the bytes that a cache must forget: a blob and a range of positions.
     ///
-    /// The first few calls also restart the read, because a download can damage bytes. The driver checks `next_op` again.
+    /// The first few calls also restart the read, because a download can damage bytes. Check `next_op` again.
     pub fn retry_damaged(&mut self) -> Option<(BlobName, std::ops::Range<u64>)> {
         if !matches!(self.checked.stopped, Some(MediaError::Corrupt(_))) || self.retry_count > RETRIES_MAX {
             return None;

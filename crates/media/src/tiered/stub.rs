@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-//! A stub replaces an evicted segment on the disk, and keeps the bytes that a start reads. A start thus needs no bucket.
+//! A stub replaces an evicted segment on the disk, and keeps the bytes that a start reads. No start needs the bucket.
 //!
 //! ```text
 //! 0 magic "PLTS" | 4 length of the segment u64 | 12 position of the index u64 | 20 crc32c u32

@@ -137,6 +137,15 @@ contract::declare_settings! {
         "Maximum idempotent producers tracked across all shards, counted once per partition. The longest idle are \
          evicted first. auto = as many as fit in 1/8 of the memory limit, at most 1000000.";
 
+    tier_local_bytes_max: Option<u64> = "tier.local_bytes_max",
+        Kind::SizeOrAuto { min: 32 * MIB, max: 1024 * TIB }, "auto", None,
+        "Disk space of tiered storage, including the write-ahead log. At the limit, producers slow to the bucket's \
+         speed. Only an outage of the bucket lifts the limit. auto = 80% of the volume.";
+    tier_copy_age_ms_max: u64 = "tier.copy_age_max", Kind::Time { min_ms: 200, max_ms: DAY }, "5m", None,
+        "How far the backup of tiered storage may lag. A backup starts twice within this time.";
+    tier_cache_bytes_max: Option<u64> = "tier.cache_bytes_max", Kind::SizeOrAuto { min: MIB, max: TIB }, "auto", None,
+        "Memory that caches reads from the bucket. auto = 1/16 of the memory limit, at most 1GiB.";
+
     threads_cold_read: u64 = "threads.cold_read", Kind::Count { min: 1, max: 256 }, "2", None,
         "Threads that read stored segments.";
     shutdown_drain_ms: u64 = "shutdown.drain_ms", Kind::Time { min_ms: 0, max_ms: 3 * SECOND }, "2s", None,
@@ -175,7 +184,7 @@ mod tests {
             let says_unit = |unit: &str| setting.name.split(['.', '_']).any(|word| word == unit);
             match setting.kind {
                 Kind::Size { .. } | Kind::SizeOrAuto { .. } => assert!(says_unit("bytes"), "{}", setting.name),
-                Kind::Time { .. } => assert!(says_unit("ms"), "{}", setting.name),
+                Kind::Time { .. } => assert!(says_unit("ms") || says_unit("age"), "{}", setting.name),
                 _ => {}
             }
         }

@@ -12,6 +12,7 @@ mod protocol;
 mod rabbitmq;
 pub mod rocketmq;
 mod text;
+pub mod tier;
 
 pub use protocol::ProtocolMetrics;
 
@@ -166,6 +167,7 @@ pub struct Metrics {
     pub shard_handovers: Counter,
     /// Times that a quota or the fair share delayed a connection.
     pub throttles: Counter,
+    pub tier: tier::TierMetrics,
     /// Users that the node slows for the sake of other users.
     pub slowed_users: Gauge,
     /// Empty without a bucket.

@@ -113,6 +113,7 @@ impl Collector for Scrape {
         self.log(page)?;
         self.bucket(page)?;
         self.background(page)?;
+        self.tier(page)?;
         self.shards(page)
     }
 }
@@ -315,6 +316,24 @@ impl Scrape {
             "Free disk space available to this process",
             disk(|disk| disk.free_bytes),
         )
+    }
+
+    fn tier(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let tier = &self.metrics.tier;
+        for (name, measure, help, level) in [
+            ("tier_local", Measure::Bytes, "Segments, stubs and checkpoints on a tiered disk", &tier.local_bytes),
+            ("tier_evicted", Measure::Bytes, "Segments that only the bucket holds", &tier.evicted_bytes),
+            ("tier_backlog", Measure::Bytes, "Files that wait for their copy to the bucket", &tier.backlog_bytes),
+            ("tier_lost_segments", Measure::Count, "Evicted segments that the bucket lacks", &tier.lost_segments),
+            ("tier_backup_age", Measure::Seconds, "Age of the newest complete backup", &tier.backup_age_s),
+            ("tier_cache", Measure::Bytes, "Memory that caches reads from the bucket", &tier.cache_bytes),
+        ] {
+            page.levels(name, measure, help, one(level.get()))?;
+        }
+        let waited_s = one(tier.waited_us.get() / 1_000_000);
+        page.counts("tier_spill_wait", Measure::Seconds, "Time that spills have waited for evictions", waited_s)?;
+        let lookups = labelled("result", [("hit", tier.cache_hits.get()), ("miss", tier.cache_misses.get())]);
+        page.counts("tier_cache_lookups", Measure::Count, "Pieces that readers sought in the cache", lookups)
     }
 
     fn shards(&self, page: &mut Page<'_, '_>) -> fmt::Result {
