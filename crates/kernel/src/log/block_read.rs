@@ -17,7 +17,7 @@ use model::{Corrupt, Offset, PartitionId, ShardId};
 /// A read spans a gap if the preceding block is at least this many times as long.
 const GAP_PART_MIN: u64 = 8;
 /// Damage that outlasts this many fresh downloads is in the stored object.
-const RETRIES_MAX: u8 = 3;
+const RETRIES_MAX: u8 = 5;
 
 /// Consecutive blocks of one run, possibly in different files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -217,14 +217,14 @@ impl BlockRead {
     ///
     /// The first few calls also restart the read, because a download can damage bytes. Check `next_op` again.
     pub fn retry_damaged(&mut self) -> Option<(BlobName, std::ops::Range<u64>)> {
-        if !matches!(self.checked.stopped, Some(MediaError::Corrupt(_))) || self.retry_count > RETRIES_MAX {
-            return None;
-        }
+        let Some(MediaError::Corrupt(corrupt)) = &self.checked.stopped else { return None };
+        let mut blocks = self.range.blocks.iter().map(|block| block.pos()..block.end());
+        let damaged = blocks.find(|block| block.contains(&corrupt.at)).filter(|_| self.retry_count <= RETRIES_MAX)?;
         self.retry_count += 1;
         if self.retry_count <= RETRIES_MAX {
             (self.count, self.checked) = (0, VerifiedBlocks::default());
         }
-        Some((self.segment, self.range.at()..self.range.blocks.last().map_or(0, Block::end)))
+        Some((self.segment, damaged))
     }
 
     pub fn finish(self) -> VerifiedBlocks {
