@@ -68,6 +68,7 @@ impl Server {
         let mut request = request.body(body.to_vec().into()).unwrap();
         let keys = AwsCredential { key_id: ACCESS_KEY.into(), secret_key: SECRET_KEY.into(), token: None };
         AwsAuthorizer::new(&keys, "s3", "us-east-1").try_authorize(&mut request, None).unwrap();
+        request.headers_mut().insert("host", self.address.to_string().parse().unwrap());
         let mut head = format!("{method} {target} HTTP/1.0\r\nContent-Length: {}\r\n", body.len());
         head.extend(request.headers().iter().map(|(name, value)| format!("{name}: {}\r\n", value.to_str().unwrap())));
         Message { head: head + "\r\n", body: body.to_vec() }.send_to(self.address)
@@ -77,7 +78,8 @@ impl Server {
         let began = Instant::now();
         let mut server = Server::spawn(program, script);
         while !server.call("PUT", "/ready", &[], b"").is_some_and(|response| matches!(response.status(), 200 | 409)) {
-            assert!(began.elapsed() < Duration::from_secs(120), "{program} did not start");
+            let words = || server.call("PUT", "/ready", &[], b"").map(|response| String::from_utf8(response.body));
+            assert!(began.elapsed() < Duration::from_secs(120), "{program} did not start: {:?}", words());
             // Another test process may take a free port first.
             if server.supervisor.try_wait().unwrap().is_some() {
                 server = Server::spawn(program, script);
