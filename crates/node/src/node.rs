@@ -55,8 +55,8 @@ pub struct Parts {
 }
 
 impl Node {
-    /// Wraps each opened shard in a cell.
-    pub fn new(parts: Parts, logins: Logins, shards: Vec<Shard>) -> Arc<Node> {
+    /// Makes one cell for each shard. `None` leaves the cell empty.
+    pub fn new(parts: Parts, logins: Logins, shards: Vec<Option<Shard>>) -> Arc<Node> {
         Arc::new(Node {
             clock: parts.clock,
             metrics: parts.metrics,
@@ -75,6 +75,11 @@ impl Node {
             logins,
             connection_limits: Arc::default(),
         })
+    }
+
+    /// Names the shards that are damaged or stand still, with the reasons.
+    pub fn trouble(&self) -> Option<String> {
+        self.shards.iter().filter_map(|cell| cell.trouble.lock().clone()).reduce(|all, next| format!("{all}; {next}"))
     }
 
     /// Returns a shard's cell, if the shard exists.

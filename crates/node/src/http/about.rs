@@ -5,7 +5,9 @@
 use super::Pages;
 use crate::node::Node;
 use crate::process::machine;
+use kernel::Shard;
 use kernel::shard::ShardFigures;
+use std::collections::BTreeMap;
 use ops::api::shapes::{ListenerShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape};
 use ops::health::Phase;
 use ops::metrics::{Limits, MachineLevels};
@@ -34,9 +36,9 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
     let about = &pages.about;
     let phase = pages.health.phase();
     let node = pages.node.get();
-    let figures: Vec<ShardFigures> = node.map_or_else(Vec::new, figures);
+    let figures = node.map(figures).unwrap_or_default();
     let disk = pages.disk.look().await;
-    let stored_bytes = figures.iter().map(|figures| figures.segment_bytes).sum();
+    let stored_bytes = figures.values().map(|figures| figures.segment_bytes).sum();
     NodeAnswer {
         version: crate::VERSION.to_owned(),
         node_id: about.node_id,
@@ -58,11 +60,11 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
             disk_bytes: disk.map(|disk| disk.disk_bytes),
             disk_free_bytes: disk.map(|disk| disk.disk_free_bytes),
             bucket: pages.metrics.bucket.get().map(|bucket| bucket.shape(stored_bytes, Instant::now())),
-            shards: figures.iter().enumerate().map(|(number, figures)| shard(pages, number, figures)).collect(),
+            shards: figures.iter().map(|(number, figures)| shard(pages, *number, figures)).collect(),
         },
         memory: MemoryShape {
             resident_bytes: machine::resident_bytes(),
-            tail_bytes: figures.iter().map(|figures| figures.tail_bytes).sum(),
+            tail_bytes: figures.values().map(|figures| figures.tail_bytes).sum(),
             mailbox_bytes: node.map_or(0, |node| mailbox_bytes(node)),
             input_bytes: pages.metrics.input.get(),
             output_bytes: pages.metrics.output.get(),
@@ -72,9 +74,9 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
     }
 }
 
-fn shard(pages: &Pages, number: usize, figures: &ShardFigures) -> ShardShape {
+fn shard(pages: &Pages, number: u32, figures: &ShardFigures) -> ShardShape {
     ShardShape {
-        shard: number as u32,
+        shard: number,
         partitions: figures.partitions,
         applied_lsn: figures.applied.0,
         durable_lsn: figures.durable.0,
@@ -90,9 +92,9 @@ fn shard(pages: &Pages, number: usize, figures: &ShardFigures) -> ShardShape {
     }
 }
 
-/// Statistics of every shard, in shard order.
-pub fn figures(node: &Arc<Node>) -> Vec<ShardFigures> {
-    node.shards.iter().map(|cell| cell.figures(node)).collect()
+/// Statistics of the shards on this node, by shard number.
+pub fn figures(node: &Arc<Node>) -> BTreeMap<u32, ShardFigures> {
+    (0..).zip(&node.shards).filter_map(|(number, cell)| Some((number, cell.with(node, Shard::figures)?))).collect()
 }
 
 /// Bytes of batches in all shard mailboxes.
@@ -104,7 +106,7 @@ pub fn mailbox_bytes(node: &Node) -> u64 {
 pub const DISK_FULL: &str = "the disk is full, so publishes are refused; consume or delete data, or add space";
 
 pub fn is_disk_full(pages: &Pages) -> bool {
-    pages.node.get().is_some_and(|node| figures(node).iter().any(|figures| figures.storage_full))
+    pages.node.get().is_some_and(|node| figures(node).values().any(|figures| figures.storage_full))
 }
 
 pub fn machine(pages: &Pages) -> MachineLevels {

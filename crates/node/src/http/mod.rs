@@ -247,6 +247,10 @@ fn readyz(pages: &Pages) -> Response {
             _ => (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response(),
         };
     }
+    if phase == Phase::Ready && let Some(trouble) = pages.node.get().and_then(|node| node.trouble()) {
+        // The node still serves the other shards.
+        return format!("degraded: {trouble}\n").into_response();
+    }
     let status = if phase == Phase::Ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, format!("{phase}\n")).into_response()
 }
@@ -269,7 +273,7 @@ async fn levels(pages: &Pages) -> Levels {
         version: crate::VERSION,
         cluster_id: pages.about.cluster_id.clone(),
         started_at_s: pages.about.started_at_ms / 1000,
-        shards: node.map_or_else(Vec::new, about::figures),
+        shards: node.map(about::figures).unwrap_or_default(),
         mailbox_bytes: node.map_or(0, |node| about::mailbox_bytes(node)),
         session_bytes: pages.about.memory.used_bytes() as u64,
         session_refusals: pages.about.memory.refusal_count(),

@@ -71,7 +71,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
 
     let logins = Logins::open(settings)?;
     let recovered = storage.recover(&parts.health, parts.clock)?;
-    let node = Node::new(parts, logins, recovered.shards);
+    let node = Node::new(parts, logins, recovered.shards.into_iter().map(Some).collect());
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
     start_tasks(&node);
     if settings.fairness {

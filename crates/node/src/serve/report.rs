@@ -5,6 +5,7 @@
 
 use super::listeners::Listening;
 use crate::net::accept;
+use crate::net::listener::Endpoint;
 use crate::settings::Settings;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -44,19 +45,18 @@ impl Report {
             "memory" => "in memory only: all data is lost on exit".to_owned(),
             _ => format!("{} (synced before anything is acknowledged)", settings.data_dir.display()),
         };
-        text.push_str(&format!("  data   {kept}\n"));
-        for Listening { protocol, endpoints, skipped } in &self.protocols {
-            for endpoint in endpoints {
-                let note = protocol.start_note.replace("{advertised}", &endpoint.advertised());
-                text.push_str(&format!("  {:6} {} ({note})\n", protocol.name, endpoint.address));
-            }
-            if let Some(why) = skipped {
-                text.push_str(&format!("  {:6} not served: {why}\n", protocol.name));
-            }
+        let mut rows = vec![("data", kept)];
+        for listening in &self.protocols {
+            rows.extend(describe(listening).into_iter().map(|line| (listening.protocol.name, line)));
         }
-        text.push_str(&format!("  http   http://{}/ (v1/node, v1/topics, v1/groups, metrics, readyz)\n", self.http));
+        rows.push(("http", format!("http://{}/ (v1/node, v1/topics, v1/groups, metrics, readyz)", self.http)));
+        let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+        for (name, line) in rows {
+            text.push_str(&format!("  {name:width$}  {line}\n"));
+        }
         text.push_str("\nTry it:\n\n");
-        for endpoint in self.protocols.iter().filter_map(|listening| listening.endpoints.first()) {
+        let with_examples = self.protocols.iter().filter(|listening| !listening.protocol.try_it.is_empty());
+        for endpoint in with_examples.filter_map(|listening| listening.endpoints.first()) {
             let address = accept::local_address(endpoint.address).to_string();
             for command in endpoint.protocol.try_it {
                 text.push_str(&format!("  {}\n", command.replace("{address}", &address)));
@@ -97,4 +97,14 @@ impl Report {
         }
         ready
     }
+}
+
+/// Returns a protocol's lines of the banner. Listeners with the same note share a line.
+fn describe(Listening { protocol, endpoints, skipped }: &Listening) -> Vec<String> {
+    let note = |endpoint: &Endpoint| protocol.start_note.replace("{advertised}", &endpoint.advertised());
+    let served = endpoints.chunk_by(|left, right| note(left) == note(right)).map(|alike| {
+        let addresses: Vec<String> = alike.iter().map(|endpoint| endpoint.address.to_string()).collect();
+        format!("{} ({})", addresses.join(", "), note(&alike[0]))
+    });
+    served.chain(skipped.iter().map(|why| format!("not served: {why}"))).collect()
 }

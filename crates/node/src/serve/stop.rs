@@ -89,7 +89,7 @@ async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
     for cell in &node.shards {
         cell.send(node, Mail::Checkpoint);
     }
-    let idle = || node.failure.happened() || node.shards.iter().all(|cell| cell.with(node, Shard::idle));
+    let idle = || node.failure.happened() || node.shards.iter().all(|cell| cell.with(node, Shard::idle) != Some(false));
     if !until(deadline, idle).await {
         tracing::warn!("stopped before the checkpoint was written: the next start replays the WAL instead");
     }

@@ -16,16 +16,20 @@
 //!
 //! Effects are routed under the token, which preserves their order. Wakeups follow after the unlock.
 //!
+//! With `storage = "bucket"`, shards come and go. An empty cell drops its mail, because the router answers every open
+//! command. A cell without a valid lease stands still: the mail waits, and no effect leaves the shard.
+//!
 //! Bound: the mailbox holds each connection's in-flight commands plus one completion per operation. Connections stop
 //! reading while the mailbox exceeds `MAILBOX_BYTES_MAX`.
 
+use crate::bucket::store;
 use crate::net::loops::Sleeper;
 use crate::net::outbox::Delivery;
 use crate::node::Node;
 use crate::shards::jobs::Job;
 use kernel::auth::Access;
 use kernel::log::read::VerifiedBlocks;
-use kernel::shard::{ShardFigures, ShardMessage};
+use kernel::shard::ShardMessage;
 use kernel::spill::{Work, WorkDone};
 use kernel::{Command, Ctx, Effect, Shard};
 use model::media::{BlobDone, BlobOp, BlobTag, WalDone};
@@ -34,6 +38,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use tokio::sync::mpsc::UnboundedSender;
 
 /// Time budget of one drain. A task takes over the remaining mail.
 const DRAIN_US_MAX: u64 = 200;
@@ -67,6 +72,8 @@ pub enum Mail {
     Timeout,
     /// Spill and checkpoint now, for a clean shutdown.
     Checkpoint,
+    /// Finish the commands that have started, for a hand-over.
+    Quiesce,
 }
 
 impl Mail {
@@ -109,12 +116,29 @@ fn take_turn(mailbox: &mut VecDeque<Mail>, mails: &mut Vec<Mail>) {
     }
 }
 
+/// The contents of a cell that is not empty.
+struct Occupant {
+    shard: Shard,
+    /// `None` for a shard that never leaves this node.
+    tenure: Option<Tenure>,
+}
+
+/// One epoch of a shard whose log is in a bucket.
+struct Tenure {
+    /// The shard stands still from this reading of [`store::now_us`] on.
+    lease_end_us: u64,
+    /// Takes the shard's storage operations and computations.
+    io: UnboundedSender<Effect>,
+}
+
 /// A shard with its mailbox and token.
 pub struct ShardCell {
     id: ShardId,
     mailbox: Mutex<VecDeque<Mail>>,
     mailbox_bytes: AtomicUsize,
-    token: Mutex<Shard>,
+    token: Mutex<Option<Occupant>>,
+    /// The reason why this node cannot serve a shard that the node should serve.
+    pub trouble: Mutex<Option<String>>,
     /// A panic left the shard inconsistent, so it handles no more mail.
     broken: AtomicBool,
     /// A drain task is already scheduled.
@@ -140,21 +164,50 @@ struct DeferredWakeups {
 enum Stopped {
     Empty,
     OverTime,
+    NoLease,
 }
 
 impl ShardCell {
-    /// Wraps an opened shard after `hello`.
-    pub fn new(id: ShardId, shard: Shard) -> ShardCell {
+    /// Wraps an opened shard after `hello`, or makes an empty cell.
+    pub fn new(id: ShardId, shard: Option<Shard>) -> ShardCell {
         ShardCell {
             id,
             mailbox: Mutex::default(),
             mailbox_bytes: AtomicUsize::new(0),
-            token: Mutex::new(shard),
+            token: Mutex::new(shard.map(|shard| Occupant { shard, tenure: None })),
+trouble: Mutex::default(),
             broken: AtomicBool::new(false),
             handed_over: AtomicBool::new(false),
             timeout_us: AtomicU64::new(u64::MAX),
             timeout_earlier: tokio::sync::Notify::new(),
         }
+    }
+
+    /// Puts a shard into the empty cell, and drops the mail of earlier epochs. The shard stands still until `set_lease`.
+    pub fn occupy(&self, shard: Shard, io: UnboundedSender<Effect>) {
+        let mut token = self.token.lock();
+        assert!(token.is_none(), "shard {} is open twice", self.id);
+        self.drop_mail();
+        *token = Some(Occupant { shard, tenure: Some(Tenure { lease_end_us: 0, io }) });
+    }
+
+    /// Lets the shard run until [`store::now_us`] reaches `end_us`. Call `drain` afterwards.
+    pub fn set_lease(&self, end_us: u64) {
+        if let Some(Occupant { tenure: Some(tenure), .. }) = &mut *self.token.lock() {
+            tenure.lease_end_us = end_us;
+            // `with` drains only for mail, and a shard that stood still has effects to route and a timer to set.
+            self.put(Mail::Timeout);
+        }
+    }
+
+    /// Empties the cell. On return, no thread routes an effect of the shard any more. Call `drain` afterwards.
+    pub fn vacate(&self) -> Option<Shard> {
+        self.token.lock().take().map(|occupant| occupant.shard)
+    }
+
+    fn drop_mail(&self) {
+        let mails = std::mem::take(&mut *self.mailbox.lock());
+        self.mailbox_bytes.fetch_sub(mails.iter().map(Mail::bytes).sum(), Ordering::Relaxed);
     }
 
     /// Adds mail and drains, unless another thread holds the token.
@@ -191,34 +244,29 @@ impl ShardCell {
             if self.broken.load(Ordering::Acquire) {
                 return;
             }
-            let Some(shard) = self.token.try_lock() else { return };
+            let Some(token) = self.token.try_lock() else { return };
             let mut after = DeferredWakeups::default();
-            let stopped = self.drain_held(node, shard, &mut after);
+            let stopped = self.drain_held(node, token, &mut after);
             self.finish_after(node, after);
-            if stopped == Stopped::OverTime {
-                self.hand_over(node);
-                return;
-            }
-            // Senders that found the token taken rely on this check.
-            if self.mailbox.lock().is_empty() {
-                return;
+            match stopped {
+                Stopped::OverTime => return self.hand_over(node),
+                // A drain follows the next `set_lease`.
+                Stopped::NoLease => return,
+                // Senders that found the token taken rely on this check.
+                Stopped::Empty if self.mailbox.lock().is_empty() => return,
+                Stopped::Empty => {}
             }
         }
     }
 
-    /// Runs a read-only closure on the shard between two drains.
-    pub fn with<R>(&self, node: &Arc<Node>, look: impl FnOnce(&Shard) -> R) -> R {
-        let result = look(&self.token.lock());
+    /// Runs a read-only closure on the shard between two drains. Returns `None` for an empty cell.
+    pub fn with<R>(&self, node: &Arc<Node>, look: impl FnOnce(&Shard) -> R) -> Option<R> {
+        let result = self.token.lock().as_ref().map(|occupant| look(&occupant.shard));
         // Senders that found the token taken rely on this check.
         if !self.mailbox.lock().is_empty() {
             self.drain(node);
         }
         result
-    }
-
-    /// The shard's statistics for metrics.
-    pub fn figures(&self, node: &Arc<Node>) -> ShardFigures {
-        self.with(node, Shard::figures)
     }
 
     /// Completes the shard's first drain. On return, the catalog holds the shard's recovered topics.
@@ -230,13 +278,23 @@ impl ShardCell {
         self.drain(node);
     }
 
-    fn drain_held(&self, node: &Arc<Node>, mut shard: MutexGuard<'_, Shard>, after: &mut DeferredWakeups) -> Stopped {
+    fn drain_held(&self, node: &Arc<Node>, mut token: MutexGuard<'_, Option<Occupant>>, after: &mut DeferredWakeups) -> Stopped {
+        let Some(Occupant { shard, tenure }) = &mut *token else {
+            self.drop_mail();
+            return Stopped::Empty;
+        };
         let panic_is_fatal = PanicIsFatal { node, cell: self };
         let started = node.clock.mono_us();
         let mut spent_us = 0;
         let mut mails: Vec<Mail> = Vec::new();
         let stopped = loop {
-            take_turn(&mut self.mailbox.lock(), &mut mails);
+            let mut mailbox = self.mailbox.lock();
+            // The lock keeps new mail out, so the lease held after each command of this turn had arrived.
+            if tenure.as_ref().is_some_and(|tenure| tenure.lease_end_us <= store::now_us()) {
+                break Stopped::NoLease;
+            }
+            take_turn(&mut mailbox, &mut mails);
+            drop(mailbox);
             // A time from before a command's arrival would end that command's delay or lease early.
             let now = node.clock.now();
             let was_empty = mails.is_empty();
@@ -253,12 +311,19 @@ impl ShardCell {
                     Mail::Work(done) => shard.handle_work(now, done),
                     Mail::Timeout => shard.handle_timeout(now),
                     Mail::Checkpoint => shard.request_checkpoint(now),
+Mail::Quiesce => shard.quiesce(),
                 }
             }
             self.mailbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
             shard.finish(now);
             while let Some(effect) = shard.poll_effect() {
-                self.route(node, effect, after);
+                match (&tenure, &effect) {
+                    (Some(tenure), Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_)) => {
+                        // The receiver empties the cell before it ends, unless the process is exiting.
+                        let _ = tenure.io.send(effect);
+                    }
+                    _ => self.route(node, effect, after),
+                }
             }
             if was_empty {
                 break Stopped::Empty;
@@ -268,9 +333,9 @@ impl ShardCell {
                 break if self.mailbox.lock().is_empty() { Stopped::Empty } else { Stopped::OverTime };
             }
         };
-        let timeout_us = shard.poll_timeout().unwrap_or(u64::MAX);
+        let timeout_us = shard.poll_timeout().filter(|_| stopped != Stopped::NoLease).unwrap_or(u64::MAX);
         after.timeout_earlier = timeout_us < self.timeout_us.swap(timeout_us, Ordering::AcqRel);
-        drop(shard);
+        drop(token);
         node.metrics.shard_drain.add_us(spent_us);
         std::mem::forget(panic_is_fatal);
         stopped
@@ -447,7 +512,7 @@ pub mod tests {
         };
         let mut settings = crate::settings::Settings::from_values(&crate::settings::defaults());
         settings.storage = "memory".to_owned();
-        let node = Node::new(parts, crate::access::logins::Logins::open(&settings).unwrap(), vec![shard]);
+        let node = Node::new(parts, crate::access::logins::Logins::open(&settings).unwrap(), vec![Some(shard)]);
         node.health.ready();
         Rig { runtime, node }
     }
@@ -485,6 +550,34 @@ pub mod tests {
             drop(token);
         });
         assert_eq!(started.recv(), Ok(1));
+    }
+
+    #[test]
+    fn a_shard_without_a_lease_answers_nothing_until_the_renewal() {
+        let Rig { node, runtime: _runtime } = rig();
+        let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        cell.occupy(cell.vacate().unwrap(), io);
+        cell.set_lease(store::now_us());
+        // An invalid name needs no WAL, so only the lease can hold the reply back.
+        let (outbox, mail) = declare(&node, "invalid\n");
+        cell.send(&node, mail);
+        assert_eq!((replies(&outbox).len(), cell.timeout_us()), (0, None));
+        cell.set_lease(u64::MAX);
+        cell.drain(&node);
+        assert_eq!(replies(&outbox).len(), 1);
+    }
+
+    #[test]
+    fn the_mail_of_an_earlier_epoch_never_reaches_the_next_occupant() {
+        let Rig { node, runtime: _runtime } = rig();
+        let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        let shard = cell.vacate().unwrap();
+        assert_eq!(cell.with(&node, Shard::epoch), None);
+        cell.put(Mail::Wal(WalDone::Failed(MediaError::Closed)));
+        cell.occupy(shard, io);
+        cell.set_lease(u64::MAX);
+        cell.drain(&node);
+        assert!(!node.failure.happened());
     }
 
     #[test]

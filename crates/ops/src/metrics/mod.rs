@@ -183,8 +183,8 @@ pub struct Levels {
     pub cluster_id: String,
     /// Unix time in seconds.
     pub started_at_s: u64,
-    /// Indexed by shard number.
-    pub shards: Vec<ShardFigures>,
+    /// The shards on this node, by number.
+    pub shards: BTreeMap<u32, ShardFigures>,
     pub mailbox_bytes: u64,
     pub session_bytes: u64,
     /// Times that the session memory refused a client.

@@ -17,7 +17,7 @@ type Figure = fn(&ShardFigures) -> u64;
 
 /// Appends the RabbitMQ metrics to `out`.
 pub fn write(out: &mut String, metrics: &Metrics, levels: &Levels) -> fmt::Result {
-    let sum = |figure: Figure| levels.shards.iter().map(figure).sum::<u64>();
+    let sum = |figure: Figure| levels.shards.values().map(figure).sum::<u64>();
     let amqp = metrics.protocol("amqp");
     let mut one = |name: &str, kind: &str, labels: &str, value: u64| {
         writeln!(out, "# HELP rabbitmq_{name} Same as in RabbitMQ")?;

@@ -202,14 +202,14 @@ impl Scrape {
     fn memory(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let (metrics, levels) = (&*self.metrics, &self.levels);
         let owners = [
-            ("tail", levels.shards.iter().map(|figures| figures.tail_bytes).sum()),
+            ("tail", levels.shards.values().map(|figures| figures.tail_bytes).sum()),
             ("mailbox", levels.mailbox_bytes),
-            ("declared", levels.shards.iter().map(|figures| figures.declared_bytes).sum()),
+            ("declared", levels.shards.values().map(|figures| figures.declared_bytes).sum()),
             ("sessions", levels.session_bytes),
             ("input", metrics.input.get()),
             ("output", metrics.output.get()),
             ("fetch", metrics.fetch_memory.get()),
-            ("read-ahead", levels.shards.iter().map(|figures| figures.read_ahead_bytes).sum()),
+            ("read-ahead", levels.shards.values().map(|figures| figures.read_ahead_bytes).sum()),
         ];
         let help = "Memory by purpose";
         page.levels("memory", Measure::Bytes, help, labelled("owner", owners))?;
@@ -337,7 +337,7 @@ impl Scrape {
     }
 
     fn shards(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let per_shard = |figure: ShardFigure| labelled("shard", self.levels.shards.iter().map(figure).enumerate());
+        let per_shard = |figure: ShardFigure| labelled("shard", self.levels.shards.keys().zip(self.levels.shards.values().map(figure)));
         let levels: [(&str, Measure, &str, ShardFigure); _] = [
             ("topics", Measure::Count, "Topics in the shard's catalog", |f| f.topics),
             ("partitions", Measure::Count, "Partitions owned", |f| f.partitions),
@@ -464,7 +464,7 @@ mod tests {
         let figures = ShardFigures { tail_bytes: 7, appended_bytes: 99, ..ShardFigures::default() };
         let levels = Levels {
             version: "1.2.3",
-            shards: vec![figures, ShardFigures::default()],
+            shards: [(0, figures), (1, ShardFigures::default())].into(),
             resident_bytes: Some(1),
             disk: Some(DiskLevels::default()),
             groups: Some(groups),
