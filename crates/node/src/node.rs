@@ -77,6 +77,11 @@ impl Node {
         })
     }
 
+    /// The router of a cluster member.
+    pub fn router(&self) -> &Forwarding {
+        self.forwarding.get().expect("a node joins its cluster before it takes a shard")
+    }
+
     /// Names the shards that are damaged or stand still, with the reasons.
     pub fn trouble(&self) -> Option<String> {
         self.shards.iter().filter_map(|cell| cell.trouble.lock().clone()).reduce(|all, next| format!("{all}; {next}"))

@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::shards::shard_cell::Mail;
 use bytes::Bytes;
 use kernel::log::read::BlockRead;
-use kernel::spill::Work;
+use kernel::spill::{Work, WorkDone};
 use media::disk::real::RealDisk;
 use media::local::wal::SlotPreparation;
 use model::ShardId;
@@ -44,7 +44,11 @@ pub enum Job {
         shard: ShardId,
         preparation: SlotPreparation,
     },
+    Call(Call),
 }
+
+/// A job that delivers its own result. The argument is the worker's handle on the local blobs.
+pub type Call = Box<dyn FnOnce(&mut dyn Blobs) + Send>;
 
 #[derive(Default)]
 struct Queue {
@@ -126,31 +130,8 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
         }
         match jobs.take(!filling.is_empty()) {
             Next::Job(Job::Blob { shard, tag, op }) => {
-                let put = match &op {
-                    BlobOp::Put { name, parts } => Some((making(name.kind), total(parts))),
-                    BlobOp::PutPiece { parts, .. } => Some((BackgroundKind::Merge, total(parts))),
-                    _ => None,
-                };
-                let made = put.map(|(what, bytes)| (node.metrics.made(what), bytes));
-                if let Some((made, _)) = made {
-                    made.running.set(1);
-                }
                 let is_reserve = matches!(op, BlobOp::Reserve { .. });
-                let started = node.clock.mono_us();
-                blobs.submit(tag, op);
-                let (tag, done) = blobs.wait_done();
-                let took_us = node.clock.mono_us() - started;
-                if let Some((made, bytes)) = made {
-                    made.running.set(0);
-                    if matches!(done, BlobDone::Put(Ok(())) | BlobDone::PutPiece(Ok(()))) {
-                        made.put.add_us(took_us);
-                        made.put_bytes.add(bytes);
-                    } else {
-                        made.put_failures.add(1);
-                    }
-                } else {
-                    note_read(node, shard, &done, took_us);
-                }
+                let done = perform(node, blobs, shard, tag, op);
                 match &done {
                     BlobDone::Put(Err(error)) if !puts_fail => {
                         puts_fail = true;
@@ -177,27 +158,12 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
                 // Verify each piece while it is still in the CPU cache.
                 let checked = read.run(|op| {
                     node.wal.yield_to_flush();
-                    let started = node.clock.mono_us();
-                    blobs.submit(tag, op);
-                    let (_, done) = blobs.wait_done();
-                    note_read(node, shard, &done, node.clock.mono_us() - started);
-                    done
+perform(node, blobs, shard, tag, op)
                 });
                 answer(node, shard, Mail::Blocks(tag, checked));
             }
-            Next::Job(Job::Work { shard, work }) => {
-                let made = made_by(&work).map(|what| node.metrics.made(what));
-                if let Some(made) = made {
-                    made.running.set(1);
-                }
-                let started = node.clock.mono_us();
-                let done = work.run();
-                if let Some(made) = made {
-                    made.build.add_us(node.clock.mono_us() - started);
-                    made.running.set(0);
-                }
-                answer(node, shard, Mail::Work(done));
-            }
+            Next::Job(Job::Work { shard, work }) => answer(node, shard, Mail::Work(compute(node, work))),
+            Next::Job(Job::Call(call)) => call(blobs),
             Next::Job(Job::Prepare { shard, preparation }) => {
                 filling.push_back(Filling { shard, preparation, not_before: None });
             }
@@ -218,6 +184,67 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
                     }
                 }
             }
+        }
+    }
+}
+
+/// Runs and measures one blob operation. Blocks until its end.
+pub fn perform(node: &Node, blobs: &mut dyn Blobs, shard: ShardId, tag: BlobTag, op: BlobOp) -> BlobDone {
+    let timer = BlobTimer::start(node, &op);
+    blobs.submit(tag, op);
+    let (_, done) = blobs.wait_done();
+    timer.finish(node, shard, &done);
+    done
+}
+
+/// Runs and measures one computation.
+pub fn compute(node: &Node, work: Work) -> WorkDone {
+    let Some(made) = made_by(&work).map(|what| node.metrics.made(what)) else { return work.run() };
+    made.running.change(0, 1);
+    let started_us = node.clock.mono_us();
+    let done = work.run();
+    made.build.add_us(node.clock.mono_us() - started_us);
+    made.running.change(1, 0);
+    done
+}
+
+/// Measures one blob operation for the metrics.
+pub struct BlobTimer {
+    /// The purpose and the bytes of a put.
+    put: Option<(BackgroundKind, u64)>,
+    started_us: u64,
+}
+
+impl BlobTimer {
+    pub fn start(node: &Node, op: &BlobOp) -> BlobTimer {
+        let put = match op {
+            BlobOp::Put { name, parts } => Some((making(name.kind), total(parts))),
+            BlobOp::PutPiece { parts, .. } => Some((BackgroundKind::Merge, total(parts))),
+            _ => None,
+        };
+        if let Some((what, _)) = put {
+            node.metrics.made(what).running.change(0, 1);
+        }
+        BlobTimer { put, started_us: node.clock.mono_us() }
+    }
+
+    pub fn finish(self, node: &Node, shard: ShardId, done: &BlobDone) {
+        let took_us = node.clock.mono_us() - self.started_us;
+        let Some((what, bytes)) = self.put else { return note_read(node, shard, done, took_us) };
+        let made = node.metrics.made(what);
+        made.running.change(1, 0);
+        if matches!(done, BlobDone::Put(Ok(())) | BlobDone::PutPiece(Ok(()))) {
+            made.put.add_us(took_us);
+            made.put_bytes.add(bytes);
+        } else {
+            made.put_failures.add(1);
+        }
+    }
+
+    /// Ends the measurement of an operation whose result nobody awaits.
+    pub fn cancel(&self, node: &Node) {
+        if let Some((what, _)) = self.put {
+            node.metrics.made(what).running.change(1, 0);
         }
     }
 }

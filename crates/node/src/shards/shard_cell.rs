@@ -222,6 +222,10 @@ trouble: Mutex::default(),
         self.mailbox.lock().push_back(mail);
     }
 
+    pub fn has_mail(&self) -> bool {
+        !self.mailbox.lock().is_empty()
+    }
+
     /// Bytes of batches in the mailbox.
     pub fn mailbox_bytes(&self) -> usize {
         self.mailbox_bytes.load(Ordering::Relaxed)
@@ -316,14 +320,10 @@ Mail::Quiesce => shard.quiesce(),
             }
             self.mailbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
             shard.finish(now);
-            while let Some(effect) = shard.poll_effect() {
-                match (&tenure, &effect) {
-                    (Some(tenure), Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_)) => {
-                        // The receiver empties the cell before it ends, unless the process is exiting.
-                        let _ = tenure.io.send(effect);
-                    }
-                    _ => self.route(node, effect, after),
-                }
+            let effects = std::iter::from_fn(|| shard.poll_effect());
+            match tenure {
+                None => effects.for_each(|effect| self.route(node, effect, after)),
+                Some(tenure) => self.route_in_cluster(node, tenure, effects, after),
             }
             if was_empty {
                 break Stopped::Empty;
@@ -339,6 +339,23 @@ Mail::Quiesce => shard.quiesce(),
         node.metrics.shard_drain.add_us(spent_us);
         std::mem::forget(panic_is_fatal);
         stopped
+    }
+
+    fn route_in_cluster(&self, node: &Arc<Node>, tenure: &Tenure, effects: impl Iterator<Item = Effect>, after: &mut DeferredWakeups) {
+        let mut for_router = Vec::new();
+        for effect in effects {
+            match effect {
+                Effect::Wal(_) | Effect::Blob(..) | Effect::Blocks(..) | Effect::Work(_) => {
+                    // The receiving task outlives the occupant, unless the process is exiting.
+                    let _ = tenure.io.send(effect);
+                }
+                Effect::Fatal(_) => self.route(node, effect, after),
+                _ => for_router.push(effect),
+            }
+        }
+        if !for_router.is_empty() {
+            node.router().effects(node, self.id, for_router);
+        }
     }
 
     fn route(&self, node: &Arc<Node>, effect: Effect, after: &mut DeferredWakeups) {
@@ -553,24 +570,24 @@ pub mod tests {
     }
 
     #[test]
-    fn a_shard_without_a_lease_answers_nothing_until_the_renewal() {
+    fn a_shard_without_a_lease_handles_no_mail_until_the_renewal() {
         let Rig { node, runtime: _runtime } = rig();
-        let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        let (cell, (io, mut effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+cell.start(&node);
         cell.occupy(cell.vacate().unwrap(), io);
         cell.set_lease(store::now_us());
-        // An invalid name needs no WAL, so only the lease can hold the reply back.
-        let (outbox, mail) = declare(&node, "invalid\n");
-        cell.send(&node, mail);
-        assert_eq!((replies(&outbox).len(), cell.timeout_us()), (0, None));
+        cell.send(&node, declare(&node, "t").1);
+        assert_eq!((cell.has_mail(), cell.timeout_us(), effects.len()), (true, None, 0));
         cell.set_lease(u64::MAX);
         cell.drain(&node);
-        assert_eq!(replies(&outbox).len(), 1);
+        assert!(matches!(effects.try_recv(), Ok(Effect::Wal(_))));
     }
 
     #[test]
     fn the_mail_of_an_earlier_epoch_never_reaches_the_next_occupant() {
         let Rig { node, runtime: _runtime } = rig();
         let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+cell.start(&node);
         let shard = cell.vacate().unwrap();
         assert_eq!(cell.with(&node, Shard::epoch), None);
         cell.put(Mail::Wal(WalDone::Failed(MediaError::Closed)));

@@ -124,7 +124,7 @@ pub struct BackgroundMetrics {
     pub put: Histogram,
     pub put_bytes: Counter,
     pub put_failures: Counter,
-    /// 1 while this kind of work is running.
+    /// The jobs of this kind that are running.
     pub running: Gauge,
 }
 

@@ -287,7 +287,7 @@ impl Scrape {
         page.levels(
             "background_running",
             Measure::Count,
-            "Whether a segment or checkpoint is being built or written",
+            "Segments and checkpoints that are being built or written",
             running,
         )?;
         page.durations("blob_build", "Time to build a segment or checkpoint", of(metrics, |made| &made.build))?;

@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Takes and releases shards on the orders of the cluster's membership.
+//!
+//! Owns: one task for each shard that this node claims or serves, and the reports about those tasks.
+//! Must not know: which node should own a shard, or the rules of ownership.
+//! Invariants: a shard has at most one task. Each task ends with exactly one [`ShardEvent::Closed`].
+
+use super::reads::BucketReads;
+use super::shard_task;
+use super::store::Store;
+use crate::node::Node;
+use cluster::members::Closed;
+use contract::settings::Values;
+use kernel::shard::ShardConfig;
+use media::disk::real::RealDisk;
+use model::{NodeId, ShardEpoch, ShardId};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+use tokio::sync::{mpsc, watch};
+
+/// The terms of a claim.
+#[derive(Clone, Copy, Debug)]
+pub struct Claimant {
+    pub node_id: NodeId,
+    /// The claim fails if the bucket holds a later claim than this epoch's.
+    pub after: ShardEpoch,
+}
+
+/// A step in the life of a shard on this node.
+#[derive(Debug)]
+pub enum ShardEvent {
+    /// The shard accepts commands. After a crash, the answers still wait until the previous owner's lease has ended.
+    Serving { epoch: ShardEpoch },
+    Closed(Closed),
+}
+
+/// The standing order for a shard's task. A later variant overrides an earlier variant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Order {
+    Serve,
+    Release,
+    Abandon,
+}
+
+/// Everything that opening a shard needs.
+pub struct Resources {
+    pub store: Store,
+    pub reads: BucketReads,
+    /// Holds the scratch files.
+    pub disk: RealDisk,
+    pub cluster_id: [u8; 16],
+    /// Indexed by shard number.
+    pub configs: Vec<ShardConfig>,
+    /// Configures the heads' coordinators.
+    pub values: Values,
+}
+
+/// The shards of this node.
+pub struct Host {
+    pub(super) node: Arc<Node>,
+    pub(super) resources: Resources,
+    orders: Mutex<BTreeMap<ShardId, watch::Sender<Order>>>,
+    events: mpsc::UnboundedSender<(ShardId, ShardEvent)>,
+}
+
+impl Host {
+    /// Returns a host without shards, and its events: at most two for each call of [`Host::take`].
+    pub fn new(node: Arc<Node>, resources: Resources) -> (Arc<Host>, mpsc::UnboundedReceiver<(ShardId, ShardEvent)>) {
+        let (events, receiver) = mpsc::unbounded_channel();
+        (Arc::new(Host { node, resources, orders: Mutex::default(), events }), receiver)
+    }
+
+    /// Starts to claim and open the shard, unless this node has a task for the shard already.
+    pub fn take(self: &Arc<Host>, shard: ShardId, claimant: Claimant) {
+        let order = match self.orders.lock().entry(shard) {
+            Entry::Vacant(entry) => entry.insert(watch::Sender::new(Order::Serve)).subscribe(),
+            Entry::Occupied(_) => return,
+        };
+        let task = self.node.runtime.spawn(shard_task::run(self.clone(), shard, claimant, order));
+        let host = self.clone();
+        self.node.runtime.spawn(async move {
+            match task.await {
+                Ok(closed) => {
+                    let mut orders = host.orders.lock();
+                    orders.remove(&shard);
+                    host.report(shard, ShardEvent::Closed(closed));
+                }
+                Err(error) if error.is_cancelled() => {}
+                Err(_) => host.node.failure.report(format!("a bug in the task of shard {shard}: see the panic above")),
+            }
+        });
+    }
+
+    /// Finishes the shard's started commands and ends its log, so that a successor need not wait for the lease.
+    pub fn release(&self, shard: ShardId) {
+        self.order(shard, Order::Release);
+    }
+
+    /// Drops a shard that another node has claimed.
+    pub fn abandon(&self, shard: ShardId) {
+        self.order(shard, Order::Abandon);
+    }
+
+    /// The shards that this node is opening, serving or releasing.
+    pub fn shards(&self) -> Vec<ShardId> {
+        self.orders.lock().keys().copied().collect()
+    }
+
+    pub(super) fn report(&self, shard: ShardId, event: ShardEvent) {
+        // Nobody listens once the node has left the cluster.
+        let _ = self.events.send((shard, event));
+    }
+
+    fn order(&self, shard: ShardId, next: Order) {
+        if let Some(order) = self.orders.lock().get(&shard) {
+            order.send_modify(|order| *order = next.max(*order));
+        }
+    }
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Runs the storage operations and computations of a shard whose log is in a bucket.
+//!
+//! ```text
+//! frames, segments, checkpoints -> the shard's owner machine, which guards the deletes
+//! block reads                   -> the node's read cache
+//! scratch files, computations   -> the node's worker threads
+//! ```
+//! Owns: the operations in flight, and their metrics. Dropping the value drops their completions.
+//! Must not know: leases, or the stages of an epoch.
+//! Invariant: no thread waits for the store, so a stalled shard delays no other shard.
+
+use super::host::Host;
+use crate::shards::jobs::{self, BlobTimer, Job, Jobs};
+use crate::shards::shard_cell::Mail;
+use kernel::Effect;
+use kernel::spill::Work;
+use media::bucket::owner::Owner;
+use media::local::blobs::LocalBlobs;
+use model::media::{BlobDone, BlobKind, BlobOp, BlobTag, Blobs, WalDone, WalOp};
+use model::{Lsn, ShardId};
+use std::collections::{BTreeMap, VecDeque};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+pub(super) struct ShardIo<'a> {
+    host: &'a Host,
+    shard: ShardId,
+    /// A job yields `None` if its worker thread has stopped.
+    jobs: JoinSet<Option<Mail>>,
+    blobs: BTreeMap<BlobTag, BlobTimer>,
+    /// Submission times of the frames that are not durable yet.
+    appended: VecDeque<(Lsn, u64)>,
+}
+
+impl ShardIo<'_> {
+    pub fn new(host: &Host, shard: ShardId) -> ShardIo<'_> {
+        ShardIo { host, shard, jobs: JoinSet::new(), blobs: BTreeMap::new(), appended: VecDeque::new() }
+    }
+
+    pub fn start(&mut self, owner: &mut Owner, effect: Effect) {
+        let node = &self.host.node;
+        match effect {
+            Effect::Wal(op) => {
+                if let WalOp::Append { lsn, body } = &op {
+                    node.metrics.wal_frames.add(1);
+                    node.metrics.wal_written.add(body.len() as u64);
+                    self.appended.push_back((*lsn, node.clock.mono_us()));
+                }
+                owner.submit_wal(op);
+            }
+            Effect::Blob(tag, op) if is_scratch(&op) => self.start_scratch(tag, op),
+            Effect::Blob(tag, op) => {
+                self.blobs.insert(tag, BlobTimer::start(node, &op));
+                owner.submit_blob(tag, op);
+            }
+            Effect::Blocks(tag, read) => {
+                let reads = self.host.resources.reads.clone();
+                self.jobs.spawn(async move { Some(Mail::Blocks(tag, reads.blocks(read).await)) });
+            }
+            Effect::Work(work) => {
+                let queue = if matches!(work, Work::Scan(_)) { &node.looks } else { &node.background };
+                let node = node.clone();
+                self.call(queue, move |_| Mail::Work(jobs::compute(&node, work)));
+            }
+            _ => unreachable!("the cell routes all other effects"),
+        }
+    }
+
+    /// Waits for a block read, a scratch file or a computation. Returns `None` if none is running. Cancel-safe.
+    pub async fn next_done(&mut self) -> Option<Mail> {
+        match self.jobs.join_next().await? {
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            outcome => outcome.ok()?,
+        }
+    }
+
+    pub fn finish_blob(&mut self, tag: BlobTag, done: BlobDone) -> Mail {
+        if let Some(timer) = self.blobs.remove(&tag) {
+            timer.finish(&self.host.node, self.shard, &done);
+        }
+        Mail::Blob(tag, done)
+    }
+
+    pub fn finish_wal(&mut self, done: WalDone) -> Mail {
+        if let WalDone::Durable { through } = done {
+            let (node, count) = (&self.host.node, self.appended.partition_point(|(lsn, _)| *lsn <= through));
+            for (_, submitted_us) in self.appended.drain(..count) {
+                node.metrics.wal_append.add_us(node.clock.mono_us() - submitted_us);
+            }
+        }
+        Mail::Wal(done)
+    }
+
+    /// One thread writes all scratch files, so the removal runs after all earlier puts and before all later puts.
+    pub fn remove_scratch(&self) {
+        let (shard, disk) = (self.shard, self.host.resources.disk.another());
+        self.host.node.background.put(Job::Call(Box::new(move |_| {
+            if let Err(error) = LocalBlobs::new(disk).clean_tmp(shard) {
+                tracing::warn!(%shard, %error, "cannot remove the scratch files");
+            }
+        })));
+    }
+
+    fn start_scratch(&mut self, tag: BlobTag, op: BlobOp) {
+        let node = &self.host.node;
+        let queue = if matches!(op, BlobOp::Get { .. }) { &node.cold_reads } else { &node.background };
+        let (node, shard) = (node.clone(), self.shard);
+        self.call(queue, move |blobs| Mail::Blob(tag, jobs::perform(&node, blobs, shard, tag, op)));
+    }
+
+    fn call(&mut self, queue: &Jobs, job: impl FnOnce(&mut dyn Blobs) -> Mail + Send + 'static) {
+        let (sender, receiver) = oneshot::channel();
+        queue.put(Job::Call(Box::new(move |blobs| {
+            // The receiver ends with the epoch.
+            if !sender.is_closed() {
+                let _ = sender.send(job(blobs));
+            }
+        })));
+        self.jobs.spawn(async move { receiver.await.ok() });
+    }
+}
+
+impl Drop for ShardIo<'_> {
+    fn drop(&mut self) {
+        self.blobs.values().for_each(|timer| timer.cancel(&self.host.node));
+    }
+}
+
+fn is_scratch(op: &BlobOp) -> bool {
+    match op {
+        BlobOp::Put { name, .. } | BlobOp::PutPiece { name, .. } | BlobOp::Get { name, .. } | BlobOp::Delete { name } => {
+            name.kind == BlobKind::Scratch
+        }
+        BlobOp::List { kind, .. } => *kind == BlobKind::Scratch,
+        BlobOp::Reserve { .. } | BlobOp::UseReserve { .. } => false,
+    }
+}

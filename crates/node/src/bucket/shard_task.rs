@@ -1,0 +1,280 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The task that connects one epoch of a shard to the bucket.
+//!
+//! ```text
+//! claim -> load -> occupy the cell -> serve <-> stand still
+//!                                       |-> checkpoint -> quiesce -> vacate -> release
+//!                                       '-> vacate (lost or damaged)
+//! ```
+//! Owns: the wiring between the cell, the router and `media::bucket::owner`, which makes every ownership decision.
+//! Must not know: object names, or the reason for an order.
+//! Invariant: every completion passes through this task, so no completion outlives its epoch.
+
+use super::host::{Claimant, Host, Order, ShardEvent};
+use super::shard_io::ShardIo;
+use super::store::{Driver, now_us};
+use crate::heads;
+use crate::node::Node;
+use crate::process::random;
+use crate::shards::shard_cell::{Mail, ShardCell};
+use crate::shards::storage::OpenErrorText;
+use cluster::forward::first_epochs;
+use cluster::members::Closed;
+use kernel::shard::{Loaded, Loader, OpenError, ShardConfig};
+use kernel::{Effect, Shard};
+use media::bucket::owner::{End, Event, Owner, OwnerConfig, Tuning};
+use model::media::WalOpened;
+use model::{NodeId, ShardId};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::block_in_place;
+
+/// Each step of a hand-over gets this long. A step that is cut short costs time or a retry, but no record.
+const STEP_US_MAX: u64 = 2_000_000;
+/// Other threads drain the shard too, so a hand-over checks its progress at this interval.
+const STEP_POLL_US: u64 = 2_000;
+
+/// Claims the shard and serves until an order or a successor ends the epoch.
+pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, order: watch::Receiver<Order>) -> Closed {
+    let (node, resources) = (&host.node, &host.resources);
+    let owner = Owner::claim(OwnerConfig {
+        shard,
+        cluster_id: resources.cluster_id,
+        node: claimant.node_id.0,
+        nonce: random::seed(),
+        after: claimant.after,
+        tuning: Tuning { put_rate_max: resources.store.put_rate_max().unwrap_or(0), ..Tuning::default() },
+    });
+    let (effect_sender, effects) = mpsc::unbounded_channel();
+    let mut task = ShardTask {
+        host: &host,
+        node,
+        cell: &node.shards[shard.0 as usize],
+        config: &resources.configs[shard.0 as usize],
+        order,
+        owner,
+        driver: Driver::new(&resources.store),
+        io: ShardIo::new(&host, shard),
+        effect_sender,
+        effects,
+        stage: Stage::Empty,
+        started_us: now_us(),
+    };
+    // A killed process leaves its scratch files behind.
+    task.io.remove_scratch();
+    let Err(end) = task.live().await;
+    task.vacate();
+    task.explain(end)
+}
+
+enum Stage {
+    Empty,
+    Loading(Box<Loader>),
+    /// The checkpoint waits for the rest of the log.
+    Loaded(Box<Loaded>),
+    /// `lease_end_us` is the cell's value: 0 until the previous owner's lease has ended.
+    Open { lease_end_us: u64, has_expired: bool },
+}
+
+struct ShardTask<'a> {
+    host: &'a Host,
+    node: &'a Arc<Node>,
+    cell: &'a ShardCell,
+    config: &'a ShardConfig,
+    order: watch::Receiver<Order>,
+    owner: Owner,
+    driver: Driver,
+    io: ShardIo<'a>,
+    effect_sender: mpsc::UnboundedSender<Effect>,
+    /// The kernel bounds this queue, by its memory tail and its limits on reads and jobs.
+    effects: mpsc::UnboundedReceiver<Effect>,
+    stage: Stage,
+    started_us: u64,
+}
+
+impl ShardTask<'_> {
+    async fn live(&mut self) -> Result<Infallible, End> {
+        while *self.order.borrow() == Order::Serve {
+            self.turn(None).await?;
+        }
+        if matches!(self.stage, Stage::Open { has_expired: false, .. }) {
+            self.prepare_hand_over().await?;
+        }
+        self.vacate();
+        self.owner.release();
+        loop {
+            self.turn(None).await?;
+        }
+    }
+
+    async fn prepare_hand_over(&mut self) -> Result<(), End> {
+        // The shard still serves during this checkpoint, which leaves the successor little to replay.
+        let before = self.cell.with(self.node, |shard| shard.figures().checkpoints);
+        self.step(Mail::Checkpoint, |shard| shard.idle() || Some(shard.figures().checkpoints) > before).await?;
+        self.node.router().releasing(self.node, self.config.shard);
+        self.step(Mail::Quiesce, Shard::is_quiet).await
+    }
+
+    /// Sends the mail, and serves until the shard has handled the mail and `is_done` holds.
+    async fn step(&mut self, mail: Mail, is_done: impl Fn(&Shard) -> bool) -> Result<(), End> {
+        let (cell, deadline_us) = (self.cell, now_us() + STEP_US_MAX);
+        cell.send(self.node, mail);
+        while now_us() < deadline_us && cell.with(self.node, |shard| !cell.has_mail() && is_done(shard)) == Some(false) {
+            self.turn(Some(now_us() + STEP_POLL_US)).await?;
+        }
+        Ok(())
+    }
+
+    /// Does everything that is due, then waits for one input or until `wake_us`.
+    async fn turn(&mut self, wake_us: Option<u64>) -> Result<(), End> {
+        if *self.order.borrow() == Order::Abandon {
+            return Err(End::Lost);
+        }
+        while self.exchange()? {}
+        let wake_us = self.follow_lease().into_iter().chain(wake_us).min();
+        let wait = Duration::from_micros(wake_us.unwrap_or(0).saturating_sub(now_us()));
+        tokio::select! {
+            () = self.driver.turn(&mut self.owner) => {}
+            Some(effect) = self.effects.recv() => self.io.start(&mut self.owner, effect),
+            Some(mail) = self.io.next_done() => self.cell.send(self.node, mail),
+            Ok(()) = self.order.changed() => {}
+            () = tokio::time::sleep(wait), if wake_us.is_some() => {}
+        }
+        Ok(())
+    }
+
+    /// Passes effects to the owner, requests to the store and events to the shard. Returns whether any event came.
+    fn exchange(&mut self) -> Result<bool, End> {
+        while let Ok(effect) = self.effects.try_recv() {
+            self.io.start(&mut self.owner, effect);
+        }
+        self.driver.pump(&mut self.owner);
+        let mut had_events = false;
+        while let Some(event) = self.owner.poll_event() {
+            had_events = true;
+            self.handle_event(event)?;
+        }
+        if had_events {
+            self.cell.drain(self.node);
+        }
+        Ok(had_events)
+    }
+
+    fn handle_event(&mut self, event: Event) -> Result<(), End> {
+        match (event, &mut self.stage) {
+            (Event::Claimed, _) => self.stage = Stage::Loading(Box::new(Loader::new(self.config))),
+            // Decoding a large checkpoint must not delay the other shards' tasks.
+            (Event::Blob(tag, done), Stage::Loading(loader)) => block_in_place(|| loader.handle(tag, done)),
+            (Event::Blob(tag, done), _) => self.cell.put(self.io.finish_blob(tag, done)),
+            (Event::Wal(done), _) => self.cell.put(self.io.finish_wal(done)),
+            (Event::Opened(log), _) => self.occupy(log)?,
+            (Event::Ended(end), _) => return Err(end),
+        }
+        self.continue_loading();
+        Ok(())
+    }
+
+    fn continue_loading(&mut self) {
+        let Stage::Loading(loader) = &mut self.stage else { return };
+        while let Some((tag, op)) = loader.poll_op() {
+            self.owner.submit_blob(tag, op);
+        }
+        if let Some(loaded) = loader.poll_loaded() {
+            self.owner.loaded(loaded.as_ref().map(|loaded| (loaded.epoch(), loaded.wal_from())).map_err(describe));
+            self.stage = loaded.map_or(Stage::Empty, |loaded| Stage::Loaded(Box::new(loaded)));
+        }
+    }
+
+    /// Replays the log and puts the shard into its cell, unless a release has dropped the checkpoint.
+    fn occupy(&mut self, log: WalOpened) -> Result<(), End> {
+        let Stage::Loaded(loaded) = std::mem::replace(&mut self.stage, Stage::Empty) else { return Ok(()) };
+        let (id, epoch, frames, segments) = (self.config.shard, log.epoch, log.frames.len(), loaded.segments());
+        let (coordinators, clock) = (heads::coordinators(&self.host.resources.values), self.node.clock);
+        let mut shard = block_in_place(|| Shard::open(self.config.clone(), *loaded, log, coordinators, clock.now()))
+            .map_err(|error| End::Damaged(describe(&error)))?;
+        shard.hello(clock.now(), first_epochs(self.config.shard_count, id, epoch));
+        self.cell.occupy(shard, self.effect_sender.clone());
+        *self.cell.trouble.lock() = None;
+        self.stage = Stage::Open { lease_end_us: 0, has_expired: false };
+        self.node.router().opened(self.node, id, epoch);
+        self.host.report(id, ShardEvent::Serving { epoch });
+        let open_ms = (now_us() - self.started_us) / 1000;
+        let wait_ms = self.owner.answer_window().start.saturating_sub(now_us()) / 1000;
+        tracing::info!(shard = %id, epoch = epoch.0, segments, frames, open_ms, wait_ms, "shard opened");
+        Ok(())
+    }
+
+    /// Copies the owner's lease to the cell. Returns the time at which the lease begins or ends.
+    fn follow_lease(&mut self) -> Option<u64> {
+        let Stage::Open { lease_end_us, has_expired } = &mut self.stage else { return None };
+        let (shard, window, now_us) = (self.config.shard, self.owner.answer_window(), now_us());
+        if now_us < window.start {
+            return Some(window.start);
+        }
+        if std::mem::replace(lease_end_us, window.end) != window.end {
+            self.cell.set_lease(window.end);
+            self.cell.drain(self.node);
+        }
+        let had_expired = std::mem::replace(has_expired, window.end <= now_us);
+        if *has_expired {
+            let why = self.owner.trouble().map_or("no answer from the store".to_owned(), |(_, why)| why.to_string());
+            if !had_expired {
+                tracing::warn!(%shard, why, "the lease has expired; commands wait for its renewal");
+            }
+            *self.cell.trouble.lock() = Some(format!("shard {shard} cannot renew its lease: {why}"));
+            return None;
+        }
+        if had_expired {
+            tracing::info!(%shard, "the lease is renewed");
+            *self.cell.trouble.lock() = None;
+        }
+        Some(window.end)
+    }
+
+    /// Empties the cell, and frees the shard's memory, budget and scratch files.
+    fn vacate(&mut self) {
+        self.stage = Stage::Empty;
+        let Some(shard) = self.cell.vacate() else { return };
+        self.node.router().closed(self.node, self.config.shard);
+        self.cell.drain(self.node);
+        while self.effects.try_recv().is_ok() {}
+        self.io.remove_scratch();
+        self.config.declared.report(self.config.shard, 0);
+        // Freeing a million objects must not delay the release.
+        self.node.runtime.spawn_blocking(move || drop(shard));
+    }
+
+    /// Tells the operator how the epoch ended.
+    fn explain(&self, end: End) -> Closed {
+        let shard = self.config.shard;
+        *self.cell.trouble.lock() = None;
+        match end {
+            End::Overtaken { epoch, node } => Closed::Overtaken { epoch, node: NodeId(node) },
+            End::Released => {
+                tracing::info!(%shard, "shard released");
+                Closed::Released
+            }
+            End::Lost => {
+                tracing::warn!(%shard, "another node has taken the shard over");
+                Closed::Lost
+            }
+            End::Damaged(why) | End::Refused(why) => {
+                tracing::error!(%shard, why, "cannot open the shard");
+                *self.cell.trouble.lock() = Some(format!("cannot open shard {shard}: {why}"));
+                Closed::Failed
+            }
+        }
+    }
+}
+
+fn describe(error: &OpenError) -> String {
+    match error {
+        // The offline tools read only directories, so the usual advice does not apply.
+        OpenError::Corrupt(corrupt) => {
+            format!("{corrupt}. Restore the object in the bucket, and remove any lifecycle rule from the prefix")
+        }
+        other => OpenErrorText(other).to_string(),
+    }
+}
