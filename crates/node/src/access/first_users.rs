@@ -18,9 +18,7 @@ use std::sync::Arc;
 /// # Errors
 /// The settings give only half of the first administrator.
 pub async fn create(node: &Arc<Node>, settings: &Settings) -> Result<(), String> {
-    let access = || node.catalog.load().access.clone();
-    // A salvaged directory can hold other namespaces although its users are lost.
-    if access().namespace(DEFAULT_NAMESPACE).is_none() && access().users().next().is_none() {
+    if are_missing(node) {
         let (name, credentials) = administrator(settings)?;
         let namespace = (FactKey::Namespace(DEFAULT_NAMESPACE.into()), Some(Fact::Namespace(Namespace::default())));
         add(
@@ -31,10 +29,16 @@ pub async fn create(node: &Arc<Node>, settings: &Settings) -> Result<(), String>
         )
         .await;
     }
-    if settings.insecure_allow_anonymous && access().user(ANONYMOUS).is_none() {
+    if settings.insecure_allow_anonymous && node.catalog.load().access.user(ANONYMOUS).is_none() {
         add(node, ANONYMOUS, Account::default(), Vec::new()).await;
     }
     Ok(())
+}
+
+/// Whether the storage is new. A salvaged directory can hold other namespaces although its users are lost.
+pub fn are_missing(node: &Node) -> bool {
+    let access = &node.catalog.load().access;
+    access.namespace(DEFAULT_NAMESPACE).is_none() && access.users().next().is_none()
 }
 
 fn administrator(settings: &Settings) -> Result<(&str, Vec<Arc<str>>), String> {

@@ -6,6 +6,7 @@
 use crate::net::{accept, tls};
 use crate::settings::{Listener, ListenerLogin};
 use contract::{Head, Protocol};
+use model::nodes::Advertised;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -62,6 +63,16 @@ impl Bound {
 }
 
 impl Endpoint {
+    /// The address to which other nodes send clients. The caller must replace a wildcard host.
+    pub fn announcement(&self) -> Advertised {
+        Advertised {
+            protocol: self.protocol.name.into(),
+            listener: self.name.clone(),
+            host: self.advertised_host.clone().unwrap_or_else(|| self.address.ip().to_string()).into(),
+            port: self.advertised_port,
+        }
+    }
+
     /// Describes the advertised address for operators.
     pub fn advertised(&self) -> String {
         let port = self.advertised_port;

@@ -63,19 +63,22 @@ pub fn share(
     })
 }
 
-/// Binds all listeners first and accepts afterwards, so a taken port stops the start before any client is served.
+/// Binds all listeners without accepting, so a taken port stops the start before any client is served.
 ///
 /// # Errors
 /// A required listener cannot be opened. Another broker on an optional default port only causes a warning.
-pub fn open(loaded: &Loaded, shared: &Arc<Shared>) -> Result<Vec<Listening>, String> {
-    let bound: Result<(Vec<_>, Vec<_>), String> = heads::protocols().map(|protocol| bind(protocol, loaded)).collect();
-    let (listening, sockets) = bound?;
+pub fn bind_all(loaded: &Loaded) -> Result<(Vec<Listening>, Vec<Vec<Bound>>), String> {
+    heads::protocols().map(|protocol| bind(protocol, loaded)).collect()
+}
+
+/// Starts to serve the sockets from [`bind_all`].
+pub fn accept(loaded: &Loaded, sockets: Vec<Vec<Bound>>, shared: &Arc<Shared>) -> Result<(), String> {
     for (row, sockets) in HEADS.iter().zip(sockets) {
         // Registering makes the protocol's series appear before its first client.
         shared.node.metrics.protocol(row.protocol.name);
         (row.serve)(&loaded.values, sockets, shared)?;
     }
-    Ok(listening)
+    Ok(())
 }
 
 fn bind(protocol: &'static Protocol, loaded: &Loaded) -> Result<(Listening, Vec<Bound>), String> {

@@ -30,7 +30,7 @@ fn join() -> JoinGroupRequest {
 }
 
 /// Joins and syncs as the group's only member.
-fn settle(client: &mut Client) -> JoinGroupResponse {
+pub fn settle(client: &mut Client) -> JoinGroupResponse {
     let joined = client.call(2, &join());
     assert_eq!((joined.error_code, joined.generation_id), (0, 1));
     let assignment = SyncGroupRequestAssignment::default().with_member_id(joined.member_id.clone());
@@ -43,12 +43,30 @@ fn settle(client: &mut Client) -> JoinGroupResponse {
     joined
 }
 
-fn heartbeat(client: &mut Client, joined: &JoinGroupResponse) -> i16 {
+pub fn heartbeat(client: &mut Client, joined: &JoinGroupResponse) -> i16 {
     let request = HeartbeatRequest::default()
         .with_group_id(text("g").into())
         .with_generation_id(joined.generation_id)
         .with_member_id(joined.member_id.clone());
     client.call(0, &request).error_code
+}
+
+        pub fn commit(client: &mut Client, joined: &JoinGroupResponse, offset: i64) -> i16 {
+            let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+            let topic =
+                OffsetCommitRequestTopic::default().with_name(text("t").into()).with_partitions(vec![partition]);
+            let request = OffsetCommitRequest::default()
+                .with_group_id(text("g").into())
+                .with_generation_id_or_member_epoch(1)
+                .with_member_id(joined.member_id.clone())
+                .with_topics(vec![topic]);
+            client.call(2, &request).topics[0].partitions[0].error_code
+}
+
+        pub fn committed(client: &mut Client) -> i64 {
+            let topic = OffsetFetchRequestTopic::default().with_name(text("t").into()).with_partition_indexes(vec![0]);
+            let request = OffsetFetchRequest::default().with_group_id(text("g").into()).with_topics(Some(vec![topic]));
+            client.call(1, &request).topics[0].partitions[0].committed_offset
 }
 
 #[test]
@@ -59,28 +77,12 @@ fn members_and_committed_offsets_outlive_a_kill_and_a_clean_stop() {
         let mut client = Client::connect(node.kafka);
         client.make_topic("t");
         let joined = settle(&mut client);
-        let commit = |client: &mut Client, offset| {
-            let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-            let topic =
-                OffsetCommitRequestTopic::default().with_name(text("t").into()).with_partitions(vec![partition]);
-            let request = OffsetCommitRequest::default()
-                .with_group_id(text("g").into())
-                .with_generation_id_or_member_epoch(1)
-                .with_member_id(joined.member_id.clone())
-                .with_topics(vec![topic]);
-            client.call(2, &request).topics[0].partitions[0].error_code
-        };
-        let committed = |client: &mut Client| {
-            let topic = OffsetFetchRequestTopic::default().with_name(text("t").into()).with_partition_indexes(vec![0]);
-            let request = OffsetFetchRequest::default().with_group_id(text("g").into()).with_topics(Some(vec![topic]));
-            client.call(1, &request).topics[0].partitions[0].committed_offset
-        };
-        assert_eq!(commit(&mut client, 7), 0);
+        assert_eq!(commit(&mut client, &joined, 7), 0);
         node.kill();
         let mut node = Node::start(&dir.data());
         let mut client = Client::connect(node.kafka);
         assert_eq!((heartbeat(&mut client, &joined), committed(&mut client)), (0, 7));
-        assert_eq!(commit(&mut client, 8), 0);
+        assert_eq!(commit(&mut client, &joined, 8), 0);
         assert_eq!(node.terminate(), 0);
         let node = Node::start(&dir.data());
         let mut client = Client::connect(node.kafka);

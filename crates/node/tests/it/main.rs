@@ -11,6 +11,7 @@ mod amqp_client;
 mod amqp_parity;
 mod bad_peers;
 mod bindings;
+mod bucket;
 mod cells;
 mod cli;
 mod client;

@@ -1,0 +1,265 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `storage = "bucket"` against a real store: restarts, take-overs, outages and damage.
+//!
+//! Every process gets an empty directory, so everything that survives has come through the bucket.
+
+use crate::amqp_client::{AmqpClient, Received, routed_frames};
+use crate::client::{Client, fetch_request, produce_request};
+use crate::groups;
+use crate::management::{GUEST, ask};
+use crate::process::{LONG, Node, TestDir, refused, serve};
+use crate::s3::{Bucket, Fault};
+use head_amqp::wire::methods::{ChannelOpen, TxCommit, TxSelect};
+use head_amqp::wire::{Method, Properties, TableWriter, Value};
+use kafka_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};
+use model::batch::{self, NewRecord, Numbering};
+use std::io::Write;
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+type Env = Vec<(&'static str, String)>;
+
+/// Only a refused connection or a release moves a shard, however slow the machine is.
+fn command(dir: &TestDir, name: &str, env: Env, shard_count: u32) -> Command {
+    let mut command = serve(&dir.path().join(name));
+    command.args(["--storage", "bucket", "--shards", &shard_count.to_string()]).envs(env);
+    command.env("POLYLOG_CLUSTER_DEAD_AFTER_MS", "30s");
+    command
+}
+
+fn start(dir: &TestDir, name: &str, bucket: &Bucket) -> Node {
+    Node::from(command(dir, name, bucket.env(), 1))
+}
+
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + LONG;
+    while !holds() {
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn shard_count(node: &Node) -> usize {
+    node.get("/metrics").1.lines().filter(|line| line.starts_with("polylog_topics{")).count()
+}
+
+/// Waits until the node serves shard 0, and Kafka's metadata says so.
+fn wait_for_take_over(node: &Node) {
+    wait_until("the node has a shard", || shard_count(node) > 0);
+    let leader = || Client::connect(node.kafka).make_topic("t").topics[0].partitions[0].leader_id.0;
+    wait_until("the node leads", || node.ready["node_id"] == leader());
+}
+
+fn signal(node: &Node, name: &str) {
+    assert!(Command::new("kill").args([name, &node.pid().to_string()]).status().unwrap().success());
+}
+
+fn must(node: &Node, request: &str) {
+    let (status, answer) = ask(node, request, GUEST);
+    assert!((200..300).contains(&status), "{request}: {status} {answer}");
+}
+
+/// Builds the first request of a new idempotent producer.
+fn numbered_request(client: &mut Client, value: &'static str) -> ProduceRequest {
+    let producer = client.call(1, &InitProducerIdRequest::default().with_transactional_id(None));
+    let numbering = Numbering { producer_id: producer.producer_id.0, producer_epoch: 0, base_sequence: 0 };
+    let timestamp_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
+    let record = NewRecord { timestamp_ms, value: Some(value.into()), ..NewRecord::default() };
+    let mut request = produce_request("t", &[b""]);
+    request.topic_data[0].partition_data[0].records = Some(batch::build(&[record], numbering).bytes().clone());
+    request
+}
+
+/// Receives the error code and the offset of a produce request.
+fn outcome(client: &mut Client) -> (i16, i64) {
+    let answer = client.receive::<ProduceRequest>(9).unwrap();
+    let partition = &answer.responses[0].partition_responses[0];
+    (partition.error_code, partition.base_offset)
+}
+
+#[test]
+fn a_restart_with_an_empty_directory_finds_records_and_access_keys() {
+    let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    let mut first = Node::from(command(&dir, "first", bucket.env(), 2));
+    let mut client = Client::connect(first.kafka);
+    client.make_topic("t");
+    client.produce("t", &[b"one", b"two"]);
+    KEY
+    assert_eq!(first.terminate(), 0);
+
+    let second = Node::from(command(&dir, "second", bucket.env(), 2));
+    assert_eq!(second.ready["cluster_id"], first.ready["cluster_id"]);
+    let mut client = Client::connect(second.kafka);
+    assert_eq!(client.produce("t", &[b"three"]), 2);
+    assert_eq!(client.fetch_all("t", 0), ["one", "two", "three"]);
+    let (_, answer) = AmqpClient::log_in(second.amqp(), "guest", &secret);
+    assert!(matches!(answer, Received::Method(Method::ConnectionTune(_))), "{answer:?}");
+}
+
+#[test]
+fn a_standby_takes_over_a_killed_owner_with_its_producers_groups_and_offsets() {
+    let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    let (mut owner, standby) = (start(&dir, "owner", &bucket), start(&dir, "standby", &bucket));
+    assert_eq!((shard_count(&owner), shard_count(&standby), standby.get("/readyz").0), (1, 0, 200));
+    let mut client = Client::connect(owner.kafka);
+    client.make_topic("t");
+    let joined = groups::settle(&mut client);
+    assert_eq!(groups::commit(&mut client, &joined, 7), 0);
+    let request = numbered_request(&mut client, "once");
+    client.send(9, &request);
+    assert_eq!(outcome(&mut client), (0, 0));
+    client.produce("t", &[b"last"]);
+    owner.kill();
+
+    wait_for_take_over(&standby);
+    let mut client = Client::connect(standby.kafka);
+    client.send(9, &request);
+    assert_eq!(outcome(&mut client), (0, 0), "the retry gets the first offset");
+    assert_eq!(client.fetch_all("t", 0), ["once", "last"]);
+    assert_eq!((groups::heartbeat(&mut client, &joined), groups::committed(&mut client)), (0, 7));
+}
+
+#[test]
+fn committed_queue_transactions_and_delayed_messages_survive_their_node() {
+    const DELAY: Duration = Duration::from_secs(4);
+    let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    let (mut owner, standby) = (start(&dir, "owner", &bucket), start(&dir, "standby", &bucket));
+    let (mut client, _) = AmqpClient::open(owner.amqp(), "guest", "guest");
+    client.ask(1, ChannelOpen::default());
+    client.declare("q");
+    client.declare("later");
+    let exchange = r#"{"type":"x-delayed-message","durable":true,"arguments":{"x-delayed-type":"fanout"}}"#;
+    must(&owner, &format!("PUT exchanges/%2F/e {exchange}"));
+    must(&owner, "POST bindings/%2F/e/e/q/later {}");
+    client.ask(1, TxSelect::default());
+    let headers = Some(TableWriter::new().field("x-delay", &Value::I64(DELAY.as_millis() as i64)).table());
+    let properties = Properties { delivery_mode: Some(2), headers, ..Properties::default() };
+    let sent = Instant::now();
+    client.stream.write_all(&routed_frames("e", "", &properties, b"delayed")).unwrap();
+    client.send("q", b"committed");
+    assert!(matches!(client.ask(1, TxCommit::default()), Method::TxCommitOk(_)));
+    client.send("q", b"open");
+    assert_eq!(client.declare("q"), 1);
+    owner.kill();
+
+    wait_for_take_over(&standby);
+    let mut client = AmqpClient::connect(standby.amqp());
+    assert_eq!(client.get("q").unwrap().1, "committed");
+    assert_eq!(client.get("q"), None);
+    client.consume("later", true);
+    assert!(matches!(client.hear(), Received::Content(_, body) if body == "delayed"));
+    // The broker counts whole milliseconds.
+    assert!(sent.elapsed() + Duration::from_millis(1) >= DELAY);
+}
+
+#[test]
+fn a_paused_owner_that_wakes_serves_nothing_stale_and_becomes_a_standby() {
+    let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    let owner = start(&dir, "owner", &bucket);
+    let (mut reader, mut writer) = (Client::connect(owner.kafka), Client::connect(owner.kafka));
+    reader.make_topic("t");
+    writer.produce("t", &[b"old"]);
+    let mut impatient = command(&dir, "standby", bucket.env(), 1);
+    impatient.env_remove("POLYLOG_CLUSTER_DEAD_AFTER_MS");
+    let standby = Node::from(impatient);
+    signal(&owner, "-STOP");
+
+    wait_for_take_over(&standby);
+    let mut client = Client::connect(standby.kafka);
+    assert_eq!(client.produce("t", &[b"new"]), 1);
+    reader.send(12, &fetch_request("t", 0));
+    writer.send(9, &produce_request("t", &[b"late"]));
+    signal(&owner, "-CONT");
+
+    let read = reader.receive::<FetchRequest>(12).unwrap().responses.remove(0).partitions.remove(0);
+    assert!(read.error_code != 0 || read.high_watermark >= 2, "a stale read: {read:?}");
+    let (code, offset) = outcome(&mut writer);
+    assert!(code != 0 || offset == 2, "the paused owner acknowledged offset {offset}");
+    wait_until("the old owner has dropped the shard", || shard_count(&owner) == 0);
+    assert_eq!(client.fetch_all("t", 0)[..2], ["old", "new"]);
+    assert_eq!(owner.get("/readyz").0, 200);
+}
+
+#[test]
+fn a_publish_waits_through_an_outage_of_the_store_on_the_same_connection() {
+    let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    let proxy = bucket.proxy();
+    let node = Node::from(command(&dir, "only", proxy.env(), 1));
+    let mut client = Client::connect(node.kafka);
+    client.make_topic("t");
+    client.produce("t", &[b"before"]);
+    proxy.set(Fault::Away);
+    client.send(9, &produce_request("t", &[b"during"]));
+    wait_until("the health check names the shard", || node.get("/readyz").1.contains("shard 0 cannot renew its lease"));
+    client.stream.set_nonblocking(true).unwrap();
+    assert!(client.stream.peek(&mut [0]).is_err(), "an answer came without the store");
+    client.stream.set_nonblocking(false).unwrap();
+
+    proxy.set(Fault::None);
+    assert_eq!(outcome(&mut client), (0, 1));
+    assert_eq!(client.fetch_all("t", 0), ["before", "during"]);
+    wait_until("the node is healthy", || node.get("/readyz").1 == "ready\n");
+}
+
+#[test]
+fn a_stopping_owner_hands_its_shard_over_and_a_producer_elsewhere_sees_no_error() {
+    let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    let (mut owner, standby) = (start(&dir, "owner", &bucket), start(&dir, "standby", &bucket));
+    let mut client = Client::connect(standby.kafka);
+    client.make_topic("t");
+    let mut count = client.produce("t", &[b"v"]) + 1;
+    let stop = std::thread::spawn(move || owner.terminate());
+    while !stop.is_finished() {
+        assert_eq!(client.produce("t", &[b"v"]), count);
+        count += 1;
+    }
+    assert_eq!((stop.join().unwrap(), shard_count(&standby)), (0, 1));
+    assert_eq!(client.fetch_all("t", 0).len() as i64, count);
+}
+
+#[test]
+fn nodes_that_start_together_create_one_administrator() {
+    let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    let names = ["ann", "bob", "cyd"];
+    let starts = names.map(|name| {
+        let mut command = command(&dir, name, bucket.env(), 1);
+        command.env("POLYLOG_ADMIN_USER", name).env("POLYLOG_ADMIN_PASSWORD", "a long password");
+        std::thread::spawn(|| Node::from(command))
+    });
+    let _nodes = starts.map(|start| start.join().unwrap());
+    let users = names.map(|name| operate(&dir, name, &["user", "list"]));
+    assert_eq!(names.iter().filter(|name| users[0].contains(**name)).count(), 1, "{users:?}");
+    assert!(users.iter().all(|list| *list == users[0]), "{users:?}");
+}
+
+#[test]
+fn a_damaged_shard_is_named_and_claimed_once_while_the_other_shard_serves() {
+    let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    let mut first = Node::from(command(&dir, "first", bucket.env(), 2));
+    must(&first, "PUT vhosts/one {}");
+    for vhost in ["/", "one"] {
+        let mut client = AmqpClient::connect_to(first.amqp(), vhost);
+        client.declare("q");
+        client.publish("q", b"kept");
+    }
+    assert_eq!(first.terminate(), 0);
+    let claims = bucket.keys(&names::claims(ShardId(1)));
+    // The damage covers checkpoints and log, because a slow stop may skip its checkpoint.
+    for prefix in [names::blobs(ShardId(1), BlobKind::Checkpoint), names::wals(ShardId(1))] {
+        bucket.keys(&prefix).iter().for_each(|key| bucket.put(key, b"damaged"));
+    }
+
+    let second = Node::from(command(&dir, "second", bucket.env(), 2));
+    wait_until("the health check names the shard", || second.get("/readyz").1.contains("cannot open shard 1"));
+    assert_eq!(AmqpClient::connect(second.amqp()).get("q").unwrap().1, "kept");
+    assert_eq!(bucket.keys(&names::claims(ShardId(1))).len(), claims.len() + 1);
+}
+
+#[test]
+fn a_directory_with_local_data_is_not_mistaken_for_a_new_cluster() {
+    let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
+    assert_eq!(Node::start(&dir.path().join("local")).terminate(), 0);
+    let (code, error) = refused(&command(&dir, "local", bucket.env(), 1).output().unwrap());
+    assert!(code == 1 && error.contains("holds data that is not in"), "{code}: {error}");
+    assert!(bucket.keys("").is_empty());
+}
