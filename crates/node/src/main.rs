@@ -17,6 +17,7 @@ mod http;
 mod net;
 mod node;
 mod offline;
+mod peers;
 mod process;
 mod quotas;
 mod serve;

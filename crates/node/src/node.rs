@@ -7,6 +7,7 @@ use crate::access::connection_limits::ConnectionLimits;
 use crate::access::logins::Logins;
 use crate::net::holders::Holders;
 use crate::net::loops::Loops;
+use crate::peers::Peers;
 use crate::process::clock::Clock;
 use crate::process::failure::Failure;
 use crate::quotas::Usage;
@@ -17,7 +18,7 @@ use arc_swap::ArcSwap;
 use kernel::{Catalog, Shard};
 use model::ShardId;
 use ops::{Health, Metrics};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Handles to all parts of a running node.
 pub struct Node {
@@ -39,6 +40,8 @@ pub struct Node {
     /// Runs all tasks except connections.
     pub runtime: tokio::runtime::Handle,
     pub usage: Usage,
+    /// Set once the node has joined a cluster.
+    pub peers: OnceLock<Arc<Peers>>,
     pub loops: Loops,
     pub logins: Logins,
     pub connection_limits: Arc<ConnectionLimits>,
@@ -71,6 +74,7 @@ impl Node {
             looks: Jobs::default(),
             runtime: parts.runtime,
             usage: Usage::default(),
+            peers: OnceLock::new(),
             loops: parts.loops,
             logins,
             connection_limits: Arc::default(),

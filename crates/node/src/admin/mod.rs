@@ -6,6 +6,7 @@
 
 mod amqp;
 mod kafka;
+mod nodes;
 mod rocketmq;
 mod rocketmq_census;
 
@@ -22,7 +23,8 @@ use head_amqp::stored_policies::PolicyCache;
 use kernel::auth::facts::Namespace;
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{HolderId, Now, ShardId};
+use model::{HolderId, NodeId, Now, ShardId};
+use ops::admin::cluster::Cluster;
 use ops::admin::dialect::{GroupDialect, LogDialect, QueueDialect};
 use ops::admin::host::{Host, Link, Lock, Pending};
 use ops::admin::{AdminError, Result};
@@ -107,6 +109,18 @@ impl Host for NodeHost {
 
     fn connections(&self) -> Pending<'_, Vec<ConnectionView>> {
         Box::pin(views::collect(&self.node, TIMEOUT))
+    }
+
+    fn cluster(&self) -> Cluster {
+        nodes::describe(&self.node)
+    }
+
+    fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>> {
+        Box::pin(nodes::drain(&self.node, node))
+    }
+
+    fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>> {
+        Box::pin(nodes::move_shard(&self.node, shard, to))
     }
 
     fn purges(&self) -> Vec<Command> {

@@ -13,6 +13,7 @@ mod definitions;
 mod group;
 mod lines;
 mod mosquitto_acl;
+mod nodes;
 mod outcome;
 mod output;
 mod permission;
@@ -95,6 +96,8 @@ pub fn main() -> ExitCode {
         Some(("definitions", matches)) => {
             talk(definitions::DefinitionsCommand::from_arg_matches(matches), definitions::DefinitionsCommand::run)
         }
+        Some(("node", matches)) => talk(nodes::NodeCommand::from_arg_matches(matches), nodes::NodeCommand::run),
+        Some(("shard", matches)) => talk(nodes::ShardCommand::from_arg_matches(matches), nodes::ShardCommand::run),
         Some(("queue", matches)) => list(matches, "queues", vhost::QUEUES),
         Some(("exchange", matches)) => list(matches, "exchanges", vhost::EXCHANGES),
         Some(("binding", matches)) => list(matches, "bindings", vhost::BINDINGS),
@@ -164,6 +167,8 @@ fn command() -> Command {
             "definitions",
             "Export or import definitions in RabbitMQ's format",
         ))
+        .subcommand(family::<nodes::NodeCommand>("node", "List and drain the nodes of a cluster"))
+        .subcommand(family::<nodes::ShardCommand>("shard", "List shards and move them between nodes"))
         .subcommands(
             ["queue", "exchange", "binding"]
                 .map(|name| family::<vhost::ListCommand>(name, &format!("List AMQP {name}s"))),

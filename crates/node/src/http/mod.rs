@@ -272,6 +272,7 @@ async fn levels(pages: &Pages) -> Levels {
     Levels {
         version: crate::VERSION,
         cluster_id: pages.about.cluster_id.clone(),
+        cluster: pages.host.get().map(|host| host.cluster()).unwrap_or_default(),
         started_at_s: pages.about.started_at_ms / 1000,
         shards: node.map(about::figures).unwrap_or_default(),
         mailbox_bytes: node.map_or(0, |node| about::mailbox_bytes(node)),

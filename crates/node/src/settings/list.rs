@@ -91,6 +91,24 @@ contract::declare_settings! {
         "Additional address for the RabbitMQ management API, which the HTTP server also offers under /api/. Skipped \
          if the port is in use. off = disabled.";
 
+    node_id: Option<u64> = "node.id", Kind::CountOrAuto { min: 0, max: 65_535 }, "auto", Some(("node-id", "N")),
+        "This node's id in a cluster. auto = the id that this host and data_dir had before, or the lowest free id.";
+    node_zone: String = "node.zone", Kind::Text, "", Some(("zone", "NAME")),
+        "This node's zone in a cluster. Shards spread over zones, and Kafka clients see the zone as the rack.";
+    cluster_bind: SocketAddr = "cluster.bind", Kind::Address, "127.0.0.1:0", Some(("cluster", "ADDR")),
+        "Address at which the other nodes of the bucket connect, always with mutual TLS. The default serves only \
+         nodes on this machine.";
+    cluster_advertise: String = "cluster.advertise", Kind::Host, "", None,
+        "Host or host:port under which other nodes reach cluster.bind. Empty = the bound address, or for a wildcard \
+         this machine's address on its default route.";
+    cluster_dead_after_ms: u64 = "cluster.dead_after_ms",
+        Kind::Time { min_ms: 2 * SECOND, max_ms: 300 * SECOND }, "2s", None,
+        "This node takes the shards of a node that neither beats nor writes to the bucket for this long. A crashed \
+         process with a closed port is dead after 1s.";
+    cluster_balance_delay_ms: u64 = "cluster.balance_delay_ms", Kind::Time { min_ms: 0, max_ms: DAY }, "3s", None,
+        "Running nodes hand shards to this node only this long after its start. After losing a shard or the bucket, \
+         this node waits ten times as long.";
+
     metrics_group_lag_series_max: u64 = "metrics.group_lag_series_max",
         Kind::Count { min: 0, max: 100_000 }, "1000", None,
         "Maximum group-topic pairs whose lag appears in /metrics. Further pairs, in name order, are only counted.";

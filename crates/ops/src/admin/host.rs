@@ -4,12 +4,13 @@
 //! Owns: the traits. Must not know: how the node reaches a shard or a connection. A host checks no rights.
 
 use super::Result;
+use super::cluster::Cluster;
 use super::dialect::{GroupDialect, LogDialect, QueueDialect};
 use contract::view::ConnectionView;
 use kernel::auth::facts::Namespace;
 use kernel::auth::registry::{Change, Changed};
 use kernel::{Catalog, Command, Ctx, Reply};
-use model::{HolderId, Now, ShardId};
+use model::{HolderId, NodeId, Now, ShardId};
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -54,10 +55,18 @@ pub trait Host: Send + Sync {
     /// Returns a new bearer token and its stored form.
     fn make_token(&self, user: &str, name: &str, expires_at_ms: u64) -> Result<(String, Arc<str>)>;
 
-    /// Returns the open client connections of all protocols.
+    /// Returns this node's open client connections of all protocols.
     fn connections(&self) -> Pending<'_, Vec<ConnectionView>>;
 
     fn close_connection(&self, holder: HolderId, reason: &str);
+
+    fn cluster(&self) -> Cluster;
+
+    /// Waits until other nodes serve all shards of `node`.
+    fn drain_node(&self, node: NodeId) -> Pending<'_, Result<()>>;
+
+    /// Waits until node `to` serves the shard.
+    fn move_shard(&self, shard: ShardId, to: NodeId) -> Pending<'_, Result<()>>;
 
     /// The commands that make the heads' coordinators forget the namespace of the commands' context.
     fn purges(&self) -> Vec<Command>;

@@ -15,6 +15,7 @@
 //! - A change returns after the change is durable. Settling taken messages is the one exception.
 
 pub mod bindings;
+pub mod cluster;
 pub mod connections;
 pub mod dialect;
 mod error;

@@ -15,11 +15,11 @@ use std::sync::Arc;
 pub enum Right {
     /// Work inside the permitted namespaces, and see or close the user's own connections.
     Manage,
-    /// See all namespaces and all connections.
+    /// See all namespaces, connections, nodes and shards.
     Monitor,
     /// Change the policies of the permitted namespaces.
     SetPolicies,
-    /// Change users, namespaces, permissions, rules, limits and operator policies, and close any connection.
+    /// Change users, namespaces, permissions, rules, limits and operator policies; close connections; move shards.
     Administer,
 }
 

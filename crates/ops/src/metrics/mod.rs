@@ -16,6 +16,7 @@ pub mod tier;
 
 pub use protocol::ProtocolMetrics;
 
+use crate::admin::cluster::Cluster;
 use crate::histogram::Histogram;
 use kernel::shard::ShardFigures;
 use std::collections::BTreeMap;
@@ -75,6 +76,22 @@ impl Gauge {
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
+}
+
+/// The links to other nodes, and the shards that came to this node or went away.
+#[derive(Debug, Default)]
+pub struct ClusterMetrics {
+    pub sent: Counter,
+    pub received: Counter,
+    /// Bytes in the send queues of all links.
+    pub queued: Gauge,
+    pub link_breaks: Counter,
+    /// Connections to the cluster port that proved no membership.
+    pub refusals: Counter,
+    pub opened: Counter,
+    pub released: Counter,
+    pub lost: Counter,
+    pub failed: Counter,
 }
 
 /// Why a client's connection ended.
@@ -165,6 +182,7 @@ pub struct Metrics {
     /// Time for which one mailbox drain held a shard.
     pub shard_drain: Histogram,
     pub shard_handovers: Counter,
+    pub cluster: ClusterMetrics,
     /// Times that a quota or the fair share delayed a connection.
     pub throttles: Counter,
     pub tier: tier::TierMetrics,
@@ -181,6 +199,7 @@ pub struct Metrics {
 pub struct Levels {
     pub version: &'static str,
     pub cluster_id: String,
+    pub cluster: Cluster,
     /// Unix time in seconds.
     pub started_at_s: u64,
     /// The shards on this node, by number.

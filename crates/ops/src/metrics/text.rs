@@ -10,6 +10,7 @@
 use super::bucket::RequestKind;
 use super::{BACKGROUND_KINDS, BackgroundMetrics, CLOSE_REASONS, Counter, GroupLevels, Histogram, Levels, Metrics};
 use super::{rabbitmq, rocketmq};
+use crate::admin::cluster::{NodeWord, ShardWord};
 use kernel::shard::ShardFigures;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text};
@@ -102,10 +103,16 @@ fn labelled<T>(name: &'static str, values: impl IntoIterator<Item = (impl ToStri
     values.into_iter().map(|(label, value)| (vec![(name, label.to_string())], value)).collect()
 }
 
+/// Counts how often each of `words` occurs in `found`.
+fn tally(name: &'static str, words: &[&str], found: impl Iterator<Item = &'static str> + Clone) -> Samples<u64> {
+    labelled(name, words.iter().map(|word| (word, found.clone().filter(|other| other == word).count() as u64)))
+}
+
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let page = &mut Page { encoder: &mut encoder };
         self.node(page)?;
+        self.cluster(page)?;
         self.connections(page)?;
         self.requests(page)?;
         self.groups(page)?;
@@ -127,6 +134,36 @@ impl Scrape {
         let started = one(self.levels.started_at_s);
         page.levels("start_time", Measure::Seconds, "Process start time, in Unix seconds", started)?;
         page.counts("scrapes", Measure::Count, "Scrapes of this page", one(self.metrics.scrapes.get()))
+    }
+
+    fn cluster(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let (metrics, cluster) = (&self.metrics.cluster, &self.levels.cluster);
+        let nodes = cluster.nodes.iter().filter_map(|node| match node.state {
+            NodeWord::Left => None,
+            NodeWord::Dead => Some("dead"),
+            NodeWord::CutOff => Some("cut_off"),
+            _ if !node.reachable => Some("unreachable"),
+            NodeWord::Draining | NodeWord::Drained => Some("draining"),
+            NodeWord::Active => Some("active"),
+        });
+        let nodes = tally("state", &["active", "draining", "unreachable", "cut_off", "dead"], nodes);
+        page.levels("cluster_nodes", Measure::Count, "Nodes as this node sees them, by state", nodes)?;
+        let local = cluster.nodes.iter().find(|node| node.is_local).map(|node| node.id);
+        let shards = cluster.shards.iter().map(|shard| match shard.state {
+            ShardWord::Serving if shard.node == local => "here",
+            ShardWord::Serving => "elsewhere",
+            _ => "nowhere",
+        });
+        let shards = tally("served", &["here", "elsewhere", "nowhere"], shards);
+        page.levels("cluster_shards", Measure::Count, "Shards, by the place where they are served", shards)?;
+        let counts = [&metrics.opened, &metrics.released, &metrics.lost, &metrics.failed].map(Counter::get);
+        let changes = labelled("change", ["opened", "released", "lost", "failed"].into_iter().zip(counts));
+        page.counts("cluster_shard_changes", Measure::Count, "Shards that came to this node or went away", changes)?;
+        let traffic = labelled("direction", [("sent", metrics.sent.get()), ("received", metrics.received.get())]);
+        page.counts("cluster_link", Measure::Bytes, "Bytes exchanged with other nodes", traffic)?;
+        let faults = labelled("kind", [("broken", metrics.link_breaks.get()), ("refused", metrics.refusals.get())]);
+        page.counts("cluster_link_faults", Measure::Count, "Broken links to other nodes, and refused callers", faults)?;
+        page.levels("cluster_link_backlog", Measure::Bytes, "Unsent bytes for other nodes", one(metrics.queued.get()))
     }
 
     fn connections(&self, page: &mut Page<'_, '_>) -> fmt::Result {

@@ -100,6 +100,15 @@ impl Request<'_> {
     }
 
     fn node_name(&self) -> String {
+        let peers = self.pages.node.get().and_then(|node| node.peers.get());
+        peers.map_or_else(|| self.cluster_name(), |peers| self.member_name(peers.node_id().0))
+    }
+
+    fn member_name(&self, id: u32) -> String {
+        format!("polylog-{id}@{}", self.pages.about.cluster_id)
+    }
+
+    fn cluster_name(&self) -> String {
         format!("polylog@{}", self.pages.about.cluster_id)
     }
 }

@@ -7,13 +7,15 @@ use crate::http::about::{self, DISK_FULL, is_disk_full};
 use crate::http::answer::{self, JSON_TYPE, serialized};
 use crate::process::machine;
 use axum::http::StatusCode;
+use ops::admin::Query;
+use ops::admin::cluster::NodeWord;
 use serde_json::{Value, json};
 
 pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
     Ok(answer::json(&match path {
         _ if request.verb != "GET" => return Err(not_found()),
-        ["nodes"] => json!([node(request).await]),
-        ["nodes", name] if *name == request.node_name() => node(request).await,
+        ["nodes"] => nodes(request).await.into(),
+        ["nodes", name] => nodes(request).await.into_iter().find(|row| row["name"] == *name).ok_or_else(not_found)?,
         ["nodes", name, "memory"] if *name == request.node_name() => memory(request).await,
         ["healthchecks", "node", check @ ..] | ["health", "checks", check @ ..] => match failure(request, check) {
             None => json!({ "status": "ok" }),
@@ -36,6 +38,26 @@ fn failure(request: &Request<'_>, check: &[&str]) -> Option<&'static str> {
         }
         _ => None,
     }
+}
+
+/// The answering node comes first, and is the only node with figures. Only a monitoring user sees the other nodes.
+async fn nodes(request: &Request<'_>) -> Vec<Value> {
+    let mut rows = vec![node(request).await];
+    for member in request.admin.nodes(&Query::all()).into_iter().flat_map(|page| page.rows) {
+        let is_drained = matches!(member.state, NodeWord::Draining | NodeWord::Drained);
+        if member.is_local {
+            rows[0]["being_drained"] = is_drained.into();
+        } else {
+            rows.push(json!({
+                "name": request.member_name(member.id),
+                "type": "disc",
+                "running": member.is_running(),
+                "being_drained": is_drained,
+                "partitions": Vec::from_iter((member.is_running() && !member.reachable).then(|| request.node_name())),
+            }));
+        }
+    }
+    rows
 }
 
 async fn node(request: &Request<'_>) -> Value {

@@ -19,7 +19,7 @@ pub async fn serve(request: &Request<'_>, path: &[&str]) -> Answer {
             let user = request.admin.whoami()?;
             json!({ "name": user.name, "tags": user.tags, "is_internal_user": true })
         }
-        ["cluster-name"] => json!({ "name": request.node_name() }),
+        ["cluster-name"] => json!({ "name": request.cluster_name() }),
         ["extensions" | "parameters" | "global-parameters" | "feature-flags" | "deprecated-features", ..] => json!([]),
         ["federation-links" | "shovels", ..] => json!([]),
         _ => return Err(not_found()),
@@ -41,7 +41,7 @@ async fn overview(request: &Request<'_>) -> Result<Value> {
         "rabbitmq_version": &*version,
         "product_name": "Polylog",
         "product_version": crate::VERSION,
-        "cluster_name": node,
+        "cluster_name": request.cluster_name(),
         "node": node,
         "rates_mode": "basic",
         "exchange_types": types.map(|name| json!({ "name": name, "description": "", "enabled": true })),

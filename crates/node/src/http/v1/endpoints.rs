@@ -10,6 +10,7 @@ use crate::http::management::definitions;
 use crate::http::{about, metrics_text, readyz};
 use axum::response::IntoResponse;
 use ops::admin::bindings::{Binding, Ends, NewBinding};
+use ops::admin::cluster::{ClusterNode, ClusterShard, ShardMove};
 use ops::admin::connections::{Connection, Consumer};
 use ops::admin::groups::{GroupAnswer, GroupSummary, Resend, Resent};
 use ops::admin::keys::{Issued, NewAccessKey, NewToken};
@@ -73,6 +74,16 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
     node: GET "/v1/node", Required, [] -> NodeAnswer = Ok(about::node(call.pages).await);
     /// Sums the figures of all visible objects.
     totals: GET "/v1/totals", Required, [ANY_NAMESPACE] -> Totals = call.admin()?.totals(call.any_namespace()).await;
+
+    /// Lists the nodes of the cluster.
+    nodes: GET "/v1/nodes", Required, [LIST] -> Page<ClusterNode> = call.admin()?.nodes(&call.query()?);
+    /// Moves all shards off a node, and answers when other nodes serve the shards.
+    drain_node: POST "/v1/nodes/{id}/drain", Required, [] -> () = call.admin()?.drain_node(call.name()).await;
+    /// Lists the shards with their owners.
+    shards: GET "/v1/shards", Required, [LIST] -> Page<ClusterShard> = call.admin()?.shards(&call.query()?);
+    /// Hands a shard to another node, and answers when that node serves the shard.
+    move_shard: POST "/v1/shards/{id}/move", Required, [] (change: ShardMove) -> () =
+        call.admin()?.move_shard(call.name(), &change).await;
 
     /// Lists topics.
     topics: GET "/v1/topics", Required, [NAMESPACE, LIST] -> Page<TopicSummary> =
@@ -162,7 +173,7 @@ pub static ENDPOINTS: &[Endpoint] = endpoints! { |call|
         call.admin()?.unbind(call.namespace(), ends, &call.names[1]).await
     };
 
-    /// Lists client connections.
+    /// Lists the client connections of the answering node.
     connections: GET "/v1/connections", Required, [ANY_NAMESPACE, PROTOCOL, LIST] -> Page<Connection> =
         call.admin()?.connections(call.any_namespace(), call.text("protocol"), &call.query()?).await;
     /// Describes a connection with its channels.

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog node` and `polylog shard`. Any node of the cluster answers.
+
+use super::api::{Api, Shown};
+use super::outcome::CommandError;
+use super::output::Column;
+use clap::Subcommand;
+use serde_json::json;
+
+const NODES: &[Shown] = &[
+    (Column::Number("NODE"), "id"),
+    (Column::Text("STATE"), "state"),
+    (Column::Text("REACHABLE"), "reachable"),
+    (Column::Text("ZONE"), "zone"),
+    (Column::Text("ADDRESS"), "address"),
+    (Column::Text("VERSION"), "version"),
+    (Column::Text("SHARDS"), "shards"),
+];
+const SHARDS: &[Shown] = &[
+    (Column::Number("SHARD"), "id"),
+    (Column::Number("NODE"), "node"),
+    (Column::Number("EPOCH"), "epoch"),
+    (Column::Text("STATE"), "state"),
+    (Column::Text("PINNED"), "pinned"),
+];
+
+#[derive(Subcommand, Debug)]
+pub enum NodeCommand {
+    /// List the nodes with their states and shards
+    List(Api),
+    /// Move all shards off a node, which then stays empty until its next start
+    Drain {
+        /// The node's id
+        node: u32,
+        #[command(flatten)]
+        api: Api,
+    },
+}
+
+#[derive(Subcommand, Debug)]
+pub enum ShardCommand {
+    /// List the shards with their owners
+    List(Api),
+    /// Hand a shard to another node; balancing then rests for 10 minutes, or until a node joins
+    Move {
+        /// The shard's number
+        shard: u32,
+        /// The id of the new owner
+        #[arg(long, value_name = "NODE")]
+        to: u32,
+        #[command(flatten)]
+        api: Api,
+    },
+}
+
+impl NodeCommand {
+    pub fn run(&self) -> Result<(), CommandError> {
+        match self {
+            NodeCommand::List(api) => api.list("nodes", "", NODES),
+            NodeCommand::Drain { node, api } => {
+                let subject = format!("node {node}");
+                api.call(&subject, "POST", &format!("nodes/{node}/drain"), Some(&json!({})))?;
+                api.say("drained", &[subject])
+            }
+        }
+    }
+}
+
+impl ShardCommand {
+    pub fn run(&self) -> Result<(), CommandError> {
+        match self {
+            ShardCommand::List(api) => api.list("shards", "", SHARDS),
+            ShardCommand::Move { shard, to, api } => {
+                let subject = format!("shard {shard}");
+                api.call(&subject, "POST", &format!("shards/{shard}/move"), Some(&json!({ "node": to })))?;
+                api.say(&format!("moved to node {to}"), &[subject])
+            }
+        }
+    }
+}

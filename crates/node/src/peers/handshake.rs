@@ -1,0 +1,263 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Mutual TLS between nodes, and the greeting that follows.
+//!
+//! Each process makes a key at its start, and publishes the certificate's fingerprint in its node object. Write access
+//! to the bucket therefore is membership, and nobody runs a certificate authority.
+//!
+//! Owns: the key, both sides of the handshake, and the versions of the lanes.
+//! Must not know: the traffic after the greeting.
+//! Invariant: this file returns a stream only after the peer has proven the key of a published fingerprint.
+
+use crate::net::tls::provider;
+use model::NodeId;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::version::TLS13;
+use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::io;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+const SERVER_NAME: &str = "polylog";
+const GREETING_BYTES_MAX: usize = 1024;
+
+pub type Stream = TlsStream<TcpStream>;
+
+/// Each lane has its own connection, so a beat never waits behind data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Lane {
+    Beats,
+    Data,
+}
+
+/// The caller's first message. The answer is the reason for a refusal, or null.
+#[derive(Serialize, Deserialize)]
+struct Greeting {
+    cluster_id: String,
+    node: u32,
+    lane: Lane,
+    version: u32,
+}
+
+/// This process's proof of membership.
+pub struct Credentials {
+    pub fingerprint: String,
+    cluster_id: String,
+    acceptor: TlsAcceptor,
+    connector: TlsConnector,
+}
+
+/// The process at the other end of an accepted connection.
+#[derive(Clone)]
+pub struct Caller {
+    pub node: NodeId,
+    pub lane: Lane,
+    pub fingerprint: String,
+}
+
+impl Lane {
+    fn version(self) -> u32 {
+        match self {
+            Lane::Beats => 1,
+            Lane::Data => cluster::forward::VERSION,
+        }
+    }
+}
+
+impl Credentials {
+    pub fn generate(cluster_id: &str) -> Result<Credentials, Box<dyn std::error::Error>> {
+        let made = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()])?;
+        let chain = vec![made.cert.der().clone()];
+        let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+        let verifier = Arc::new(ProofOfKey(provider().signature_verification_algorithms));
+        let mut server = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])?
+            .with_client_cert_verifier(verifier.clone())
+            .with_single_cert(chain.clone(), key.clone_key())?;
+        server.send_tls13_tickets = 0;
+        let client = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_client_auth_cert(chain, key)?;
+        Ok(Credentials {
+            fingerprint: fingerprint(made.cert.der()),
+            cluster_id: cluster_id.to_owned(),
+            acceptor: Arc::new(server).into(),
+            connector: Arc::new(client).into(),
+        })
+    }
+
+    /// Connects as node `local` to the process with the fingerprint `expected`. The caller limits the time.
+    pub async fn dial(&self, local: NodeId, lane: Lane, address: &str, expected: &str) -> io::Result<Stream> {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
+        let mut stream = Stream::from(self.connector.connect(name, socket).await?);
+        if peer_fingerprint(&stream)? != expected {
+            return Err(io::Error::other("another process answers at that address"));
+        }
+        let greeting = Greeting { cluster_id: self.cluster_id.clone(), node: local.0, lane, version: lane.version() };
+        write(&mut stream, &greeting).await?;
+        match read::<Option<String>>(&mut stream).await? {
+            None => Ok(stream),
+            Some(why) => Err(io::Error::other(format!("the peer refuses the link: {why}"))),
+        }
+    }
+
+    /// Accepts a caller if `is_published` finds the caller's fingerprint under the caller's id.
+    pub async fn answer<F: Future<Output = bool>>(
+        &self,
+        socket: TcpStream,
+        is_published: impl FnOnce(Caller) -> F,
+    ) -> io::Result<(Caller, Stream)> {
+        socket.set_nodelay(true)?;
+        let mut stream = Stream::from(self.acceptor.accept(socket).await?);
+        let Greeting { cluster_id, node, lane, version } = read(&mut stream).await?;
+        let caller = Caller { node: NodeId(node), lane, fingerprint: peer_fingerprint(&stream)? };
+        let refusal = if cluster_id != self.cluster_id {
+            Some("the nodes belong to different clusters".to_owned())
+        } else if !is_published(caller.clone()).await {
+            Some(format!("the bucket does not show this certificate for node {node}"))
+        } else if version != lane.version() {
+            Some(format!("Polylog {} speaks link version {}, not {version}", crate::VERSION, lane.version()))
+        } else {
+            None
+        };
+        write(&mut stream, &refusal).await?;
+        refusal.map_or(Ok((caller, stream)), |why| Err(io::Error::other(why)))
+    }
+}
+
+fn fingerprint(certificate: &[u8]) -> String {
+    Sha256::digest(certificate).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn peer_fingerprint(stream: &Stream) -> io::Result<String> {
+    let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    Ok(fingerprint(certificate.ok_or_else(|| io::Error::other("the peer has no certificate"))?))
+}
+
+/// Writes a `u16` length and JSON.
+async fn write(stream: &mut Stream, value: &impl Serialize) -> io::Result<()> {
+    let json = serde_json::to_vec(value)?;
+    stream.write_all(&[&(json.len() as u16).to_be_bytes()[..], &json].concat()).await?;
+    stream.flush().await
+}
+
+async fn read<T: DeserializeOwned>(stream: &mut Stream) -> io::Result<T> {
+    let malformed = || io::Error::other("the greeting is malformed");
+    let (length, mut buffer) = (usize::from(stream.read_u16().await?), [0; GREETING_BYTES_MAX]);
+    let json = buffer.get_mut(..length).ok_or_else(malformed)?;
+    stream.read_exact(json).await?;
+    serde_json::from_slice(json).map_err(|_| malformed())
+}
+
+/// Checks only that the peer holds the key of its certificate. The fingerprint is checked after the TLS handshake,
+/// because that check may need a read from the bucket.
+#[derive(Debug)]
+struct ProofOfKey(WebPkiSupportedAlgorithms);
+
+type Signed = Result<HandshakeSignatureValid, rustls::Error>;
+
+impl ServerCertVerifier for ProofOfKey {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(&self, text: &[u8], by: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
+        verify_tls12_signature(text, by, signed, &self.0)
+    }
+
+    fn verify_tls13_signature(&self, text: &[u8], by: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
+        verify_tls13_signature(text, by, signed, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for ProofOfKey {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(&self, text: &[u8], by: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
+        verify_tls12_signature(text, by, signed, &self.0)
+    }
+
+    fn verify_tls13_signature(&self, text: &[u8], by: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signed {
+        verify_tls13_signature(text, by, signed, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustls::sign::{CertifiedKey, SingleCertAndKey};
+    use tokio::net::TcpListener;
+
+    /// Each side expects the fingerprint of the second credentials. Returns the caller's error.
+    async fn meet([caller, dialed]: [&Credentials; 2], [server, published]: [&Credentials; 2]) -> Option<String> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let answering = async {
+            let is_published = |caller: Caller| async move { caller.fingerprint == published.fingerprint };
+            server.answer(listener.accept().await.unwrap().0, is_published).await
+        };
+        let (answer, call) = tokio::join!(answering, caller.dial(NodeId(1), Lane::Data, &address, &dialed.fingerprint));
+        assert_eq!(answer.is_ok(), call.is_ok());
+        call.err().map(|error| error.to_string())
+    }
+
+    #[tokio::test]
+    async fn only_published_keys_of_the_same_cluster_get_a_link() {
+        let [one, two, stranger, foreign] = &["a", "a", "a", "b"].map(|id| Credentials::generate(id).unwrap());
+        assert_eq!(meet([one, two], [two, one]).await, None);
+        assert!(meet([stranger, two], [two, one]).await.unwrap().contains("does not show this certificate"));
+        assert!(meet([one, two], [stranger, one]).await.unwrap().contains("another process"));
+        assert!(meet([foreign, two], [two, foreign]).await.unwrap().contains("different clusters"));
+    }
+
+    #[tokio::test]
+    async fn a_copied_certificate_without_its_key_gets_no_link() {
+        let [one, two, mut thief] = ["a"; 3].map(|id| Credentials::generate(id).unwrap());
+        let key = |of: &Credentials| of.connector.config().client_auth_cert_resolver.resolve(&[], &[]).unwrap();
+        let forged = CertifiedKey::new(key(&one).cert.clone(), key(&thief).key.clone());
+        let forged = Arc::new(SingleCertAndKey::from(forged));
+        let (mut client, mut server) = ((**thief.connector.config()).clone(), (**thief.acceptor.config()).clone());
+        client.client_auth_cert_resolver = forged.clone();
+        server.cert_resolver = forged;
+        (thief.connector, thief.acceptor) = (Arc::new(client).into(), Arc::new(server).into());
+        assert!(meet([&thief, &two], [&two, &one]).await.is_some());
+        assert!(meet([&two, &one], [&thief, &two]).await.is_some());
+    }
+}

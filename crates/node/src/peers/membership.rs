@@ -1,0 +1,267 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The task that drives the membership machine, and the node's handle on that task.
+//!
+//! Owns: only the wiring between the machine, the store, the mesh and the shards' host.
+//! Must not know: the rules of membership and placement, which are in `cluster::members`.
+
+use super::forwarding::Forwarding;
+use super::handshake::Credentials;
+use super::link::{Bounds, FRAME_BYTES_MAX};
+use super::mesh::{Heard, Mesh, Wiring};
+use super::profile;
+use crate::bucket::host::{Claimant, Host, ShardEvent};
+use crate::bucket::store::{Driver, Store, now_us};
+use crate::net::accept;
+use crate::node::Node;
+use crate::process::{machine, random};
+use crate::settings::Settings;
+use cluster::members::{Action, Closed, Config, Incarnation, Joining, Members, NodeState, Profile, View};
+use model::nodes::Advertised;
+use model::{NodeId, ShardId};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::timeout;
+
+/// The mesh drops further observations.
+const HEARD_MAX: usize = 1024;
+/// Further callers wait.
+const CALLS_MAX: usize = 16;
+const JOIN_TIME_MAX: Duration = Duration::from_secs(60);
+/// A stopping node waits this long for its successors.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
+/// Without a goodbye, the peers apply the death rules.
+const LEAVE_TIME_MAX: Duration = Duration::from_secs(2);
+/// A data link outlasts the verdict on a silent peer by this time, because a broken link closes client connections.
+const LINK_PATIENCE: Duration = Duration::from_secs(3);
+
+type Call = Box<dyn FnOnce(&mut Members, u64) + Send>;
+type ShardEvents = mpsc::UnboundedReceiver<(ShardId, ShardEvent)>;
+
+/// This node's membership in its cluster.
+pub struct Peers {
+    id: NodeId,
+    calls: mpsc::Sender<Call>,
+    published: watch::Receiver<Published>,
+}
+
+#[derive(Default, PartialEq)]
+struct Published {
+    view: View,
+    is_drained: bool,
+    has_left: bool,
+}
+
+struct Task {
+    node: Arc<Node>,
+    host: Arc<Host>,
+    mesh: Arc<Mesh>,
+    members: Members,
+    driver: Driver,
+    published: watch::Sender<Published>,
+}
+
+impl Peers {
+    /// Opens the cluster port, joins the cluster, and starts to take shards. Sets `node.peers`.
+    ///
+    /// # Errors
+    /// The port cannot be bound, the store does not answer, or a running process has the configured id.
+    #[expect(clippy::too_many_arguments, reason = "this function connects the parts of a cluster member")]
+    pub async fn start(
+        node: &Arc<Node>,
+        host: Arc<Host>,
+        events: ShardEvents,
+        store: &Store,
+        settings: &Settings,
+        cluster_id: &str,
+        listeners: Vec<Advertised>,
+        http: SocketAddr,
+    ) -> Result<Arc<Peers>, String> {
+        let unbound = |error| format!("cannot listen on {} for other nodes: {error}", settings.cluster_bind);
+        let listener = accept::listen(settings.cluster_bind).map_err(unbound)?;
+        let credentials = Credentials::generate(cluster_id).map_err(|why| format!("cannot make a key: {why}"))?;
+        let profile = Profile {
+            incarnation: Incarnation { started_ms: node.clock.now().wall_ms, nonce: random::seed() },
+            fingerprint: credentials.fingerprint.clone(),
+            ..profile::describe(settings, listener.local_addr().map_err(unbound)?, http, &listeners)
+        };
+        let joining = timeout(JOIN_TIME_MAX, join(store, settings, profile, node.shards.len() as u32));
+        let members = joining.await.map_err(|_| format!("cannot join the cluster: {store} does not answer"))??;
+
+        let id = members.id();
+        let (heard, observations) = mpsc::channel(HEARD_MAX);
+        let (handler, metrics) = (Forwarding::start(node, id, settings), node.metrics.clone());
+        let wiring = Wiring { local: id, credentials, bounds: bounds(settings), metrics, handler, heard };
+        let (mesh, published) = (Mesh::start(wiring, listener), watch::Sender::default());
+        let task = Task { node: node.clone(), host, mesh, members, driver: Driver::new(store), published };
+        task.publish();
+
+        let (calls, received) = mpsc::channel(CALLS_MAX);
+        let peers = Arc::new(Peers { id, calls, published: task.published.subscribe() });
+        let (running, failure) = (tokio::spawn(task.run(observations, events, received)), node.failure.clone());
+        tokio::spawn(async move {
+            if running.await.is_err_and(|error| error.is_panic()) {
+                failure.report("a bug ended the membership task".to_owned());
+            }
+        });
+        Ok(node.peers.get_or_init(|| peers).clone())
+    }
+
+    pub fn node_id(&self) -> NodeId {
+        self.id
+    }
+
+    pub fn view(&self) -> View {
+        self.published.borrow().view.clone()
+    }
+
+    /// Runs `call` with the machine and the time. Returns `None` if the task has ended.
+    pub async fn ask<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut Members, u64) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (reply, answer) = oneshot::channel();
+        self.calls.send(Box::new(|members, now_us| drop(reply.send(call(members, now_us))))).await.ok()?;
+        answer.await.ok()
+    }
+
+    /// Returns false if the view does not meet the condition in time.
+    pub async fn sees(&self, time_max: Duration, condition: impl Fn(&View) -> bool) -> bool {
+        self.wait(time_max, |published| condition(&published.view)).await
+    }
+
+    /// Hands over all shards for a stop. Returns when other nodes serve the shards, or when no node can take them.
+    pub async fn drain(&self) {
+        self.ask(Members::stop).await;
+        if !self.wait(DRAIN_TIME_MAX, |published| published.is_drained).await {
+            tracing::warn!("stopping before other nodes serve all shards of this node");
+        }
+    }
+
+    /// Says goodbye, after which the peers close their links to this node.
+    pub async fn leave(&self) {
+        self.ask(Members::leave).await;
+        if !self.wait(LEAVE_TIME_MAX, |published| published.has_left).await {
+            tracing::warn!("the bucket did not take this node's goodbye, so other nodes may list this node as dead");
+        }
+    }
+
+    async fn wait(&self, time_max: Duration, condition: impl Fn(&Published) -> bool) -> bool {
+        let mut published = self.published.clone();
+        matches!(timeout(time_max, published.wait_for(condition)).await, Ok(Ok(_)))
+    }
+}
+
+async fn join(store: &Store, settings: &Settings, profile: Profile, shard_count: u32) -> Result<Members, String> {
+    let config = Config {
+        dead_after_us: settings.cluster_dead_after_ms * 1000,
+        balance_delay_us: settings.cluster_balance_delay_ms * 1000,
+        ..Config::new(shard_count)
+    };
+    let mut joining = Joining::new(profile, settings.node_id.map(|id| NodeId(id as u32)), config);
+    let mut driver = Driver::new(store);
+    loop {
+        driver.turn(&mut joining).await;
+        if let Some(outcome) = joining.poll_joined(now_us()) {
+            return outcome.map_err(|why| format!("{why}: stop that process, or change or omit --node-id"));
+        }
+    }
+}
+
+fn bounds(settings: &Settings) -> Bounds {
+    Bounds {
+        frame_bytes_max: FRAME_BYTES_MAX,
+        queued_bytes_max: settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes) / 4,
+        silence_max: Duration::from_millis(settings.cluster_dead_after_ms) + LINK_PATIENCE,
+    }
+}
+
+impl Task {
+    async fn run(mut self, mut heard: mpsc::Receiver<Heard>, mut events: ShardEvents, mut calls: mpsc::Receiver<Call>) {
+        loop {
+            self.driver.pump(&mut self.members);
+            // Clients must see a shard's new state before the shard refuses their commands.
+            self.publish();
+            while let Some(action) = self.members.poll_action() {
+                self.act(action);
+            }
+            tokio::select! {
+                () = self.driver.turn(&mut self.members) => {}
+                Some(heard) = heard.recv() => self.handle_heard(heard),
+                Some((shard, event)) = events.recv() => self.handle_event(shard, event),
+                Some(call) = calls.recv() => call(&mut self.members, now_us()),
+            }
+        }
+    }
+
+    fn handle_heard(&mut self, heard: Heard) {
+        match heard {
+            Heard::Message(from, message) => self.members.handle_message(now_us(), from, message),
+            Heard::Refused(peer) => self.members.handle_refused(now_us(), peer),
+            Heard::Stranger(node) => self.members.handle_stranger(now_us(), node),
+        }
+    }
+
+    fn handle_event(&mut self, shard: ShardId, event: ShardEvent) {
+        let metrics = &self.node.metrics.cluster;
+        match event {
+            ShardEvent::Serving { epoch } => {
+                metrics.opened.add(1);
+                self.members.handle_serving(now_us(), shard, epoch);
+            }
+            ShardEvent::Closed(closed) => {
+                match closed {
+                    Closed::Released => metrics.released.add(1),
+                    Closed::Lost => metrics.lost.add(1),
+                    Closed::Failed => metrics.failed.add(1),
+                    Closed::Overtaken { .. } => {}
+                }
+                self.members.handle_closed(now_us(), shard, closed);
+            }
+        }
+    }
+
+    fn act(&self, action: Action) {
+        let node_id = self.members.id();
+        match action {
+            Action::Send { to, message } => self.mesh.send(to, &message),
+            Action::Take { shard, after } => self.host.take(shard, Claimant { node_id, after }),
+            Action::Release(shard) => self.host.release(shard),
+            Action::Abandon(shard) => self.host.abandon(shard),
+            Action::Superseded => self.node.failure.report(format!(
+                "a newer process runs as node {node_id}: give each process its own node.id and its own data_dir"
+            )),
+        }
+    }
+
+    fn publish(&self) {
+        let (members, table) = (&self.members, Arc::new(self.members.table()));
+        if *self.node.catalog.load().nodes() != table {
+            self.node.catalog.rcu(|catalog| catalog.with_nodes(table.clone()));
+        }
+        let new = Published { view: members.view(), is_drained: members.is_drained(), has_left: members.has_left() };
+        if *self.published.borrow() != new {
+            log_changes(&self.published.borrow().view, &new.view);
+            self.mesh.follow(&new.view);
+            self.published.send_replace(new);
+        }
+    }
+}
+
+fn log_changes(old: &View, new: &View) {
+    for (id, node) in &new.nodes {
+        if old.nodes.get(id).is_some_and(|old| (old.state, &old.profile) == (node.state, &node.profile)) {
+            continue;
+        }
+        let address = &node.profile.address;
+        match node.state {
+            NodeState::Active => tracing::info!(%address, "node {id} is a member"),
+            NodeState::Draining => tracing::info!(%address, "node {id} is handing over its shards"),
+            NodeState::Drained => tracing::info!(%address, "node {id} is drained"),
+            NodeState::Left => tracing::info!(%address, "node {id} has left"),
+            NodeState::CutOff => tracing::warn!(%address, "node {id} cannot write to the bucket"),
+            NodeState::Dead => tracing::warn!(%address, "node {id} is dead: its beats and its puts have stopped"),
+        }
+    }
+}

@@ -1,0 +1,271 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Keeps connections to all running peers.
+//!
+//! Each node dials every peer to send its own beats, so each node notices a closed port. The node with the lower id
+//! also dials the pair's data link.
+//!
+//! Owns: the inner port, the tasks of all connections, and the bounds on callers that have proven nothing yet.
+//! Must not know: the meaning of beats or data.
+
+use super::handshake::{Caller, Credentials, Lane, Stream};
+use super::link::{Bounds, Link, LinkHandler};
+use crate::bucket::store::now_us;
+use crate::net::log_limit::LogLimit;
+use bytes::Bytes;
+use cluster::members::{Message, Profile, View};
+use model::NodeId;
+use ops::Metrics;
+use parking_lot::Mutex;
+use std::collections::{HashMap, VecDeque};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+/// A further caller evicts the oldest unfinished handshake. rustls buffers at most 64 KiB for each handshake.
+const HANDSHAKES_MAX: usize = 128;
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
+/// An unknown caller waits this long for the read of its node object.
+const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(3);
+const RETRY_FIRST: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+/// The first warning waits longer than the verdict on a dead peer usually takes.
+const WARN_FIRST: Duration = Duration::from_secs(3);
+const WARN_AGAIN: Duration = Duration::from_secs(60);
+/// The bound on one beat, and on a peer's unsent beats. A beat takes about 80 bytes for each shard.
+const BEAT_BYTES_MAX: usize = 64 << 10;
+
+/// An observation for the membership machine. Every kind recurs, so a full channel may drop the observation.
+pub enum Heard {
+    Message(NodeId, Message),
+    Refused(NodeId),
+    Stranger(NodeId),
+}
+
+/// The parts that a mesh works with.
+pub struct Wiring {
+    pub local: NodeId,
+    pub credentials: Credentials,
+    pub bounds: Bounds,
+    pub metrics: Arc<Metrics>,
+    pub handler: Arc<dyn LinkHandler>,
+    pub heard: mpsc::Sender<Heard>,
+}
+
+pub struct Mesh {
+    wiring: Wiring,
+    peers: Mutex<HashMap<NodeId, Peer>>,
+    peer_added: Notify,
+    /// A data link holds its peer's lock from `up` to `down`, so the links of two processes with one id cannot overlap.
+    data_turns: Mutex<HashMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
+    log_limit: LogLimit,
+}
+
+/// The connections to one process. Dropping the value closes the connections.
+struct Peer {
+    profile: Arc<Profile>,
+    beats: Option<Link>,
+    _dialers: Vec<Task>,
+    accepted: HashMap<Lane, Task>,
+}
+
+/// A task that ends with its handle.
+struct Task(JoinHandle<()>);
+
+/// Closes a link and reports the link's end, also if the link's task is aborted.
+struct Closer<'a>(&'a Link, Option<&'a dyn LinkHandler>);
+
+impl Mesh {
+    pub fn start(wiring: Wiring, listener: TcpListener) -> Arc<Mesh> {
+        let mesh = Arc::new(Mesh {
+            wiring,
+            peers: Mutex::default(),
+            peer_added: Notify::new(),
+            data_turns: Mutex::default(),
+            log_limit: LogLimit::default(),
+        });
+        tokio::spawn(mesh.clone().accept(listener));
+        mesh
+    }
+
+    /// Connects to the running peers of `view`, and disconnects from all other processes.
+    pub fn follow(self: &Arc<Mesh>, view: &View) {
+        let running = view.nodes.iter().filter(|(id, node)| **id != self.wiring.local && node.state.is_running());
+        let mut peers = self.peers.lock();
+        peers.retain(|id, peer| running.clone().any(|(other, node)| other == id && node.profile == peer.profile));
+        for (&id, node) in running {
+            peers.entry(id).or_insert_with(|| {
+                let lanes = [Lane::Beats].into_iter().chain((self.wiring.local < id).then_some(Lane::Data));
+                let dialers = lanes.map(|lane| Task(tokio::spawn(self.clone().dial(id, node.profile.clone(), lane))));
+                Peer { profile: node.profile.clone(), beats: None, _dialers: dialers.collect(), accepted: [].into() }
+            });
+        }
+        self.peer_added.notify_waiters();
+    }
+
+    /// Drops the message if the peer has no connection or does not read.
+    pub fn send(&self, to: NodeId, message: &Message) {
+        let link = self.peers.lock().get(&to).and_then(|peer| peer.beats.clone());
+        if let Some(link) = link.filter(|link| link.queued_bytes() < BEAT_BYTES_MAX) {
+            link.send(message.encode());
+        }
+    }
+
+    fn tell(&self, heard: Heard) {
+        let _ = self.wiring.heard.try_send(heard);
+    }
+
+    /// Runs `change` if the running process of node `id` has this fingerprint.
+    fn with_peer<T>(&self, id: NodeId, fingerprint: &str, change: impl FnOnce(&mut Peer) -> T) -> Option<T> {
+        self.peers.lock().get_mut(&id).filter(|peer| peer.profile.fingerprint == fingerprint).map(change)
+    }
+
+    async fn dial(self: Arc<Mesh>, peer: NodeId, profile: Arc<Profile>, lane: Lane) {
+        loop {
+            let (stream, link) = (self.connect(peer, &profile, lane).await, self.link(peer, lane));
+            if lane == Lane::Beats {
+                self.with_peer(peer, &profile.fingerprint, |peer| peer.beats = Some(link.clone()));
+            }
+            self.clone().carry(link, lane, stream).await;
+            sleep(RETRY_FIRST).await;
+        }
+    }
+
+    async fn connect(&self, peer: NodeId, profile: &Profile, lane: Lane) -> Stream {
+        let (mut wait, mut warn_at) = (RETRY_FIRST, Instant::now() + WARN_FIRST);
+        loop {
+            let dialing = self.wiring.credentials.dial(self.wiring.local, lane, &profile.address, &profile.fingerprint);
+            let error = match in_time(dialing).await {
+                Ok(stream) => return stream,
+                Err(error) => error,
+            };
+            if error.kind() == io::ErrorKind::ConnectionRefused && lane == Lane::Beats {
+                self.tell(Heard::Refused(peer));
+            }
+            if Instant::now() >= warn_at {
+                warn_at = Instant::now() + WARN_AGAIN;
+                let (address, advice) = (&profile.address, advice(&profile.address));
+                tracing::warn!(?lane, "cannot reach node {peer} at {address}: {error}. {advice}");
+            }
+            sleep(wait).await;
+            wait = RETRY_MAX.min(wait * 2);
+        }
+    }
+
+    async fn accept(self: Arc<Mesh>, listener: TcpListener) {
+        let mut handshakes = VecDeque::<Task>::new();
+        loop {
+            let Ok((socket, address)) = listener.accept().await else {
+                self.wiring.metrics.accept_failures.add(1);
+                sleep(RETRY_FIRST).await;
+                continue;
+            };
+            handshakes.retain(|task| !task.0.is_finished());
+            if handshakes.len() == HANDSHAKES_MAX {
+                handshakes.pop_front();
+                self.wiring.metrics.cluster.refusals.add(1);
+            }
+            handshakes.push_back(Task(tokio::spawn(self.clone().admit(socket, address))));
+        }
+    }
+
+    async fn admit(self: Arc<Mesh>, socket: TcpStream, address: SocketAddr) {
+        match in_time(self.wiring.credentials.answer(socket, |caller| self.is_published(caller))).await {
+            Ok((Caller { node, lane, fingerprint }, stream)) => {
+                let carrying = self.clone().carry(self.link(node, lane), lane, stream);
+                // A peer dials again only after giving up its earlier connection.
+                self.with_peer(node, &fingerprint, |peer| peer.accepted.insert(lane, Task(tokio::spawn(carrying))));
+            }
+            Err(error) => {
+                self.wiring.metrics.cluster.refusals.add(1);
+                if self.log_limit.admits(now_us()) {
+                    tracing::info!(%address, %error, "refused a connection to the cluster port");
+                }
+            }
+        }
+    }
+
+    async fn is_published(&self, caller: Caller) -> bool {
+        let deadline = Instant::now() + LOOK_UP_TIME_MAX;
+        while Instant::now() < deadline {
+            let added = self.peer_added.notified();
+            if self.with_peer(caller.node, &caller.fingerprint, |_| ()).is_some() {
+                return true;
+            }
+            // Strangers get only half of the channel, so strangers cannot crowd out beats.
+            if self.wiring.heard.capacity() > self.wiring.heard.max_capacity() / 2 {
+                self.tell(Heard::Stranger(caller.node));
+            }
+            let _ = timeout(2 * RETRY_FIRST, added).await;
+        }
+        false
+    }
+
+    fn link(&self, peer: NodeId, lane: Lane) -> Link {
+        let bounds = match lane {
+            Lane::Beats => Bounds { frame_bytes_max: BEAT_BYTES_MAX, queued_bytes_max: u64::MAX, ..self.wiring.bounds },
+            Lane::Data => self.wiring.bounds,
+        };
+        Link::new(peer, bounds, self.wiring.metrics.clone())
+    }
+
+    async fn carry(self: Arc<Mesh>, link: Link, lane: Lane, stream: Stream) {
+        match lane {
+            Lane::Beats => self.carry_beats(&link, stream).await,
+            Lane::Data => self.carry_data(&link, stream).await,
+        }
+    }
+
+    async fn carry_beats(&self, link: &Link, stream: Stream) {
+        let (peer, _closer) = (link.peer(), Closer(link, None));
+        let deliver = |frames: Vec<Bytes>| {
+            let messages = frames.iter().filter_map(|frame| Message::decode(frame));
+            messages.for_each(|message| self.tell(Heard::Message(peer, message)));
+        };
+        let cause = link.run(stream, deliver).await;
+        tracing::debug!(node = peer.0, %cause, "a connection for beats ended");
+    }
+
+    async fn carry_data(&self, link: &Link, stream: Stream) {
+        let (peer, handler) = (link.peer(), &*self.wiring.handler);
+        let turn = self.data_turns.lock().entry(peer).or_default().clone();
+        let _turn = turn.lock().await;
+        let _closer = Closer(link, Some(handler));
+        tracing::info!("linked to node {peer}");
+        handler.up(link.clone());
+        let cause = link.run(stream, |frames| handler.frames(peer, frames)).await;
+        self.wiring.metrics.cluster.link_breaks.add(1);
+        tracing::info!(%cause, "the link to node {peer} broke");
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Drop for Closer<'_> {
+    fn drop(&mut self) {
+        self.0.close();
+        if let Some(handler) = self.1 {
+            handler.down(self.0.peer());
+        }
+    }
+}
+
+async fn in_time<T>(handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(HANDSHAKE_TIME_MAX, handshake).await?
+}
+
+fn advice(address: &str) -> &'static str {
+    if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback()) {
+        "If that node runs on another machine, start every node with --cluster 0.0.0.0:PORT"
+    } else {
+        "Check the firewall, and cluster.bind and cluster.advertise of that node"
+    }
+}

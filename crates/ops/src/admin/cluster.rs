@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The nodes of a cluster, and the owners of the shards.
+//!
+//! Owns: the shapes and the rights of these operations. Must not know: how nodes find each other or hand over a shard.
+
+use super::listing::{Key, Row, Selector};
+use super::{Admin, AdminError, Page, Query, Result, Right};
+use crate::api::shape::{objects, requests, words};
+use model::{NodeId, ShardId};
+
+/// The cluster as the answering node sees it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Cluster {
+    pub nodes: Vec<ClusterNode>,
+    pub shards: Vec<ClusterShard>,
+}
+
+objects! {
+    /// A node. A node that has died or left stays in the list for 10 minutes.
+    ClusterNode {
+        /// The node's id, which clients see as the broker's id.
+        id: u32,
+        /// The node's zone.
+        zone: Option<String>,
+        /// The node's state.
+        state: NodeWord,
+        /// Beats flow in both directions between this node and the answering node.
+        reachable: bool,
+        /// This node gave the answer.
+        is_local: bool,
+        /// The address at which other nodes connect; null outside a cluster.
+        address: Option<String>,
+        /// The address of the node's HTTP server; null outside a cluster.
+        http: Option<String>,
+        /// The version of the node's binary.
+        version: String,
+        /// The shards that the node opens, serves or releases.
+        shards: Vec<u32>,
+    }
+
+    /// A shard with its owner.
+    ClusterShard {
+        /// The shard's number.
+        id: u32,
+        /// The node that opens, serves or releases the shard.
+        node: Option<u32>,
+        /// Grows with every change of the owner; null outside a cluster.
+        epoch: Option<u32>,
+        /// The shard's state.
+        state: ShardWord,
+        /// An operator moved the shard recently, so balancing rests.
+        pinned: bool,
+    }
+}
+
+words! {
+    /// The state of a node.
+    NodeWord {
+        /// The node takes its share of the shards.
+        Active = "active",
+        /// The node is handing over its shards.
+        Draining = "draining",
+        /// The node runs without shards, and may be stopped.
+        Drained = "drained",
+        /// The node runs, but cannot write to the bucket.
+        CutOff = "cut_off",
+        /// The node fell silent.
+        Dead = "dead",
+        /// The node stopped in good order.
+        Left = "left",
+    }
+
+    /// The state of a shard.
+    ShardWord {
+        /// A node is claiming or loading the shard.
+        Opening = "opening",
+        /// The owner answers clients.
+        Serving = "serving",
+        /// The owner is handing the shard over.
+        Releasing = "releasing",
+        /// No node has taken the shard yet.
+        Unowned = "unowned",
+        /// The shard failed to open. The nodes' logs give the reason.
+        Failed = "failed",
+    }
+}
+
+requests! {
+    /// Hands a shard to another node.
+    ShardMove {
+        /// The id of the new owner.
+        node: u32,
+    }
+}
+
+impl Row for ClusterNode {
+    const PLURAL: &'static str = "nodes";
+}
+
+impl Row for ClusterShard {
+    const PLURAL: &'static str = "shards";
+}
+
+impl ClusterNode {
+    pub fn is_running(&self) -> bool {
+        !matches!(self.state, NodeWord::Dead | NodeWord::Left)
+    }
+}
+
+impl Admin {
+    pub fn nodes(&self, query: &Query) -> Result<Page<ClusterNode>> {
+        self.require(Right::Monitor)?;
+        page_by_number(self.host.cluster().nodes, query, |node| node.id)
+    }
+
+    pub fn shards(&self, query: &Query) -> Result<Page<ClusterShard>> {
+        self.require(Right::Monitor)?;
+        page_by_number(self.host.cluster().shards, query, |shard| shard.id)
+    }
+
+    /// Returns after other nodes serve all shards of the node.
+    pub async fn drain_node(&self, id: &str) -> Result<()> {
+        self.require(Right::Administer)?;
+        self.host.drain_node(NodeId(number("node", id)?)).await
+    }
+
+    /// Returns after the new owner serves the shard.
+    pub async fn move_shard(&self, id: &str, change: &ShardMove) -> Result<()> {
+        self.require(Right::Administer)?;
+        self.host.move_shard(ShardId(number("shard", id)?), NodeId(change.node)).await
+    }
+}
+
+fn number(noun: &str, id: &str) -> Result<u32> {
+    id.parse().map_err(|_| AdminError::not_found(noun, id))
+}
+
+fn page_by_number<T>(rows: Vec<T>, query: &Query, id: fn(&T) -> u32) -> Result<Page<T>> {
+    let mut selector = Selector::new(query)?;
+    for row in rows {
+        let number = id(&row);
+        selector.offer(Key { measure: number.into(), ..Key::named(&number.to_string()) }, row);
+    }
+    Ok(selector.finish())
+}
