@@ -8,6 +8,7 @@ use crate::access::logins::Logins;
 use crate::net::holders::Holders;
 use crate::net::loops::Loops;
 use crate::peers::Peers;
+use crate::peers::forwarding::Forwarding;
 use crate::process::clock::Clock;
 use crate::process::failure::Failure;
 use crate::quotas::Usage;
@@ -27,6 +28,8 @@ pub struct Node {
     pub health: Arc<Health>,
     pub failure: Failure,
     pub holders: Holders,
+    /// Set in a cluster, where every command goes through the router, even to a local shard.
+    pub forwarding: OnceLock<Arc<Forwarding>>,
     /// The latest published catalog, against which heads resolve names.
     pub catalog: ArcSwap<Catalog>,
     pub shards: Vec<ShardCell>,
@@ -66,6 +69,7 @@ impl Node {
             health: parts.health,
             failure: parts.failure,
             holders: Holders::default(),
+            forwarding: OnceLock::new(),
             catalog: ArcSwap::from_pointee(Catalog::default()),
             shards: shards.into_iter().enumerate().map(|(n, shard)| ShardCell::new(ShardId(n as u32), shard)).collect(),
             wal: WalQueue::default(),

@@ -21,6 +21,8 @@ mod gateway;
 mod hosting;
 mod message;
 mod replicas;
+#[cfg(test)]
+mod tests;
 
 pub use message::{Event, Message, Request, Tenure, VERSION, Version};
 

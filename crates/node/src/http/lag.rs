@@ -7,7 +7,9 @@
 //! Owns: this cache and the bound on series. Must not know: how lag is counted or printed.
 
 use crate::admin::RocketMqDialect;
+use crate::node::Node;
 use kernel::auth::registry::DEFAULT_NAMESPACE;
+use model::ShardId;
 use ops::admin::Admin;
 use ops::admin::groups::Lags;
 use ops::metrics::rocketmq::Census;
@@ -26,6 +28,13 @@ pub struct Lag {
     last: Mutex<Option<(Instant, GroupLevels)>>,
     /// The start of the latest count, successful or not.
     tried: Mutex<Option<Instant>>,
+}
+
+/// In a cluster only the owner of the default namespace reports lag, so a sum over the nodes counts each group once.
+pub fn is_counted_here(node: &Node) -> bool {
+    let catalog = node.catalog.load();
+    let nodes = catalog.nodes();
+    !nodes.is_cluster() || nodes.owner(ShardId::META).is_some_and(|owner| owner.id == nodes.local)
 }
 
 impl Lag {

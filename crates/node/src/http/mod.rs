@@ -265,7 +265,12 @@ async fn metrics_text(pages: &Pages) -> Response {
 async fn levels(pages: &Pages) -> Levels {
     let disk = pages.disk.look().await;
     let node = pages.node.get();
-    let groups = match pages.host.get().zip(pages.rocketmq.get()) {
+    let groups = match pages
+        .host
+        .get()
+        .zip(pages.rocketmq.get())
+        .filter(|_| node.is_some_and(|node| lag::is_counted_here(node)))
+    {
         Some((host, rocketmq)) => pages.lag.look(&Admin::operator(host.clone()), rocketmq).await,
         None => None,
     };
@@ -276,6 +281,7 @@ async fn levels(pages: &Pages) -> Levels {
         started_at_s: pages.about.started_at_ms / 1000,
         shards: node.map(about::figures).unwrap_or_default(),
         mailbox_bytes: node.map_or(0, |node| about::mailbox_bytes(node)),
+        forward: node.and_then(|node| node.forwarding.get()).map(|forwarding| forwarding.levels()),
         session_bytes: pages.about.memory.used_bytes() as u64,
         session_refusals: pages.about.memory.refusal_count(),
         resident_bytes: crate::process::machine::resident_bytes(),

@@ -13,10 +13,12 @@ use crate::net::accept::{self, Accepted, Shared};
 use crate::net::connection::End;
 use crate::net::driver::Driver;
 use crate::net::listener::Bound;
+use crate::net::outbox::Delivery;
 use crate::node::Node;
 use bytes::BytesMut;
 use contract::settings::Values;
 use contract::{CallId, Close, Machine, MachineHead, Part};
+use model::Now;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -78,7 +80,12 @@ async fn run<M: JsonMachine>(node: Arc<Node>, mut stream: TcpStream, mut driver:
             return Ok(End::Closed);
         }
         for delivery in deliveries.drain(..) {
-            driver.deliver(node.clock.now(), &node.catalog.load(), delivery);
+            let (now, catalog) = (node.clock.now(), node.catalog.load());
+            if let Delivery::Lost(shard) = delivery {
+                send_commands(&mut driver, now);
+                driver.take_loss(shard).into_iter().for_each(|reply| driver.deliver(now, &catalog, reply));
+            }
+            driver.deliver(now, &catalog, delivery);
         }
         if let Err(reason) = step(&node, &mut driver, &mut input, &mut output) {
             return Ok(End::Fault(reason));
@@ -134,10 +141,14 @@ fn step<M: JsonMachine>(
         let part = json!({ "call": call.0, "answer": answer, "last": is_last });
         output.extend_from_slice(format!("{part}\n").as_bytes());
     }
+    send_commands(driver, now);
+    driver.report(now);
+    Ok(())
+}
+
+fn send_commands<M: JsonMachine>(driver: &mut Driver<M>, now: Now) {
     while let Some(submission) = driver.poll_command(now) {
         driver.submit(submission);
     }
     driver.flush();
-    driver.report(now);
-    Ok(())
 }

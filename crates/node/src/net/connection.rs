@@ -26,7 +26,7 @@ use crate::shards::shard_cell::MAILBOX_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use contract::memory::Charge;
 use contract::{Close, Stream, Submission};
-use kernel::{Command, Reply};
+use kernel::{Catalog, Command, Reply};
 use model::limits::PAGE_BYTES;
 use model::{Now, Ticket};
 use std::collections::VecDeque;
@@ -338,27 +338,36 @@ impl<S: Stream> Connection<S> {
         if pending.deliveries {
             let catalog = self.node.catalog.load();
             for delivery in deliveries.drain(..) {
-                match &delivery {
-                    Delivery::Reply(ticket, reply) => {
-                        self.unanswered = self.unanswered.saturating_sub(1);
-                        if let Some(has_records) = self.fetch.ended_by(*ticket, reply) {
-                            self.note_records(now, has_records);
-                        }
-                    }
-                    Delivery::Records(_) => self.fetch.came = true,
-                    Delivery::Wake(_)
-                    | Delivery::Notice(_)
-                    | Delivery::Checked(_)
-                    | Delivery::Access
-                    | Delivery::Look(_)
-                    | Delivery::Close(_) => {}
+                if let Delivery::Lost(shard) = delivery {
+                    self.send_commands(now);
+                    self.driver.take_loss(shard).into_iter().for_each(|reply| self.deliver(now, &catalog, reply));
                 }
-                self.driver.deliver(now, &catalog, delivery);
+                self.deliver(now, &catalog, delivery);
             }
         }
         if !S::IS_MOSTLY_IDLE {
             self.deliveries = deliveries;
         }
+    }
+
+    fn deliver(&mut self, now: Now, catalog: &Catalog, delivery: Delivery) {
+        match &delivery {
+            Delivery::Reply(ticket, reply) => {
+                self.unanswered = self.unanswered.saturating_sub(1);
+                if let Some(has_records) = self.fetch.ended_by(*ticket, reply) {
+                    self.note_records(now, has_records);
+                }
+            }
+            Delivery::Records(_) => self.fetch.came = true,
+            Delivery::Wake(_)
+            | Delivery::Notice(_)
+            | Delivery::Lost(_)
+            | Delivery::Checked(_)
+            | Delivery::Access
+            | Delivery::Look(_)
+            | Delivery::Close(_) => {}
+        }
+        self.driver.deliver(now, catalog, delivery);
     }
 
     /// The session accepts requests only while their responses can be buffered.
@@ -641,6 +650,7 @@ impl<S: Stream> Connection<S> {
 
     fn mailbox_full(&self) -> bool {
         self.node.shards.iter().any(|cell| cell.mailbox_bytes() > MAILBOX_BYTES_MAX)
+            || self.node.forwarding.get().is_some_and(|forwarding| forwarding.is_congested())
     }
 
     fn next_timeout_us(&self) -> u64 {

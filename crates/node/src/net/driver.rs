@@ -50,6 +50,8 @@ pub struct Driver<S: Session> {
     check: Option<JoinHandle<()>>,
     /// The shards that received commands since the last flush.
     mailed: Vec<ShardId>,
+    /// In a cluster, the commands since the last flush.
+    unrouted: Vec<Submission>,
     has_submitted: bool,
     /// The current step has run commands.
     has_flushed: bool,
@@ -75,6 +77,7 @@ impl<S: Session> Driver<S> {
             gate,
             check: None,
             mailed: Vec::new(),
+            unrouted: Vec::new(),
             has_submitted: false,
             has_flushed: false,
             activity: None,
@@ -98,6 +101,7 @@ impl<S: Session> Driver<S> {
             Delivery::Wake(watch) => Event::Wake(watch),
             Delivery::Records(records) => Event::Records(records),
             Delivery::Notice(notice) => Event::Notice(notice),
+            Delivery::Lost(shard) => Event::ShardLost(shard),
             Delivery::Checked(checked) => {
                 self.check = None;
                 Event::Verdict(self.gate.checked(&catalog.access, checked))
@@ -108,6 +112,15 @@ impl<S: Session> Driver<S> {
             Delivery::Look(sender) => return drop(sender.send(self.view())),
         };
         self.session.handle_event(now, catalog, event);
+    }
+
+    /// Returns the error replies that the transport must deliver ahead of a [`Delivery::Lost`].
+    ///
+    /// The transport first submits and flushes the session's commands, which must not overtake the failed commands.
+    pub fn take_loss(&self, shard: ShardId) -> Vec<Delivery> {
+        let Some(forwarding) = self.node.forwarding.get() else { return Vec::new() };
+        let replies = forwarding.take_loss(&self.node, self.session.ctx().holder, shard);
+        replies.into_iter().map(|(ticket, reply)| Delivery::Reply(ticket, reply)).collect()
     }
 
     /// Records the common name of the client's verified certificate.
@@ -191,6 +204,9 @@ impl<S: Session> Driver<S> {
             );
             return self.outbox.ask_close();
         }
+        if self.node.forwarding.get().is_some() {
+            return self.unrouted.push(Submission { shard, ctx, ticket, command });
+        }
         let Some(cell) = self.node.shard(shard) else {
             if let Some(reply) = Reply::not_owner(&command) {
                 self.outbox.tell(Delivery::Reply(ticket, reply));
@@ -206,6 +222,12 @@ impl<S: Session> Driver<S> {
 
     /// Drains the mailboxes that received commands.
     pub fn flush(&mut self) {
+        if !self.unrouted.is_empty()
+            && let Some(forwarding) = self.node.forwarding.get()
+        {
+            self.has_flushed = true;
+            forwarding.submit(&self.node, std::mem::take(&mut self.unrouted));
+        }
         self.has_flushed |= !self.mailed.is_empty();
         for cell in self.mailed.drain(..).filter_map(|shard| self.node.shard(shard)) {
             cell.drain(&self.node);
@@ -311,7 +333,9 @@ impl<S: Session> Drop for Driver<S> {
         self.metrics.ended.add(1);
         let ctx = self.session.ctx();
         self.node.holders.leave(ctx.holder);
-        if self.has_submitted {
+        if let Some(forwarding) = self.node.forwarding.get() {
+            forwarding.leave(&self.node, ctx.holder, std::mem::take(&mut self.unrouted));
+        } else if self.has_submitted {
             for cell in &self.node.shards {
                 cell.put(Mail::Command { ctx: ctx.clone(), ticket: Ticket(0), command: Command::Gone });
                 // Another task drains the mailbox, because this thread may be unwinding.

@@ -24,6 +24,11 @@ impl Holders {
         (holder, outbox)
     }
 
+    /// Moves the ids of further holders above `first`, away from the ids of other nodes.
+    pub fn count_from(&self, first: HolderId) {
+        self.last.fetch_max(first.0, Ordering::Relaxed);
+    }
+
     /// Unregisters a holder. Later deliveries to the holder are dropped.
     pub fn leave(&self, holder: HolderId) {
         self.outboxes.write().remove(&holder);

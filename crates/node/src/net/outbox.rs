@@ -13,7 +13,7 @@ use contract::users::EditError;
 use contract::view::ConnectionView;
 use kernel::Reply;
 use kernel::queue::{self, Notice};
-use model::Ticket;
+use model::{ShardId, Ticket};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,6 +28,8 @@ pub enum Delivery {
     /// Queue records for the connection's consumers.
     Records(Vec<queue::Delivery>),
     Notice(Notice),
+    /// The shard has forgotten the holder. The router keeps the error replies until the holder takes them.
+    Lost(ShardId),
     /// The result of a login question that took time.
     Checked(Checked),
     /// Users or permissions changed. Wakes idle connections, so they check their access again.

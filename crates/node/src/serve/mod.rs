@@ -6,7 +6,7 @@
 //!
 //! Must not know: how the parts work, or any particular protocol.
 
-mod budget;
+pub mod budget;
 mod listeners;
 mod report;
 mod stop;

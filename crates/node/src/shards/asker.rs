@@ -6,14 +6,16 @@
 //!
 //! At most `IN_FLIGHT_MAX` commands are in flight, and the task yields between waves. Client commands therefore
 //! interleave with a scan of thousands of partitions. These commands set no watches and create no session state, so
-//! dropping the client needs no cleanup at the shards.
+//! dropping the client needs no cleanup at the shards. Only a cluster's router must forget the holder.
 
 use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
 use crate::shards::shard_cell::Mail;
+use contract::Submission;
 use kernel::auth::Principal;
 use kernel::{Command, Ctx, Reply};
 use model::{HolderId, NamespaceId, ShardId, Ticket};
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,32 +80,17 @@ impl ShardClient {
     ) -> Result<(), NoReply> {
         let mut numbers = 0..count;
         let mut in_flight = 0;
-        let mut mailed: Vec<ShardId> = Vec::new();
         loop {
-            for number in numbers.by_ref().take(IN_FLIGHT_MAX - in_flight) {
-                let (shard, command) = ask(number);
-                let Some(cell) = self.node.shard(shard) else {
-                    if let Some(reply) = Reply::not_owner(&command) {
-                        take(number, reply);
-                    }
-                    continue;
-                };
-                cell.put(Mail::Command { ctx: self.ctx.clone(), ticket: Ticket(number as u64), command });
-                in_flight += 1;
-                if !mailed.contains(&shard) {
-                    mailed.push(shard);
-                }
+            let wave: Vec<_> = numbers
+                .by_ref()
+                .take(IN_FLIGHT_MAX - in_flight)
+                .map(|number| self.submission(number, ask(number)))
+                .collect();
+            in_flight += wave.len();
+            if in_flight == 0 {
+                return Ok(());
             }
-            for shard in mailed.drain(..) {
-                if let Some(cell) = self.node.shard(shard) {
-                    cell.drain(&self.node);
-                }
-            }
-            match in_flight {
-                0 if numbers.is_empty() => return Ok(()),
-                0 => continue,
-                _ => {}
-            }
+            self.send(wave);
             let outbox = &self.outbox;
             // `true` ignores the finish request, so these commands can complete during a graceful shutdown.
             let arrived = poll_fn(|context| outbox.poll(context, true));
@@ -111,10 +98,17 @@ impl ShardClient {
             if outbox.take(&mut self.deliveries).close_asked {
                 return Err(NoReply::Stopping);
             }
+            let mut answered = |(ticket, reply): (Ticket, Reply)| {
+                in_flight -= 1;
+                take(ticket.0 as usize, reply);
+            };
             for delivery in self.deliveries.drain(..) {
-                if let Delivery::Reply(ticket, reply) = delivery {
-                    in_flight -= 1;
-                    take(ticket.0 as usize, reply);
+                match (delivery, self.node.forwarding.get()) {
+                    (Delivery::Reply(ticket, reply), _) => answered((ticket, reply)),
+                    (Delivery::Lost(shard), Some(forwarding)) => {
+                        forwarding.take_loss(&self.node, self.holder, shard).into_iter().for_each(&mut answered);
+                    }
+                    _ => {}
                 }
             }
             tokio::task::yield_now().await;
@@ -133,16 +127,35 @@ impl ShardClient {
 
     /// Sends a command that has no reply.
     pub fn tell(&self, shard: ShardId, command: Command) {
-        if let Some(cell) = self.node.shard(shard) {
-            cell.put(Mail::Command { ctx: self.ctx.clone(), ticket: Ticket(0), command });
-            cell.drain(&self.node);
+        self.send(vec![self.submission(0, (shard, command))]);
+    }
+
+    fn submission(&self, number: usize, (shard, command): (ShardId, Command)) -> Submission {
+        Submission { shard, ctx: self.ctx.clone(), ticket: Ticket(number as u64), command }
+    }
+
+    fn send(&self, wave: Vec<Submission>) {
+        if let Some(forwarding) = self.node.forwarding.get() {
+            return forwarding.submit(&self.node, wave);
         }
+        let shards: BTreeSet<ShardId> = wave.iter().map(|submission| submission.shard).collect();
+        for Submission { shard, ctx, ticket, command } in wave {
+            if let Some(cell) = self.node.shard(shard) {
+                cell.put(Mail::Command { ctx, ticket, command });
+            } else if let Some(reply) = Reply::not_owner(&command) {
+                self.outbox.tell(Delivery::Reply(ticket, reply));
+            }
+        }
+        shards.into_iter().filter_map(|shard| self.node.shard(shard)).for_each(|cell| cell.drain(&self.node));
     }
 }
 
 impl Drop for ShardClient {
     fn drop(&mut self) {
         self.node.holders.leave(self.holder);
+        if let Some(forwarding) = self.node.forwarding.get() {
+            forwarding.leave(&self.node, self.holder, Vec::new());
+        }
     }
 }
 

@@ -194,6 +194,19 @@ pub struct Metrics {
     protocols: Mutex<BTreeMap<&'static str, Arc<ProtocolMetrics>>>,
 }
 
+/// The commands between this node and its peers. `cluster::forward::Figures` explains the fields.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ForwardLevels {
+    pub sent: u64,
+    pub served: u64,
+    pub returned: u64,
+    pub in_doubt: u64,
+    pub refused: u64,
+    pub unconfirmed: u64,
+    pub waiting_bytes: u64,
+    pub in_flight_bytes: u64,
+}
+
 /// Values sampled at scrape time.
 #[derive(Clone, Debug, Default)]
 pub struct Levels {
@@ -205,6 +218,8 @@ pub struct Levels {
     /// The shards on this node, by number.
     pub shards: BTreeMap<u32, ShardFigures>,
     pub mailbox_bytes: u64,
+    /// `None` outside a cluster.
+    pub forward: Option<ForwardLevels>,
     pub session_bytes: u64,
     /// Times that the session memory refused a client.
     pub session_refusals: u64,

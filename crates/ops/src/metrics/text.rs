@@ -115,6 +115,7 @@ impl Collector for Scrape {
         self.cluster(page)?;
         self.connections(page)?;
         self.requests(page)?;
+        self.forwarding(page)?;
         self.groups(page)?;
         self.memory(page)?;
         self.log(page)?;
@@ -209,6 +210,26 @@ impl Scrape {
         page.counts("requests", Measure::Count, help, requests)?;
         let help = "Time that shards take to read a fetch's records, excluding the long poll";
         page.durations("fetch_read", help, one(&self.metrics.fetch_read))
+    }
+
+    fn forwarding(&self, page: &mut Page<'_, '_>) -> fmt::Result {
+        let levels = || self.levels.forward.iter();
+        let commands = levels().flat_map(|all| [("sent", all.sent), ("served", all.served)]);
+        let help = "Commands sent to another node, and served for another node";
+        page.counts("forward_commands", Measure::Count, help, labelled("direction", commands))?;
+        let fates = levels().flat_map(|all| {
+            [
+                ("returned", all.returned),
+                ("refused", all.refused),
+                ("in_doubt", all.in_doubt),
+                ("unconfirmed", all.unconfirmed),
+            ]
+        });
+        let help = "Commands that met a lost owner, a broken link or a slow peer";
+        page.counts("forward_disruptions", Measure::Count, help, labelled("outcome", fates))?;
+        let bytes = levels().flat_map(|all| [("waiting", all.waiting_bytes), ("in_flight", all.in_flight_bytes)]);
+        let help = "Commands that wait for an owner, and unanswered records at other nodes";
+        page.levels("forward_backlog", Measure::Bytes, help, labelled("state", bytes))
     }
 
     fn groups(&self, page: &mut Page<'_, '_>) -> fmt::Result {
@@ -500,6 +521,7 @@ mod tests {
         };
         let figures = ShardFigures { tail_bytes: 7, appended_bytes: 99, ..ShardFigures::default() };
         let levels = Levels {
+            forward: Some(Default::default()),
             version: "1.2.3",
             shards: [(0, figures), (1, ShardFigures::default())].into(),
             resident_bytes: Some(1),

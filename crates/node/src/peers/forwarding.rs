@@ -1,0 +1,337 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Drives the node's [`Router`] from sessions, cells, links and a timer.
+//!
+//! Owns: the router's lock. Must not know: where a command goes, or what happens when an owner is lost.
+//!
+//! Outputs enter mailboxes, outboxes and send queues under the lock, which keeps their order. Encoding, decoding,
+//! wakeups and drains happen outside the lock. A cell calls in under its token, so no token is taken under the lock.
+
+use super::link::{Link, LinkHandler};
+use crate::heads;
+use crate::net::loops::Sleeper;
+use crate::net::outbox::Delivery;
+use crate::node::Node;
+use crate::process::random;
+use crate::serve::budget;
+use crate::settings::Settings;
+use crate::shards::shard_cell::{MAILBOX_BYTES_MAX, Mail};
+use bytes::Bytes;
+use cluster::forward::{self, Config, Event, Figures, Input, Message, Output, Router};
+use contract::Submission;
+use kernel::{Effect, Reply};
+use model::{HolderId, NodeId, Now, ShardEpoch, ShardId, Ticket};
+use ops::metrics::ForwardLevels;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// A peer's commands wait while the link to that peer has more unsent bytes than this.
+const LINK_BYTES_MAX: usize = 8 << 20;
+/// A full link is checked again after this time.
+const FULL_LINK_MS: u64 = 2;
+/// A starting node waits this long for the other cells' catalogs. One damaged shard must not keep every node down.
+const CATALOGS_WAIT: Duration = Duration::from_secs(5);
+
+pub struct Forwarding {
+    node: Weak<Node>,
+    state: Mutex<State>,
+    is_congested: AtomicBool,
+    timeout_earlier: Notify,
+    catalog_changed: Notify,
+}
+
+struct State {
+    router: Router,
+    wires: BTreeMap<NodeId, Arc<Wire>>,
+    /// The time at which the timer task runs next.
+    armed_us: Option<u64>,
+}
+
+/// A link with the messages that are not encoded yet.
+struct Wire {
+    link: Link,
+    unsent: Mutex<Vec<Message>>,
+    /// The holder of this lock moves messages to the link, which keeps their order.
+    encoder: Mutex<()>,
+    is_full: AtomicBool,
+}
+
+/// The thread on which the shards read their new mail.
+#[derive(Clone, Copy)]
+enum Drain {
+    Here,
+    /// For a caller that may hold a token or be unwinding.
+    InTask,
+}
+
+/// The work that waits for the end of the lock.
+#[derive(Default)]
+struct Deferred {
+    sleepers: Vec<Sleeper>,
+    shards: Vec<ShardId>,
+    wires: Vec<Arc<Wire>>,
+    has_new_access: bool,
+}
+
+impl Forwarding {
+    /// Sends all further commands of the node through a router.
+    ///
+    /// # Panics
+    /// If the node has a router already.
+    pub fn start(node: &Arc<Node>, id: NodeId, settings: &Settings) -> Arc<Forwarding> {
+        let mut config = Config::new(id, node.shards.len() as u32);
+        config.bytes_max = config.bytes_max.min(budget::divide(settings).limits.request_bytes_max as usize);
+        let router = Router::new(config, &heads::coordinators(&settings.values));
+        let forwarding = Arc::new(Forwarding {
+            node: Arc::downgrade(node),
+            state: Mutex::new(State { router, wires: BTreeMap::new(), armed_us: None }),
+            is_congested: AtomicBool::new(false),
+            timeout_earlier: Notify::new(),
+            catalog_changed: Notify::new(),
+        });
+        node.holders.count_from(forward::first_holder(id, random::seed()));
+        assert!(node.forwarding.set(forwarding.clone()).is_ok(), "a node joins its cluster once");
+        node.runtime.spawn(forwarding.clone().keep_time(node.clone()));
+        forwarding
+    }
+
+    /// Waits until sessions can log in and resolve names.
+    pub async fn ready(&self) {
+        self.until(Router::has_access).await;
+        if tokio::time::timeout(CATALOGS_WAIT, self.until(Router::is_ready)).await.is_err() {
+            tracing::warn!("a shard has no reachable owner, so the topics of its vhosts are unknown for now");
+        }
+    }
+
+    /// Routes commands, and runs the commands for local shards.
+    pub fn submit(&self, node: &Arc<Node>, submissions: impl IntoIterator<Item = Submission>) {
+        self.run(node, Drain::Here, |state, now| state.submit(now, submissions));
+    }
+
+    /// Routes a session's last commands, and ends its holder on every shard.
+    pub fn leave(&self, node: &Arc<Node>, holder: HolderId, last: Vec<Submission>) {
+        self.run(node, Drain::InTask, |state, now| {
+            state.submit(now, last);
+            state.router.leave(now, holder);
+        });
+    }
+
+    /// Returns the error replies that belong to a [`Delivery::Lost`]. See [`Router::take_loss`].
+    pub fn take_loss(&self, node: &Node, holder: HolderId, shard: ShardId) -> Vec<(Ticket, Reply)> {
+        self.state.lock().router.take_loss(node.clock.now(), holder, shard)
+    }
+
+    /// True while connections should read no further requests.
+    pub fn is_congested(&self) -> bool {
+        self.is_congested.load(Ordering::Relaxed)
+    }
+
+    pub fn levels(&self) -> ForwardLevels {
+        let Figures { sent, served, returned, in_doubt, refused, unconfirmed, waiting_bytes, in_flight_bytes } =
+            self.state.lock().router.figures();
+        let (waiting_bytes, in_flight_bytes) = (waiting_bytes as u64, in_flight_bytes as u64);
+        ForwardLevels { sent, served, returned, in_doubt, refused, unconfirmed, waiting_bytes, in_flight_bytes }
+    }
+
+    /// The shard's cell takes mail from now on. Call this before the shard's first effect.
+    pub fn opened(&self, node: &Arc<Node>, shard: ShardId, epoch: ShardEpoch) {
+        self.run(node, Drain::InTask, |state, now| state.router.shard_opened(now, shard, epoch));
+    }
+
+    /// On return, the shard's mailbox has got its last command.
+    pub fn releasing(&self, node: &Arc<Node>, shard: ShardId) {
+        self.run(node, Drain::InTask, |state, now| state.router.shard_releasing(now, shard));
+    }
+
+    /// Answers the shard's open commands, and tells the shard's sessions of the loss.
+    pub fn closed(&self, node: &Arc<Node>, shard: ShardId) {
+        self.run(node, Drain::InTask, |state, now| state.router.shard_closed(now, shard));
+    }
+
+    /// Routes one turn's effects for holders, peer shards and the catalog.
+    pub fn effects(&self, node: &Arc<Node>, shard: ShardId, effects: Vec<Effect>) {
+        self.run(node, Drain::InTask, |state, now| {
+            for effect in effects {
+                let returned = state.router.handle_effect(now, shard, effect);
+                assert!(returned.is_none(), "a cell carries out the effects on its storage by itself");
+            }
+        });
+    }
+
+    fn run(&self, node: &Arc<Node>, drain: Drain, input: impl FnOnce(&mut State, Now)) {
+        let mut deferred = Deferred::default();
+        let mut state = self.state.lock();
+        let now = node.clock.now();
+        input(&mut state, now);
+        while let Some(output) = state.router.poll_output() {
+            if let Output::Catalog(_) = output {
+                self.catalog_changed.notify_waiters();
+            }
+            state.carry_out(node, output, &mut deferred);
+        }
+        self.is_congested.store(state.router.is_congested(), Ordering::Relaxed);
+        if let Some(due_us) = state.due_us(now).filter(|due_us| *due_us < state.armed_us.unwrap_or(u64::MAX)) {
+            state.armed_us = Some(due_us);
+            self.timeout_earlier.notify_one();
+        }
+        drop(state);
+        deferred.finish(node, drain);
+    }
+
+    async fn until(&self, holds: fn(&Router) -> bool) {
+        loop {
+            let changed = self.catalog_changed.notified();
+            if holds(&self.state.lock().router) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    async fn keep_time(self: Arc<Self>, node: Arc<Node>) {
+        loop {
+            let armed_us = self.state.lock().armed_us;
+            let timer = tokio::time::sleep_until(node.clock.instant(armed_us.unwrap_or(0)).into());
+            tokio::select! {
+                () = self.timeout_earlier.notified() => {}
+                () = timer, if armed_us.is_some() => self.run(&node, Drain::Here, |state, now| {
+                    state.armed_us = None;
+                    state.check_links(&node, now);
+                    state.router.handle_timeout(now);
+                }),
+            }
+        }
+    }
+}
+
+impl LinkHandler for Forwarding {
+    fn up(&self, link: Link) {
+        let Some(node) = self.node.upgrade() else { return };
+        self.run(&node, Drain::Here, |state, now| {
+            state.router.link_up(now, link.peer());
+            let (unsent, encoder, is_full) = Default::default();
+            state.wires.insert(link.peer(), Arc::new(Wire { link, unsent, encoder, is_full }));
+        });
+    }
+
+    fn frames(&self, peer: NodeId, frames: Vec<Bytes>) {
+        let Some(node) = self.node.upgrade() else { return };
+        let messages: Result<Vec<Message>, _> = frames.into_iter().map(|frame| Message::decode(&frame)).collect();
+        self.run(&node, Drain::Here, |state, now| match messages {
+            Ok(messages) => {
+                state.check_links(&node, now);
+                messages.into_iter().for_each(|message| state.router.handle_message(now, peer, message));
+            }
+            Err(error) => {
+                state.disconnect(peer, &format!("the peer sent a malformed message: {error}"));
+                state.router.link_down(now, peer);
+            }
+        });
+    }
+
+    fn down(&self, peer: NodeId) {
+        let Some(node) = self.node.upgrade() else { return };
+        self.run(&node, Drain::Here, |state, now| {
+            state.wires.remove(&peer);
+            state.router.link_down(now, peer);
+        });
+    }
+}
+
+impl State {
+    fn submit(&mut self, now: Now, submissions: impl IntoIterator<Item = Submission>) {
+        for Submission { shard, ctx, ticket, command } in submissions {
+            self.router.submit(now, shard, ctx, ticket, command);
+        }
+    }
+
+    /// A full mailbox holds the peers back as it holds back the node's own connections.
+    fn check_links(&mut self, node: &Node, now: Now) {
+        let is_mailbox_full = node.shards.iter().any(|cell| cell.mailbox_bytes() > MAILBOX_BYTES_MAX);
+        for (peer, wire) in &self.wires {
+            let is_full = is_mailbox_full || wire.link.queued_bytes() > LINK_BYTES_MAX;
+            if wire.is_full.swap(is_full, Ordering::Relaxed) != is_full {
+                self.router.set_link_full(now, *peer, is_full);
+            }
+        }
+    }
+
+    fn due_us(&self, now: Now) -> Option<u64> {
+        let has_full_link = self.wires.values().any(|wire| wire.is_full.load(Ordering::Relaxed));
+        has_full_link.then(|| now.mono_us_after_ms(FULL_LINK_MS)).or_else(|| self.router.poll_timeout())
+    }
+
+    fn disconnect(&mut self, peer: NodeId, why: &str) {
+        if let Some(wire) = self.wires.remove(&peer) {
+            tracing::warn!(%peer, why, "closing the link to a node");
+            wire.link.close();
+        }
+    }
+
+    fn carry_out(&mut self, node: &Node, output: Output, deferred: &mut Deferred) {
+        match output {
+            Output::Shard(shard, input) => {
+                node.shards[shard.0 as usize].put(mail(input));
+                if !deferred.shards.contains(&shard) {
+                    deferred.shards.push(shard);
+                }
+            }
+            Output::Session(holder, event) => {
+                deferred.sleepers.extend(node.holders.outbox(holder).and_then(|outbox| outbox.push(delivery(event))));
+            }
+            Output::Send(peer, message) => {
+                let Some(wire) = self.wires.get(&peer) else { return };
+                let mut unsent = wire.unsent.lock();
+                // The thread that adds the first message flushes the later messages too.
+                deferred.wires.extend(unsent.is_empty().then(|| wire.clone()));
+                unsent.push(message);
+            }
+            Output::Disconnect(peer, why) => self.disconnect(peer, why),
+            Output::Catalog(part) => {
+                let before = node.catalog.rcu(|catalog| catalog.merged(&part));
+                deferred.has_new_access |= !Arc::ptr_eq(&before.access, &node.catalog.load().access);
+            }
+        }
+    }
+}
+
+impl Deferred {
+    fn finish(self, node: &Arc<Node>, drain: Drain) {
+        node.loops.wake(self.sleepers);
+        for wire in self.wires {
+            let _encoder = wire.encoder.lock();
+            let messages = std::mem::take(&mut *wire.unsent.lock());
+            messages.into_iter().for_each(|message| wire.link.send(message.encode()));
+        }
+        if self.has_new_access {
+            node.holders.each(|outbox| outbox.tell(Delivery::Access));
+        }
+        for cell in self.shards.into_iter().filter_map(|shard| node.shard(shard)) {
+            match drain {
+                Drain::Here => cell.drain(node),
+                Drain::InTask => cell.drain_soon(node),
+            }
+        }
+    }
+}
+
+fn mail(input: Input) -> Mail {
+    match input {
+        Input::Command { ctx, ticket, command } => Mail::Command { ctx, ticket, command },
+        Input::Message { from, message } => Mail::Message { from, message },
+        Input::Access(access) => Mail::Access(access),
+    }
+}
+
+fn delivery(event: Event) -> Delivery {
+    match event {
+        Event::Reply(ticket, reply) => Delivery::Reply(ticket, reply),
+        Event::Wake(watch) => Delivery::Wake(watch),
+        Event::Records(records) => Delivery::Records(records),
+        Event::Notice(notice) => Delivery::Notice(notice),
+        Event::Lost(shard) => Delivery::Lost(shard),
+    }
+}
