@@ -49,14 +49,20 @@ impl Keyring {
     pub fn open(path: Option<PathBuf>) -> Result<Keyring, String> {
         let stored = path.as_deref().map(read_master_key).transpose()?.flatten();
         let master = stored.unwrap_or_else(random::bytes);
+        let unsaved = path.filter(|_| stored.is_none()).map(|path| (path, base64::write(&master)));
+        Ok(Keyring { unsaved: Mutex::new(unsaved), ..Keyring::from_master(master) })
+    }
+
+    /// Derives the keys from a master key that is durable already.
+    pub fn from_master(master: [u8; 32]) -> Keyring {
         let derive = |purpose: &[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &master), purpose);
         let encryption =
             UnboundKey::new(&AES_256_GCM, derive(b"encryption").as_ref()).expect("SHA-256 yields 32 bytes");
-        Ok(Keyring {
+        Keyring {
             hashing: hmac::Key::new(hmac::HMAC_SHA256, derive(b"hashing").as_ref()),
             encryption: LessSafeKey::new(encryption),
-            unsaved: Mutex::new(path.filter(|_| stored.is_none()).map(|path| (path, base64::write(&master)))),
-        })
+            unsaved: Mutex::default(),
+        }
     }
 
     /// Returns the stored form of an access key. The first call blocks on the disk.
@@ -152,7 +158,8 @@ pub fn copy_master_key(source: &Path, target: &Path) -> Result<(), String> {
     write_master_key(&target.join(MASTER_KEY_FILE), &base64::write(&key))
 }
 
-fn read_master_key(path: &Path) -> Result<Option<[u8; 32]>, String> {
+/// Returns `None` if the file does not exist.
+pub fn read_master_key(path: &Path) -> Result<Option<[u8; 32]>, String> {
     match std::fs::read_to_string(path) {
         Ok(text) => base64::read(text.trim()).and_then(|key| key.try_into().ok()).map(Some).ok_or_else(|| {
             format!("{} must hold 32 bytes in base64: restore the file, or delete it and lose all keys", path.display())

@@ -61,8 +61,14 @@ impl Logins {
             "" => (settings.storage != "memory").then(|| settings.data_dir.join(MASTER_KEY_FILE)),
             path => Some(path.into()),
         };
+        Logins::with_keyring(settings, Keyring::open(key_file)?)
+    }
+
+    /// # Errors
+    /// The identity provider's keys are unusable.
+    pub fn with_keyring(settings: &Settings, keyring: Keyring) -> Result<Logins, String> {
         Ok(Logins {
-            keyring: Keyring::open(key_file)?,
+            keyring,
             issuer: Issuer::open(settings)?,
             operator_token: random::secret(),
             requires_login: settings.auth_require_login,

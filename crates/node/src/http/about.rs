@@ -12,12 +12,13 @@ use ops::api::shapes::{ListenerShape, MemoryShape, NodeAnswer, PhaseWord, ShardS
 use ops::health::Phase;
 use ops::metrics::{Limits, MachineLevels};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 /// Facts that are fixed at startup.
 pub struct About {
-    pub node_id: i32,
+    /// A member of a cluster learns its id during the start.
+pub node_id: OnceLock<i32>,
     pub cluster_id: String,
     pub started_at_ms: u64,
     pub started: Instant,
@@ -31,6 +32,13 @@ pub struct About {
     pub limits: Limits,
 }
 
+impl About {
+    /// Returns -1 until the id is known.
+    pub fn node_id(&self) -> i32 {
+        self.node_id.get().copied().unwrap_or(-1)
+    }
+}
+
 /// Builds the response.
 pub async fn node(pages: &Pages) -> NodeAnswer {
     let about = &pages.about;
@@ -41,7 +49,7 @@ pub async fn node(pages: &Pages) -> NodeAnswer {
     let stored_bytes = figures.values().map(|figures| figures.segment_bytes).sum();
     NodeAnswer {
         version: crate::VERSION.to_owned(),
-        node_id: about.node_id,
+        node_id: about.node_id(),
         cluster_id: about.cluster_id.clone(),
         started_at_ms: about.started_at_ms,
         uptime_ms: about.started.elapsed().as_millis() as u64,

@@ -99,7 +99,7 @@ impl Pages {
         let node = self.node.get_or_init(|| node.clone());
         let rocketmq = self.rocketmq.get_or_init(|| Arc::new(RocketMqDialect::new(node.clone(), values))).clone();
         let default_partition_count = values.get::<u64>("kafka.default_partitions") as u32;
-        let kafka = KafkaDialect { node_id: self.about.node_id, default_partition_count };
+        let kafka = KafkaDialect { node_id: self.about.node_id(), default_partition_count };
         let host = self.host.get_or_init(|| Arc::new(NodeHost::new(node.clone(), kafka, rocketmq))).clone();
         node.runtime.spawn(async move {
             if let Err(error) = ops::admin::limits::upgrade(&*host).await {

@@ -24,9 +24,11 @@ pub struct Division {
 pub fn divide(settings: &Settings) -> Division {
     let memory_bytes = settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes);
     let eighth = memory_bytes / 8;
+    // Each segment in a bucket costs a read at every take-over, so fewer and larger segments are better there.
+    let tail_cap_bytes = if settings.storage == "bucket" { 256 * MIB } else { 64 * MIB };
     let limits = Limits {
         total_bytes_max: memory_bytes,
-        tail_bytes_max: settings.memory_tail_bytes_max.unwrap_or(eighth.clamp(4 * MIB, 64 * MIB)),
+        tail_bytes_max: settings.memory_tail_bytes_max.unwrap_or(eighth.clamp(4 * MIB, tail_cap_bytes)),
         request_bytes_max: settings.memory_request_bytes_max.unwrap_or(eighth),
         fetch_bytes_max: settings.memory_fetch_bytes_max.unwrap_or(eighth),
         // The prices of objects cover their peak during a start, when the other parts are empty.

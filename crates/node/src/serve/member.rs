@@ -11,10 +11,15 @@ use super::listeners::Listening;
 use super::stop::until;
 use crate::access::first_users;
 use crate::bucket::host::{Host, Resources};
+use crate::access::keys::{Keyring, MASTER_KEY_FILE, read_master_key};
+use crate::bucket::reads::{self, BucketReads};
+use crate::bucket::store::Store;
+use crate::process::random;
+use crate::shards::storage::Storage;
 use crate::node::Node;
 use crate::peers::Peers;
 use crate::settings::Settings;
-use model::ids::base64_url;
+use cluster::members::Members;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,12 +27,8 @@ use tokio::time::{sleep, timeout};
 
 /// A starting node updates its status, or retries the first users, at this interval.
 const START_POLL: Duration = Duration::from_millis(200);
-/// A stopping node waits this long for other nodes to serve its shards.
-const HAND_OVER_MAX: Duration = Duration::from_secs(10);
 /// A stopping node waits this long for its releases. Without a release, the next owner waits for the lease to end.
 const RELEASE_MAX: Duration = Duration::from_secs(5);
-/// A stopping node waits this long to record its departure in the bucket.
-const LEAVE_MAX: Duration = Duration::from_secs(2);
 
 /// A node's membership. Dropping the value blocks until the node has released its shards and left the cluster.
 pub struct Member {
@@ -37,24 +38,33 @@ pub struct Member {
 }
 
 impl Member {
-    /// Announces the node, which may receive shards from now on.
+    /// Announces the node, which may receive shards from now on. Returns `None` unless the log is in a bucket.
     ///
     /// # Errors
     /// The cluster port or the node id is in use.
     pub async fn join(
         node: &Arc<Node>,
-        resources: Resources,
+        storage: &Storage,
         settings: &Settings,
         protocols: &[Listening],
         http: SocketAddr,
-    ) -> Result<Member, String> {
+    ) -> Result<Option<Member>, String> {
+        let Some((store, cluster_id, disk)) = storage.bucket() else { return Ok(None) };
         node.health.starting("joining the cluster");
-        let (store, cluster_id) = (resources.store.clone(), base64_url(&resources.cluster_id));
+        store.report_to(&node.metrics);
+        let resources = Resources {
+            store: store.clone(),
+            reads: BucketReads::start(&node.runtime, store, reads::cache_bytes_max(settings), node.metrics.clone()),
+            disk: disk.another(),
+            cluster_id,
+            configs: storage.shard_configs(),
+            values: settings.values.clone(),
+        };
         let endpoints = protocols.iter().flat_map(|listening| &listening.endpoints);
         let listeners = endpoints.map(|endpoint| endpoint.announcement()).collect();
         let (host, events) = Host::new(node.clone(), resources);
-        let peers = Peers::start(node, host.clone(), events, &store, settings, &cluster_id, listeners, http).await?;
-        Ok(Member { node: node.clone(), host, peers })
+        let peers = Peers::start(node, host.clone(), events, store, settings, &storage.cluster_id, listeners, http).await?;
+        Ok(Some(Member { node: node.clone(), host, peers }))
     }
 
     /// Waits until the node knows the topics and the users, whichever nodes own the shards.
@@ -77,14 +87,9 @@ impl Member {
         }
     }
 
-    /// Gives the shards to other nodes, if any node can take them. Clients stay connected meanwhile.
-    pub async fn hand_over(&self) {
-        if timeout(HAND_OVER_MAX, self.peers.drain()).await.is_err() {
-            tracing::warn!("stopping before other nodes serve all shards of this node");
-        }
-    }
-
     async fn leave(&self) {
+        // A start that was cut short has not told the membership to stop taking shards.
+        self.peers.ask(Members::stop).await;
         let is_released = || {
             let shards = self.host.shards();
             shards.iter().for_each(|shard| self.host.release(*shard));
@@ -93,9 +98,7 @@ impl Member {
         if !until(Instant::now() + RELEASE_MAX, is_released).await {
             tracing::warn!("stopped before all shards were released: their next owners wait for the leases to end");
         }
-        if timeout(LEAVE_MAX, self.peers.leave()).await.is_err() {
-            tracing::warn!("cannot record the departure in the bucket: other nodes will count this node as dead");
-        }
+self.peers.leave().await;
     }
 }
 
@@ -106,4 +109,24 @@ impl Drop for Member {
             self.node.runtime.block_on(self.leave());
         }
     }
+}
+
+/// Returns the keys that all nodes share: from `auth.key_file`, or else from the bucket. Blocks.
+///
+/// # Errors
+/// The master key is missing or unreadable.
+pub fn keyring(settings: &Settings, store: &Store) -> Result<Keyring, String> {
+    let master = match settings.auth_key_file.as_str() {
+        "" => {
+            // A directory that was tiered before brings the key of its credentials along.
+            let proposal = read_master_key(&settings.data_dir.join(MASTER_KEY_FILE))?.unwrap_or_else(random::bytes);
+            let agreed = store.master_key(Some(proposal)).map_err(|error| error.to_string())?;
+            agreed.ok_or_else(|| format!("{store} did not keep the master key"))?
+        }
+        path => read_master_key(path.as_ref())?.ok_or_else(|| {
+            format!("{path} is missing, and all nodes need the same key: copy the file from another node. For a new \
+                 cluster, create the file with `openssl rand -base64 32`")
+        })?,
+    };
+    Ok(Keyring::from_master(master))
 }

@@ -8,6 +8,7 @@
 
 pub mod budget;
 mod listeners;
+mod member;
 mod report;
 mod stop;
 mod threads;
@@ -28,12 +29,14 @@ use crate::shards::{directory_watch, timers, volume};
 use contract::NodeInfo;
 use contract::memory::Budget;
 use listeners::Listening;
+use member::Member;
+use crate::bucket::store::Store;
 use ops::health::Phase;
 use ops::metrics::Limits;
 use ops::{Health, Metrics};
 use report::Report;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use stop::Signals;
 use threads::Threads;
@@ -50,28 +53,31 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let open_files_max = machine::raise_open_files();
     let runtime = runtime()?;
     let _inside = runtime.enter();
-    let signals = Signals::listen()?;
+    let mut signals = Signals::listen()?;
     let parts = parts(&runtime, notify.clone())?;
 
     let (mut storage, limits) = open_storage(loaded)?;
     let memory = Budget::new(limits.session_bytes_max as usize);
-    let info = NodeInfo { memory: memory.clone(), ..node_info(settings, &storage, &runtime) };
+    let mut info = NodeInfo { memory: memory.clone(), ..node_info(settings, &storage, &runtime) };
     let about = About {
-        node_id: info.node_id,
+        node_id: OnceLock::new(),
         cluster_id: storage.cluster_id.clone(),
         started_at_ms: parts.clock.now().wall_ms,
         started,
         memory,
         storage: storage.mode().to_owned(),
-        data_dir: (storage.mode() == "local").then(|| settings.data_dir.clone()),
+        data_dir: (storage.mode() != "memory").then(|| settings.data_dir.clone()),
         tail_bytes_max: storage.shard_tail_bytes_max(),
         limits,
     };
     let (pages, http) = start_http(settings, &parts, about)?;
 
-    let logins = Logins::open(settings)?;
+    let logins = match storage.bucket() {
+Some((store, ..)) => Logins::with_keyring(settings, member::keyring(settings, store)?)?,
+None => Logins::open(settings)?,
+};
     let recovered = storage.recover(&parts.health, parts.clock)?;
-    let node = Node::new(parts, logins, recovered.shards.into_iter().map(Some).collect());
+    let node = Node::new(parts, logins, recovered.shards);
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
     start_tasks(&node);
     if settings.fairness {
@@ -79,16 +85,31 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     }
     if storage.mode() == "local" {
         directory_watch::start(&node, &settings.data_dir);
+    }
+    if storage.mode() != "memory" {
         operator_token::publish(&settings.data_dir, http, &node.logins.operator_token);
     }
-    runtime.block_on(first_users::create(&node, settings))?;
+
+    let (protocols, sockets) = listeners::bind_all(loaded)?;
+    let member = runtime.block_on(Member::join(&node, &storage, settings, &protocols, http))?;
+    if let Some(member) = &member {
+        info.node_id = member.peers.node_id().0 as i32;
+        match runtime.block_on(signals.unless_stopped(&node, member.catch_up(settings))) {
+            Ok(caught_up) => caught_up?,
+            Err(code) => return Ok(code),
+        }
+    } else {
+        runtime.block_on(first_users::create(&node, settings))?;
+    }
+    let node_id = *pages.about.node_id.get_or_init(|| info.node_id);
     pages.attach(&node, &loaded.values);
 
     let shared = listeners::share(&node, settings, info, limits, open_files_max);
-    let protocols = listeners::open(loaded, &shared)?;
+    listeners::accept(loaded, sockets, &shared)?;
     let _ = pages.listeners.set(protocols.iter().flat_map(Listening::shapes).collect());
     node.health.ready();
     let report = Report {
+node_id,
         cluster_id: storage.cluster_id.clone(),
         shards: node.shards.len(),
         storage: storage.mode().to_owned(),
@@ -96,16 +117,10 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         http,
         start_ms: started.elapsed().as_millis() as u64,
     };
-    report.log();
-    if settings.log_format == "text" {
-        report.print(settings);
-    }
-    if let Some(fd) = ready_fd {
-        report.write_to(fd)?;
-    }
-    notify.ready(&report.line());
+    report.announce(settings, ready_fd, &notify)?;
 
-    let code = stop::wait(signals, &shared, threads, &notify, Duration::from_millis(settings.shutdown_drain_ms));
+    let drain = Duration::from_millis(settings.shutdown_drain_ms);
+    let code = stop::wait(signals, &shared, threads, member, &notify, drain);
     runtime.shutdown_background();
     Ok(code)
 }
@@ -141,7 +156,7 @@ fn parts(runtime: &Runtime, notify: Arc<Notify>) -> Result<Parts, String> {
 fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
     let settings = &loaded.settings;
     let budget::Division { limits, volatile_bytes_max, lease_bytes_max, producers_max } = budget::divide(settings);
-    let storage = Storage::open(&StorageSettings {
+    let wanted = StorageSettings {
         mode: settings.storage.clone(),
         data_dir: settings.data_dir.clone(),
         shards: settings.shards.map(|shards| shards as u32),
@@ -155,7 +170,11 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
         producer_expiry_ms: settings.producer_expiry_ms,
         producers_max: producers_max as u32,
         values: loaded.values.clone(),
-    })?;
+    };
+    let storage = match settings.storage.as_str() {
+        "bucket" => Storage::open_bucket(&wanted, Store::open(settings)?)?,
+        _ => Storage::open(&wanted)?,
+    };
     let limits = Limits { tail_bytes_max: storage.shard_tail_bytes_max() * u64::from(storage.shard_count()), ..limits };
     Ok((storage, limits))
 }

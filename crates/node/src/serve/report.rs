@@ -6,12 +6,14 @@
 use super::listeners::Listening;
 use crate::net::accept;
 use crate::net::listener::Endpoint;
+use crate::process::notify::Notify;
 use crate::settings::Settings;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::SocketAddr;
 
 pub struct Report {
+pub node_id: i32,
     pub cluster_id: String,
     pub shards: usize,
     pub storage: String,
@@ -21,8 +23,22 @@ pub struct Report {
 }
 
 impl Report {
+    /// # Errors
+    /// The ready line cannot be written.
+    pub fn announce(&self, settings: &Settings, ready_fd: Option<u32>, notify: &Notify) -> Result<(), String> {
+        self.log();
+        if settings.log_format == "text" {
+            self.print(settings);
+        }
+        if let Some(fd) = ready_fd {
+            self.write_to(fd)?;
+        }
+        notify.ready(&self.line());
+        Ok(())
+    }
+
     /// The status line for a service manager.
-    pub fn line(&self) -> String {
+    fn line(&self) -> String {
         let mut line = "serving ".to_owned();
         for Listening { protocol, endpoints, .. } in self.protocols.iter().filter(|one| !one.endpoints.is_empty()) {
             let addresses: Vec<String> = endpoints.iter().map(|endpoint| endpoint.address.to_string()).collect();
@@ -31,7 +47,7 @@ impl Report {
         format!("{line}HTTP on {}", self.http)
     }
 
-    pub fn log(&self) {
+    fn log(&self) {
         let endpoints = self.protocols.iter().flat_map(|listening| &listening.endpoints);
         let listeners: Vec<String> =
             endpoints.map(|endpoint| format!("{}://{}", endpoint.protocol.name, endpoint.address)).collect();
@@ -39,13 +55,17 @@ impl Report {
         tracing::info!(listeners = listeners.join(","), %http, cluster_id, storage, shards, start_ms, "serving");
     }
 
-    pub fn print(&self, settings: &Settings) {
+    fn print(&self, settings: &Settings) {
         let mut text = format!("Polylog {} is ready.\n\n", crate::VERSION);
         let kept = match self.storage.as_str() {
             "memory" => "in memory only: all data is lost on exit".to_owned(),
+            "bucket" => format!("{} (in the bucket before anything is acknowledged)", settings.bucket_url),
             _ => format!("{} (synced before anything is acknowledged)", settings.data_dir.display()),
         };
         let mut rows = vec![("data", kept)];
+        if self.storage == "bucket" {
+            rows.push(("node", format!("{} (`polylog node list` shows the nodes and their shards)", self.node_id)));
+        }
         for listening in &self.protocols {
             rows.extend(describe(listening).into_iter().map(|line| (listening.protocol.name, line)));
         }
@@ -69,7 +89,7 @@ impl Report {
     }
 
     /// Writes the ready line to an inherited descriptor. Opening the descriptor through `/proc` avoids unsafe code.
-    pub fn write_to(&self, fd: u32) -> Result<(), String> {
+    fn write_to(&self, fd: u32) -> Result<(), String> {
         let wrong =
             |error: &dyn std::fmt::Display| format!("cannot write the ready line to file descriptor {fd}: {error}");
         let mut line = self.json().to_string();
@@ -87,6 +107,7 @@ impl Report {
             "pid": std::process::id(),
             "version": crate::VERSION,
             "cluster_id": self.cluster_id,
+            "node_id": self.node_id,
             "shards": self.shards,
             "storage": self.storage,
             "http": self.http,

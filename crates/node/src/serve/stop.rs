@@ -2,9 +2,11 @@
 //! Stops a node after a signal or a failure.
 //!
 //! After a signal: close the listeners, answer the requests in flight, write a checkpoint, sync the log, exit with 0.
+//! A member of a cluster first hands its shards over, while its clients stay connected.
 //! A stop that runs out of time loses nothing, because the next start replays the log.
 //! After a failure: give the error answers a moment to leave, and exit with 70.
 
+use super::member::Member;
 use super::threads::Threads;
 use crate::net::accept::Shared;
 use crate::node::Node;
@@ -16,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Deadline for the whole shutdown, including the checkpoint.
+/// Deadline for the shutdown, including the checkpoint. A cluster's hand-overs and releases come on top.
 const STOP_MAX: Duration = Duration::from_millis(4_500);
 /// The part of `STOP_MAX` reserved for the final WAL sync.
 const LOG_STOP: Duration = Duration::from_millis(500);
@@ -26,21 +28,27 @@ const FAILURE_FLUSH: Duration = Duration::from_millis(500);
 pub const STOP_POLL: Duration = Duration::from_millis(5);
 
 /// Blocks until the node has stopped, and returns the exit code. Requests in flight get `drain` to finish.
-pub fn wait(mut signals: Signals, shared: &Shared, threads: Threads, notify: &Notify, drain: Duration) -> u8 {
+pub fn wait(mut signals: Signals, shared: &Shared, threads: Threads, member: Option<Member>, notify: &Notify, drain: Duration) -> u8 {
     let (node, runtime) = (&shared.node, &shared.node.runtime);
     let ending = runtime.block_on(signals.or_failure(node));
-    shared.stop.send_replace(true);
     let code = match ending {
         Ending::Asked(signal) => {
-            let asked_at = Instant::now();
             tracing::info!(signal, "stopping");
             notify.stopping(&format!("stopping after {signal}"));
+            node.health.stopping();
+            if let Some(member) = &member {
+                runtime.block_on(member.peers.drain());
+            }
+            shared.stop.send_replace(true);
+            let asked_at = Instant::now();
             runtime.block_on(stop_gently(node, drain, asked_at + STOP_MAX - LOG_STOP));
+            drop(member);
             threads.stop(node, asked_at + STOP_MAX);
             // A WAL failure during shutdown must not look like a clean exit.
             if node.failure.happened() { failure::EXIT_CODE } else { 0 }
         }
         Ending::Failed => {
+shared.stop.send_replace(true);
             runtime.block_on(tokio::time::sleep(FAILURE_FLUSH));
             failure::EXIT_CODE
         }
@@ -69,6 +77,14 @@ impl Signals {
         })
     }
 
+    /// Runs a step of the start that may wait for ever. Returns the exit code if a signal or a failure comes first.
+    pub async fn unless_stopped<T>(&mut self, node: &Node, step: impl Future<Output = T>) -> Result<T, u8> {
+        tokio::select! {
+            outcome = step => Ok(outcome),
+            _ = self.or_failure(node) => Err(if node.failure.happened() { failure::EXIT_CODE } else { 0 }),
+        }
+    }
+
     async fn or_failure(&mut self, node: &Node) -> Ending {
         tokio::select! {
             _ = self.terminate.recv() => Ending::Asked("SIGTERM"),
@@ -79,7 +95,6 @@ impl Signals {
 }
 
 async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
-    node.health.stopping();
     node.holders.each(|outbox| outbox.ask_finish());
     let drained = until(Instant::now() + drain, || node.holders.count() == 0).await;
     if !drained {
@@ -96,7 +111,7 @@ async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {
 }
 
 /// Polls `done` until the deadline. Returns `false` on a timeout.
-async fn until(deadline: Instant, mut done: impl FnMut() -> bool) -> bool {
+pub async fn until(deadline: Instant, mut done: impl FnMut() -> bool) -> bool {
     loop {
         if done() {
             return true;

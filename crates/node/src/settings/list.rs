@@ -23,13 +23,14 @@ contract::declare_settings! {
     pub struct Settings;
 
     data_dir: PathBuf = "data_dir", Kind::Path, "./polylog-data", Some(("data-dir", "DIR")),
-        "Directory for all persistent data.";
-    storage: String = "storage", Kind::Choice(&["local", "memory"]), "local", Some(("storage", "MODE")),
-        "Storage backend. local = files in data_dir, synced before each acknowledgement; memory = all data is lost on \
-         exit.";
+        "Directory for all persistent data. With storage = bucket, only for scratch files and the operator token.";
+    storage: String = "storage", Kind::Choice(&["local", "bucket", "memory"]), "local",
+        Some(("storage", "MODE")),
+        "Storage backend. local = files in data_dir, synced before each acknowledgement; bucket = objects in \
+         bucket.url, shared by any number of nodes; memory = all data is lost on exit.";
     shards: Option<u64> = "shards", Kind::CountOrAuto { min: 1, max: 64 }, "auto", Some(("shards", "N")),
-        "Number of shards, each with its own write-ahead log. Fixed when the data directory is created. auto = 1. \
-         Records that a binding moves between shards are written once more.";
+        "Number of shards, each with its own write-ahead log. Fixed when the data directory or the cluster is \
+         created. auto = 1, or 4 in a bucket. Records that a binding moves between shards are written once more.";
     insecure_allow_anonymous: bool = "insecure_allow_anonymous",
         Kind::Switch, "false", Some(("insecure-allow-anonymous", "")),
         "Let clients on other machines act without credentials, as the user ANONYMOUS.";
@@ -47,7 +48,7 @@ contract::declare_settings! {
         "The node answers every failed login this long after the attempt.";
     auth_key_file: String = "auth.key_file", Kind::Text, "", None,
         "File of the master key that protects access keys and tokens. Created on first use. Empty = master.key in \
-         data_dir.";
+         data_dir. With storage = bucket, every node needs a copy of the file, and empty = a key in the bucket.";
     oauth_jwks: String = "oauth.jwks", Kind::Text, "", None,
         "File or https address of the keys that sign bearer tokens. The node contacts no other address.";
     oauth_ca_file: String = "oauth.ca_file", Kind::Text, "", None,
@@ -129,7 +130,7 @@ contract::declare_settings! {
     memory_tail_bytes_max: Option<u64> = "memory.tail_bytes_max",
         Kind::SizeOrAuto { min: 4 * MIB, max: TIB }, "auto", None,
         "Memory for records not yet spilled to segments, across all shards. Also limits the replay after a crash. \
-         auto = 1/8 of the memory limit, at most 64MiB.";
+         auto = 1/8 of the memory limit, at most 64MiB, or 256MiB with storage = bucket.";
     memory_request_bytes_max: Option<u64> = "memory.request_bytes_max",
         Kind::SizeOrAuto { min: MIB, max: TIB }, "auto", None,
         "Memory for requests and responses, across all connections. At the limit, connections wait. auto = 1/8 of the \

@@ -8,7 +8,9 @@
 //! lock -> identity (created if missing) -> for each shard: checkpoint -> WAL from there -> replay
 //!      -> mark the identity as complete -> hello to every shard
 //! ```
+//! In a bucket, a start recovers nothing: each shard opens later, on the node that claims the shard.
 
+use crate::bucket::store::{ConnectError, Purpose, Store};
 use crate::heads;
 use crate::process::clock::Clock;
 use crate::process::random;
@@ -34,6 +36,8 @@ const SHARD_TAIL_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// The default ignores the CPU count. Topics feed bound queues only within a shard, and a server must behave like a
 /// laptop.
 const SHARDS_DEFAULT: u32 = 1;
+/// Enough shards for up to four nodes. Each busy shard costs puts, so the default is no higher.
+const BUCKET_SHARDS_DEFAULT: u32 = 4;
 /// Disk space for volatile records that overflow memory. Durable data shares the same disk.
 const SCRATCH_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 
@@ -68,6 +72,8 @@ enum Medium {
         _lock: DirLock,
     },
     Memory(MemoryMedia),
+    /// `disk` holds only scratch files.
+    Bucket { cluster_id: [u8; 16], store: Store, disk: RealDisk, _lock: DirLock },
 }
 
 /// An opened medium.
@@ -127,7 +133,8 @@ impl AnyWal {
 
 /// The recovered shards and their WALs.
 pub struct Recovered {
-    pub shards: Vec<Shard>,
+    /// `None` for a shard in a bucket.
+pub shards: Vec<Option<Shard>>,
     pub wals: Vec<AnyWal>,
 }
 
@@ -151,20 +158,41 @@ impl Storage {
         let shards_wanted = settings.shards.unwrap_or(SHARDS_DEFAULT);
         let identity = identity::open(&mut disk, random::bytes(), shards_wanted)
             .map_err(|error| format!("data directory {dir}: {error}"))?;
-        if let Some(shards) = settings.shards
-            && shards != identity.shard_count
-        {
-            return Err(format!(
-                "data directory {dir} was created with {} shard(s) and cannot be changed to {shards}",
-                identity.shard_count
-            ));
-        }
+        check_shard_count(settings, &identity, &format!("data directory {dir}"))?;
         Ok(Storage {
             cluster_id: base64_url(&identity.cluster_id),
             settings: settings.clone(),
             shard_count: identity.shard_count,
             medium: Medium::Local { identity, disk, _lock: lock },
         })
+    }
+
+    /// Locks the directory, probes the store, and reads or creates the bucket's identity.
+    ///
+    /// # Errors
+    /// The directory or the bucket is unusable. The message is meant for the operator.
+    pub fn open_bucket(settings: &StorageSettings, store: Store) -> Result<Storage, String> {
+        let dir = settings.data_dir.display();
+        let lock = DirLock::take(&settings.data_dir).map_err(|error| error.to_string())?;
+        let mut disk = RealDisk::open(&settings.data_dir).map_err(|error| error.to_string())?;
+        if let Some(own) = identity::read(&mut disk).map_err(|error| format!("data directory {dir}: {error}"))? {
+            check_copied(settings, &own, &store)?;
+        }
+        let shard_count = settings.shards.unwrap_or(BUCKET_SHARDS_DEFAULT);
+        let identity = store.connect(Purpose::Bucket { shard_count }).map_err(|error| error.to_string())?;
+        check_shard_count(settings, &identity, &format!("the cluster in {store}"))?;
+        Ok(Storage {
+            cluster_id: base64_url(&identity.cluster_id),
+            settings: settings.clone(),
+            shard_count: identity.shard_count,
+            medium: Medium::Bucket { cluster_id: identity.cluster_id, store, disk, _lock: lock },
+        })
+    }
+
+    /// The store, the cluster id and the scratch disk, if the log is in a bucket.
+    pub fn bucket(&self) -> Option<(&Store, [u8; 16], &RealDisk)> {
+        let Medium::Bucket { store, cluster_id, disk, .. } = &self.medium else { return None };
+        Some((store, *cluster_id, disk))
     }
 
     /// The value of the `storage` setting.
@@ -177,12 +205,13 @@ impl Storage {
     /// # Errors
     /// Data is damaged or missing. The message gives the location.
     pub fn recover(&mut self, health: &Health, clock: Clock) -> Result<Recovered, String> {
+        if self.bucket().is_some() {
+            return Ok(Recovered { shards: (0..self.shard_count).map(|_| None).collect(), wals: Vec::new() });
+        }
         let mut shards = Vec::new();
         let mut wals = Vec::new();
-        let declared = DeclaredBudget::new(self.settings.declared_bytes_max, self.shard_count);
-        for number in 0..self.shard_count {
-            let shard = ShardId(number);
-            let (opened, wal) = self.recover_shard(shard, declared.clone(), health, clock)?;
+        for config in self.shard_configs() {
+            let (opened, wal) = self.recover_shard(config, health, clock)?;
             shards.push(opened);
             wals.push(wal);
         }
@@ -193,22 +222,17 @@ impl Storage {
         for shard in &mut shards {
             shard.hello(clock.now(), epochs.clone());
         }
-        Ok(Recovered { shards, wals })
+        Ok(Recovered { shards: shards.into_iter().map(Some).collect(), wals })
     }
 
-    fn recover_shard(
-        &self,
-        shard: ShardId,
-        declared: DeclaredBudget,
-        health: &Health,
-        clock: Clock,
-    ) -> Result<(Shard, AnyWal), String> {
-        let failed = |error: &dyn std::fmt::Display| format!("cannot open shard {shard}: {error}");
-        let config = ShardConfig {
+    /// Each shard's settings and its share of the budgets. The shares are fixed, because one node may own all shards.
+    pub fn shard_configs(&self) -> Vec<ShardConfig> {
+        let declared = DeclaredBudget::new(self.settings.declared_bytes_max, self.shard_count);
+        let config = |shard| ShardConfig {
             shard,
-            declared,
+            declared: declared.clone(),
             shard_count: self.shard_count,
-            is_in_bucket: false,
+            is_in_bucket: self.bucket().is_some(),
             tail_bytes_max: self.shard_tail_bytes_max(),
             read_ahead_bytes_max: self.settings.read_ahead_bytes_max / u64::from(self.shard_count.max(1)),
             retention_check_ms: self.settings.retention_check_ms,
@@ -221,12 +245,18 @@ impl Storage {
             lease_bytes_max: self.settings.lease_bytes_max / u64::from(self.shard_count.max(1)),
             // Every shard can hold queues, so the shards split both budgets.
             volatile_bytes_max: self.settings.volatile_bytes_max / u64::from(self.shard_count.max(1)),
-            scratch_bytes_max: if matches!(self.medium, Medium::Local { .. }) {
+            scratch_bytes_max: if self.disk().is_some() {
                 SCRATCH_BYTES_MAX / u64::from(self.shard_count.max(1))
             } else {
                 0
             },
         };
+        (0..self.shard_count).map(ShardId).map(config).collect()
+    }
+
+    fn recover_shard(&self, config: ShardConfig, health: &Health, clock: Clock) -> Result<(Shard, AnyWal), String> {
+        let shard = config.shard;
+        let failed = |error: &dyn std::fmt::Display| format!("cannot open shard {shard}: {error}");
         let started_us = clock.mono_us();
         health.starting(format!("shard {shard}: reading its checkpoint"));
         if let Medium::Local { disk, .. } = &self.medium {
@@ -285,6 +315,7 @@ impl Storage {
                 let (wal, opened) = MemoryWal::open(media, shard, from, epoch_min).map_err(|error| failed(&error))?;
                 Ok((AnyWal::Memory(wal), opened))
             }
+            Medium::Bucket { .. } => unreachable!("a shard's own task opens a log in a bucket"),
             Medium::Local { identity, disk, .. } => {
                 let tail_bytes_max = self.shard_tail_bytes_max();
                 let mut options = WalOptions::new(shard, identity.cluster_id, tail_bytes_max);
@@ -315,7 +346,7 @@ impl Storage {
     pub fn blobs_for_reading(&self) -> Box<dyn Blobs + Send> {
         match &self.medium {
             Medium::Memory(media) => Box::new(media.blobs()),
-            Medium::Local { disk, .. } => Box::new(LocalBlobs::new(disk.another())),
+            Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => Box::new(LocalBlobs::new(disk.another())),
         }
     }
 
@@ -323,7 +354,7 @@ impl Storage {
     pub fn blobs_for_writing(&self) -> Box<dyn Blobs + Send> {
         match &self.medium {
             Medium::Memory(media) => Box::new(media.blobs()),
-            Medium::Local { disk, .. } => Box::new(LocalBlobs::new(disk.another().paced())),
+            Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => Box::new(LocalBlobs::new(disk.another().paced())),
         }
     }
 
@@ -331,13 +362,37 @@ impl Storage {
     pub fn disk(&self) -> Option<RealDisk> {
         match &self.medium {
             Medium::Memory(_) => None,
-            Medium::Local { disk, .. } => Some(disk.another()),
+            Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => Some(disk.another()),
         }
     }
 }
 
+fn check_shard_count(settings: &StorageSettings, identity: &Identity, place: &str) -> Result<(), String> {
+    match (identity.shard_count, settings.shards) {
+        (found, Some(wanted)) if found != wanted => {
+            Err(format!("{place} was created with {found} shard(s) and cannot be changed to {wanted}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a directory with data that never reached the bucket. The operator would otherwise find an empty broker.
+fn check_copied(settings: &StorageSettings, own: &Identity, store: &Store) -> Result<(), String> {
+    let finding = match store.connect(Purpose::Read) {
+        Ok(found) if found.cluster_id == own.cluster_id => return Ok(()),
+        Ok(_) => "the prefix belongs to another cluster".to_owned(),
+        Err(ConnectError::Refused(why)) => why,
+        Err(ConnectError::Away(why)) => return Err(why),
+    };
+    Err(format!(
+        "data directory {} holds data that is not in the bucket ({finding}). To move the data, run once with storage = \
+         \"tiered\" and stop cleanly. To leave the data behind, choose an empty data_dir",
+        settings.data_dir.display()
+    ))
+}
+
 /// Formats an open error for the operator.
-struct OpenErrorText<'a>(&'a OpenError);
+pub struct OpenErrorText<'a>(pub &'a OpenError);
 
 impl std::fmt::Display for OpenErrorText<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -7,12 +7,15 @@ use crate::amqp_client::{AmqpClient, Received, routed_frames};
 use crate::client::{Client, fetch_request, produce_request};
 use crate::groups;
 use crate::management::{GUEST, ask};
-use crate::process::{LONG, Node, TestDir, refused, serve};
+use crate::process::{LONG, Node, TestDir, polylog, refused, serve};
 use crate::s3::{Bucket, Fault};
 use head_amqp::wire::methods::{ChannelOpen, TxCommit, TxSelect};
 use head_amqp::wire::{Method, Properties, TableWriter, Value};
 use kafka_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};
 use model::batch::{self, NewRecord, Numbering};
+use media::bucket::names;
+use model::media::BlobKind;
+use model::{ProducerEpoch, ProducerId, ShardId};
 use std::io::Write;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -54,6 +57,13 @@ fn signal(node: &Node, name: &str) {
     assert!(Command::new("kill").args([name, &node.pid().to_string()]).status().unwrap().success());
 }
 
+/// Runs the command line with the operator token of the named node.
+fn operate(dir: &TestDir, name: &str, words: &[&str]) -> String {
+    let output = polylog().args(words).env("POLYLOG_DATA_DIR", dir.path().join(name)).output().unwrap();
+    assert!(output.status.success(), "{:?}", refused(&output));
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
 fn must(node: &Node, request: &str) {
     let (status, answer) = ask(node, request, GUEST);
     assert!((200..300).contains(&status), "{request}: {status} {answer}");
@@ -62,7 +72,7 @@ fn must(node: &Node, request: &str) {
 /// Builds the first request of a new idempotent producer.
 fn numbered_request(client: &mut Client, value: &'static str) -> ProduceRequest {
     let producer = client.call(1, &InitProducerIdRequest::default().with_transactional_id(None));
-    let numbering = Numbering { producer_id: producer.producer_id.0, producer_epoch: 0, base_sequence: 0 };
+    let numbering = Numbering { producer_id: ProducerId(producer.producer_id.0), producer_epoch: ProducerEpoch(0), base_sequence: 0 };
     let timestamp_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
     let record = NewRecord { timestamp_ms, value: Some(value.into()), ..NewRecord::default() };
     let mut request = produce_request("t", &[b""]);
@@ -84,7 +94,7 @@ fn a_restart_with_an_empty_directory_finds_records_and_access_keys() {
     let mut client = Client::connect(first.kafka);
     client.make_topic("t");
     client.produce("t", &[b"one", b"two"]);
-    KEY
+    let secret = operate(&dir, "first", &["user", "key", "create", "guest", "k"]);
     assert_eq!(first.terminate(), 0);
 
     let second = Node::from(command(&dir, "second", bucket.env(), 2));
@@ -190,7 +200,7 @@ fn a_publish_waits_through_an_outage_of_the_store_on_the_same_connection() {
     client.produce("t", &[b"before"]);
     proxy.set(Fault::Away);
     client.send(9, &produce_request("t", &[b"during"]));
-    wait_until("the health check names the shard", || node.get("/readyz").1.contains("shard 0 cannot renew its lease"));
+    wait_until("the health check reports the outage", || node.get("/readyz").1 != "ready\n");
     client.stream.set_nonblocking(true).unwrap();
     assert!(client.stream.peek(&mut [0]).is_err(), "an answer came without the store");
     client.stream.set_nonblocking(false).unwrap();

@@ -324,7 +324,7 @@ impl Scrape {
         page.durations("bucket_request_duration", "Time until the object store has answered", durations)?;
         let moved = bucket().flat_map(|bucket| [("sent", bucket.sent.get()), ("received", bucket.received.get())]);
         page.counts("bucket_traffic", Measure::Bytes, "Bytes to and from the store", labelled("direction", moved))?;
-        let (now, stored_bytes) = (Instant::now(), self.levels.shards.iter().map(|shard| shard.segment_bytes).sum());
+        let (now, stored_bytes) = (Instant::now(), self.levels.shards.values().map(|shard| shard.segment_bytes).sum());
         let costs = bucket().flat_map(|bucket| {
             [("requests", bucket.monthly_request_cents(now)), ("storage", bucket.monthly_storage_cents(stored_bytes))]
         });
