@@ -32,7 +32,9 @@ pub struct Claimant {
 #[derive(Debug)]
 pub enum ShardEvent {
     /// The shard accepts commands. After a crash, the answers still wait until the previous owner's lease has ended.
-    Serving { epoch: ShardEpoch },
+    Serving {
+        epoch: ShardEpoch,
+    },
     Closed(Closed),
 }
 

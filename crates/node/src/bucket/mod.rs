@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Drives the machines of `media::bucket` against a real object store.
 
-#[allow(dead_code)]
+pub mod host;
 pub mod reads;
+mod shard_io;
+mod shard_task;
 #[allow(dead_code, unused_imports)]
 pub mod store;

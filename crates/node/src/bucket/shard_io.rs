@@ -129,9 +129,10 @@ impl Drop for ShardIo<'_> {
 
 fn is_scratch(op: &BlobOp) -> bool {
     match op {
-        BlobOp::Put { name, .. } | BlobOp::PutPiece { name, .. } | BlobOp::Get { name, .. } | BlobOp::Delete { name } => {
-            name.kind == BlobKind::Scratch
-        }
+        BlobOp::Put { name, .. }
+        | BlobOp::PutPiece { name, .. }
+        | BlobOp::Get { name, .. }
+        | BlobOp::Delete { name } => name.kind == BlobKind::Scratch,
         BlobOp::List { kind, .. } => *kind == BlobKind::Scratch,
         BlobOp::Reserve { .. } | BlobOp::UseReserve { .. } => false,
     }

@@ -75,7 +75,10 @@ enum Stage {
     /// The checkpoint waits for the rest of the log.
     Loaded(Box<Loaded>),
     /// `lease_end_us` is the cell's value: 0 until the previous owner's lease has ended.
-    Open { lease_end_us: u64, has_expired: bool },
+    Open {
+        lease_end_us: u64,
+        has_expired: bool,
+    },
 }
 
 struct ShardTask<'a> {
@@ -121,7 +124,8 @@ impl ShardTask<'_> {
     async fn step(&mut self, mail: Mail, is_done: impl Fn(&Shard) -> bool) -> Result<(), End> {
         let (cell, deadline_us) = (self.cell, now_us() + STEP_US_MAX);
         cell.send(self.node, mail);
-        while now_us() < deadline_us && cell.with(self.node, |shard| !cell.has_mail() && is_done(shard)) == Some(false) {
+        while now_us() < deadline_us && cell.with(self.node, |shard| !cell.has_mail() && is_done(shard)) == Some(false)
+        {
             self.turn(Some(now_us() + STEP_POLL_US)).await?;
         }
         Ok(())

@@ -7,10 +7,10 @@ use crate::node::Node;
 use crate::process::machine;
 use kernel::Shard;
 use kernel::shard::ShardFigures;
-use std::collections::BTreeMap;
 use ops::api::shapes::{ListenerShape, MemoryShape, NodeAnswer, PhaseWord, ShardShape, StorageShape};
 use ops::health::Phase;
 use ops::metrics::{Limits, MachineLevels};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -18,7 +18,7 @@ use std::time::Instant;
 /// Facts that are fixed at startup.
 pub struct About {
     /// A member of a cluster learns its id during the start.
-pub node_id: OnceLock<i32>,
+    pub node_id: OnceLock<i32>,
     pub cluster_id: String,
     pub started_at_ms: u64,
     pub started: Instant,

@@ -247,7 +247,9 @@ fn readyz(pages: &Pages) -> Response {
             _ => (StatusCode::SERVICE_UNAVAILABLE, format!("waiting: {trouble}\n")).into_response(),
         };
     }
-    if phase == Phase::Ready && let Some(trouble) = pages.node.get().and_then(|node| node.trouble()) {
+    if phase == Phase::Ready
+        && let Some(trouble) = pages.node.get().and_then(|node| node.trouble())
+    {
         // The node still serves the other shards.
         return format!("degraded: {trouble}\n").into_response();
     }

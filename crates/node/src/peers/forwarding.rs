@@ -13,7 +13,7 @@ use crate::net::outbox::Delivery;
 use crate::node::Node;
 use crate::process::random;
 use crate::serve::budget;
-use crate::settings::Settings;
+use crate::settings::Loaded;
 use crate::shards::shard_cell::{MAILBOX_BYTES_MAX, Mail};
 use bytes::Bytes;
 use cluster::forward::{self, Config, Event, Figures, Input, Message, Output, Router};
@@ -81,10 +81,10 @@ impl Forwarding {
     ///
     /// # Panics
     /// If the node has a router already.
-    pub fn start(node: &Arc<Node>, id: NodeId, settings: &Settings) -> Arc<Forwarding> {
+    pub fn start(node: &Arc<Node>, id: NodeId, loaded: &Loaded) -> Arc<Forwarding> {
         let mut config = Config::new(id, node.shards.len() as u32);
-        config.bytes_max = config.bytes_max.min(budget::divide(settings).limits.request_bytes_max as usize);
-        let router = Router::new(config, &heads::coordinators(&settings.values));
+        config.bytes_max = config.bytes_max.min(budget::divide(&loaded.settings).limits.request_bytes_max as usize);
+        let router = Router::new(config, &heads::coordinators(&loaded.values));
         let forwarding = Arc::new(Forwarding {
             node: Arc::downgrade(node),
             state: Mutex::new(State { router, wires: BTreeMap::new(), armed_us: None }),

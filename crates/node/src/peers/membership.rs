@@ -14,7 +14,7 @@ use crate::bucket::store::{Driver, Store, now_us};
 use crate::net::accept;
 use crate::node::Node;
 use crate::process::{machine, random};
-use crate::settings::Settings;
+use crate::settings::{Loaded, Settings};
 use cluster::members::{Action, Closed, Config, Incarnation, Joining, Members, NodeState, Profile, View};
 use model::nodes::Advertised;
 use model::{NodeId, ShardId};
@@ -73,11 +73,12 @@ impl Peers {
         host: Arc<Host>,
         events: ShardEvents,
         store: &Store,
-        settings: &Settings,
+        loaded: &Loaded,
         cluster_id: &str,
         listeners: Vec<Advertised>,
         http: SocketAddr,
     ) -> Result<Arc<Peers>, String> {
+        let settings = &loaded.settings;
         let unbound = |error| format!("cannot listen on {} for other nodes: {error}", settings.cluster_bind);
         let listener = accept::listen(settings.cluster_bind).map_err(unbound)?;
         let credentials = Credentials::generate(cluster_id).map_err(|why| format!("cannot make a key: {why}"))?;
@@ -91,7 +92,7 @@ impl Peers {
 
         let id = members.id();
         let (heard, observations) = mpsc::channel(HEARD_MAX);
-        let (handler, metrics) = (Forwarding::start(node, id, settings), node.metrics.clone());
+        let (handler, metrics) = (Forwarding::start(node, id, loaded), node.metrics.clone());
         let wiring = Wiring { local: id, credentials, bounds: bounds(settings), metrics, handler, heard };
         let (mesh, published) = (Mesh::start(wiring, listener), watch::Sender::default());
         let task = Task { node: node.clone(), host, mesh, members, driver: Driver::new(store), published };

@@ -10,15 +10,15 @@
 use super::listeners::Listening;
 use super::stop::until;
 use crate::access::first_users;
-use crate::bucket::host::{Host, Resources};
 use crate::access::keys::{Keyring, MASTER_KEY_FILE, read_master_key};
+use crate::bucket::host::{Host, Resources};
 use crate::bucket::reads::{self, BucketReads};
 use crate::bucket::store::Store;
-use crate::process::random;
-use crate::shards::storage::Storage;
 use crate::node::Node;
 use crate::peers::Peers;
-use crate::settings::Settings;
+use crate::process::random;
+use crate::settings::{Loaded, Settings};
+use crate::shards::storage::Storage;
 use cluster::members::Members;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl Member {
     pub async fn join(
         node: &Arc<Node>,
         storage: &Storage,
-        settings: &Settings,
+        loaded: &Loaded,
         protocols: &[Listening],
         http: SocketAddr,
     ) -> Result<Option<Member>, String> {
@@ -54,16 +54,22 @@ impl Member {
         store.report_to(&node.metrics);
         let resources = Resources {
             store: store.clone(),
-            reads: BucketReads::start(&node.runtime, store, reads::cache_bytes_max(settings), node.metrics.clone()),
+            reads: BucketReads::start(
+                &node.runtime,
+                store,
+                reads::cache_bytes_max(&loaded.settings),
+                node.metrics.clone(),
+            ),
             disk: disk.another(),
             cluster_id,
             configs: storage.shard_configs(),
-            values: settings.values.clone(),
+            values: loaded.values.clone(),
         };
         let endpoints = protocols.iter().flat_map(|listening| &listening.endpoints);
         let listeners = endpoints.map(|endpoint| endpoint.announcement()).collect();
         let (host, events) = Host::new(node.clone(), resources);
-        let peers = Peers::start(node, host.clone(), events, store, settings, &storage.cluster_id, listeners, http).await?;
+        let peers =
+            Peers::start(node, host.clone(), events, store, loaded, &storage.cluster_id, listeners, http).await?;
         Ok(Some(Member { node: node.clone(), host, peers }))
     }
 
@@ -98,7 +104,7 @@ impl Member {
         if !until(Instant::now() + RELEASE_MAX, is_released).await {
             tracing::warn!("stopped before all shards were released: their next owners wait for the leases to end");
         }
-self.peers.leave().await;
+        self.peers.leave().await;
     }
 }
 
@@ -124,8 +130,10 @@ pub fn keyring(settings: &Settings, store: &Store) -> Result<Keyring, String> {
             agreed.ok_or_else(|| format!("{store} did not keep the master key"))?
         }
         path => read_master_key(path.as_ref())?.ok_or_else(|| {
-            format!("{path} is missing, and all nodes need the same key: copy the file from another node. For a new \
-                 cluster, create the file with `openssl rand -base64 32`")
+            format!(
+                "{path} is missing, and all nodes need the same key: copy the file from another node. For a new \
+                 cluster, create the file with `openssl rand -base64 32`"
+            )
         })?,
     };
     Ok(Keyring::from_master(master))

@@ -15,6 +15,7 @@ mod threads;
 
 use crate::access::logins::Logins;
 use crate::access::{first_users, jwks, operator_token};
+use crate::bucket::store::Store;
 use crate::http::{self, About, Pages};
 use crate::net::loops::Loops;
 use crate::node::{Node, Parts};
@@ -30,7 +31,6 @@ use contract::NodeInfo;
 use contract::memory::Budget;
 use listeners::Listening;
 use member::Member;
-use crate::bucket::store::Store;
 use ops::health::Phase;
 use ops::metrics::Limits;
 use ops::{Health, Metrics};
@@ -73,9 +73,9 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     let (pages, http) = start_http(settings, &parts, about)?;
 
     let logins = match storage.bucket() {
-Some((store, ..)) => Logins::with_keyring(settings, member::keyring(settings, store)?)?,
-None => Logins::open(settings)?,
-};
+        Some((store, ..)) => Logins::with_keyring(settings, member::keyring(settings, store)?)?,
+        None => Logins::open(settings)?,
+    };
     let recovered = storage.recover(&parts.health, parts.clock)?;
     let node = Node::new(parts, logins, recovered.shards);
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
@@ -91,7 +91,7 @@ None => Logins::open(settings)?,
     }
 
     let (protocols, sockets) = listeners::bind_all(loaded)?;
-    let member = runtime.block_on(Member::join(&node, &storage, settings, &protocols, http))?;
+    let member = runtime.block_on(Member::join(&node, &storage, loaded, &protocols, http))?;
     if let Some(member) = &member {
         info.node_id = member.peers.node_id().0 as i32;
         match runtime.block_on(signals.unless_stopped(&node, member.catch_up(settings))) {
@@ -109,7 +109,7 @@ None => Logins::open(settings)?,
     let _ = pages.listeners.set(protocols.iter().flat_map(Listening::shapes).collect());
     node.health.ready();
     let report = Report {
-node_id,
+        node_id,
         cluster_id: storage.cluster_id.clone(),
         shards: node.shards.len(),
         storage: storage.mode().to_owned(),

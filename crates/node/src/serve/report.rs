@@ -13,7 +13,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 
 pub struct Report {
-pub node_id: i32,
+    pub node_id: i32,
     pub cluster_id: String,
     pub shards: usize,
     pub storage: String,

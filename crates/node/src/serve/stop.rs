@@ -28,7 +28,14 @@ const FAILURE_FLUSH: Duration = Duration::from_millis(500);
 pub const STOP_POLL: Duration = Duration::from_millis(5);
 
 /// Blocks until the node has stopped, and returns the exit code. Requests in flight get `drain` to finish.
-pub fn wait(mut signals: Signals, shared: &Shared, threads: Threads, member: Option<Member>, notify: &Notify, drain: Duration) -> u8 {
+pub fn wait(
+    mut signals: Signals,
+    shared: &Shared,
+    threads: Threads,
+    member: Option<Member>,
+    notify: &Notify,
+    drain: Duration,
+) -> u8 {
     let (node, runtime) = (&shared.node, &shared.node.runtime);
     let ending = runtime.block_on(signals.or_failure(node));
     let code = match ending {
@@ -48,7 +55,7 @@ pub fn wait(mut signals: Signals, shared: &Shared, threads: Threads, member: Opt
             if node.failure.happened() { failure::EXIT_CODE } else { 0 }
         }
         Ending::Failed => {
-shared.stop.send_replace(true);
+            shared.stop.send_replace(true);
             runtime.block_on(tokio::time::sleep(FAILURE_FLUSH));
             failure::EXIT_CODE
         }

@@ -158,7 +158,7 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
                 // Verify each piece while it is still in the CPU cache.
                 let checked = read.run(|op| {
                     node.wal.yield_to_flush();
-perform(node, blobs, shard, tag, op)
+                    perform(node, blobs, shard, tag, op)
                 });
                 answer(node, shard, Mail::Blocks(tag, checked));
             }

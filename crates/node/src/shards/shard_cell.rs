@@ -175,7 +175,7 @@ impl ShardCell {
             mailbox: Mutex::default(),
             mailbox_bytes: AtomicUsize::new(0),
             token: Mutex::new(shard.map(|shard| Occupant { shard, tenure: None })),
-trouble: Mutex::default(),
+            trouble: Mutex::default(),
             broken: AtomicBool::new(false),
             handed_over: AtomicBool::new(false),
             timeout_us: AtomicU64::new(u64::MAX),
@@ -282,7 +282,12 @@ trouble: Mutex::default(),
         self.drain(node);
     }
 
-    fn drain_held(&self, node: &Arc<Node>, mut token: MutexGuard<'_, Option<Occupant>>, after: &mut DeferredWakeups) -> Stopped {
+    fn drain_held(
+        &self,
+        node: &Arc<Node>,
+        mut token: MutexGuard<'_, Option<Occupant>>,
+        after: &mut DeferredWakeups,
+    ) -> Stopped {
         let Some(Occupant { shard, tenure }) = &mut *token else {
             self.drop_mail();
             return Stopped::Empty;
@@ -315,7 +320,7 @@ trouble: Mutex::default(),
                     Mail::Work(done) => shard.handle_work(now, done),
                     Mail::Timeout => shard.handle_timeout(now),
                     Mail::Checkpoint => shard.request_checkpoint(now),
-Mail::Quiesce => shard.quiesce(),
+                    Mail::Quiesce => shard.quiesce(),
                 }
             }
             self.mailbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -341,7 +346,13 @@ Mail::Quiesce => shard.quiesce(),
         stopped
     }
 
-    fn route_in_cluster(&self, node: &Arc<Node>, tenure: &Tenure, effects: impl Iterator<Item = Effect>, after: &mut DeferredWakeups) {
+    fn route_in_cluster(
+        &self,
+        node: &Arc<Node>,
+        tenure: &Tenure,
+        effects: impl Iterator<Item = Effect>,
+        after: &mut DeferredWakeups,
+    ) {
         let mut for_router = Vec::new();
         for effect in effects {
             match effect {
@@ -573,7 +584,7 @@ pub mod tests {
     fn a_shard_without_a_lease_handles_no_mail_until_the_renewal() {
         let Rig { node, runtime: _runtime } = rig();
         let (cell, (io, mut effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
-cell.start(&node);
+        cell.start(&node);
         cell.occupy(cell.vacate().unwrap(), io);
         cell.set_lease(store::now_us());
         cell.send(&node, declare(&node, "t").1);
@@ -587,7 +598,7 @@ cell.start(&node);
     fn the_mail_of_an_earlier_epoch_never_reaches_the_next_occupant() {
         let Rig { node, runtime: _runtime } = rig();
         let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
-cell.start(&node);
+        cell.start(&node);
         let shard = cell.vacate().unwrap();
         assert_eq!(cell.with(&node, Shard::epoch), None);
         cell.put(Mail::Wal(WalDone::Failed(MediaError::Closed)));

@@ -73,7 +73,12 @@ enum Medium {
     },
     Memory(MemoryMedia),
     /// `disk` holds only scratch files.
-    Bucket { cluster_id: [u8; 16], store: Store, disk: RealDisk, _lock: DirLock },
+    Bucket {
+        cluster_id: [u8; 16],
+        store: Store,
+        disk: RealDisk,
+        _lock: DirLock,
+    },
 }
 
 /// An opened medium.
@@ -134,7 +139,7 @@ impl AnyWal {
 /// The recovered shards and their WALs.
 pub struct Recovered {
     /// `None` for a shard in a bucket.
-pub shards: Vec<Option<Shard>>,
+    pub shards: Vec<Option<Shard>>,
     pub wals: Vec<AnyWal>,
 }
 
@@ -354,7 +359,9 @@ impl Storage {
     pub fn blobs_for_writing(&self) -> Box<dyn Blobs + Send> {
         match &self.medium {
             Medium::Memory(media) => Box::new(media.blobs()),
-            Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => Box::new(LocalBlobs::new(disk.another().paced())),
+            Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => {
+                Box::new(LocalBlobs::new(disk.another().paced()))
+            }
         }
     }
 

@@ -12,8 +12,8 @@ use crate::s3::{Bucket, Fault};
 use head_amqp::wire::methods::{ChannelOpen, TxCommit, TxSelect};
 use head_amqp::wire::{Method, Properties, TableWriter, Value};
 use kafka_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};
-use model::batch::{self, NewRecord, Numbering};
 use media::bucket::names;
+use model::batch::{self, NewRecord, Numbering};
 use model::media::BlobKind;
 use model::{ProducerEpoch, ProducerId, ShardId};
 use std::io::Write;
@@ -72,7 +72,11 @@ fn must(node: &Node, request: &str) {
 /// Builds the first request of a new idempotent producer.
 fn numbered_request(client: &mut Client, value: &'static str) -> ProduceRequest {
     let producer = client.call(1, &InitProducerIdRequest::default().with_transactional_id(None));
-    let numbering = Numbering { producer_id: ProducerId(producer.producer_id.0), producer_epoch: ProducerEpoch(0), base_sequence: 0 };
+    let numbering = Numbering {
+        producer_id: ProducerId(producer.producer_id.0),
+        producer_epoch: ProducerEpoch(0),
+        base_sequence: 0,
+    };
     let timestamp_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
     let record = NewRecord { timestamp_ms, value: Some(value.into()), ..NewRecord::default() };
     let mut request = produce_request("t", &[b""]);

@@ -51,22 +51,21 @@ pub fn heartbeat(client: &mut Client, joined: &JoinGroupResponse) -> i16 {
     client.call(0, &request).error_code
 }
 
-        pub fn commit(client: &mut Client, joined: &JoinGroupResponse, offset: i64) -> i16 {
-            let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-            let topic =
-                OffsetCommitRequestTopic::default().with_name(text("t").into()).with_partitions(vec![partition]);
-            let request = OffsetCommitRequest::default()
-                .with_group_id(text("g").into())
-                .with_generation_id_or_member_epoch(1)
-                .with_member_id(joined.member_id.clone())
-                .with_topics(vec![topic]);
-            client.call(2, &request).topics[0].partitions[0].error_code
+pub fn commit(client: &mut Client, joined: &JoinGroupResponse, offset: i64) -> i16 {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default().with_name(text("t").into()).with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(text("g").into())
+        .with_generation_id_or_member_epoch(1)
+        .with_member_id(joined.member_id.clone())
+        .with_topics(vec![topic]);
+    client.call(2, &request).topics[0].partitions[0].error_code
 }
 
-        pub fn committed(client: &mut Client) -> i64 {
-            let topic = OffsetFetchRequestTopic::default().with_name(text("t").into()).with_partition_indexes(vec![0]);
-            let request = OffsetFetchRequest::default().with_group_id(text("g").into()).with_topics(Some(vec![topic]));
-            client.call(1, &request).topics[0].partitions[0].committed_offset
+pub fn committed(client: &mut Client) -> i64 {
+    let topic = OffsetFetchRequestTopic::default().with_name(text("t").into()).with_partition_indexes(vec![0]);
+    let request = OffsetFetchRequest::default().with_group_id(text("g").into()).with_topics(Some(vec![topic]));
+    client.call(1, &request).topics[0].partitions[0].committed_offset
 }
 
 #[test]

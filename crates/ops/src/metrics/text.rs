@@ -395,7 +395,9 @@ impl Scrape {
     }
 
     fn shards(&self, page: &mut Page<'_, '_>) -> fmt::Result {
-        let per_shard = |figure: ShardFigure| labelled("shard", self.levels.shards.keys().zip(self.levels.shards.values().map(figure)));
+        let per_shard = |figure: ShardFigure| {
+            labelled("shard", self.levels.shards.keys().zip(self.levels.shards.values().map(figure)))
+        };
         let levels: [(&str, Measure, &str, ShardFigure); _] = [
             ("topics", Measure::Count, "Topics in the shard's catalog", |f| f.topics),
             ("partitions", Measure::Count, "Partitions owned", |f| f.partitions),

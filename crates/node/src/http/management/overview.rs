@@ -70,8 +70,8 @@ pub fn queue_totals(totals: &Totals) -> Value {
 
 pub fn churn(request: &Request<'_>) -> Value {
     let amqp = request.pages.metrics.protocol("amqp");
-    let shards = request.pages.node.get().map_or_else(Vec::new, about::figures);
-    let queues = |figure: fn(Churn) -> u64| shards.iter().map(|shard| figure(shard.queue_churn)).sum();
+    let shards = request.pages.node.get().map(about::figures).unwrap_or_default();
+    let queues = |figure: fn(Churn) -> u64| shards.values().map(|shard| figure(shard.queue_churn)).sum();
     let counters = [
         ("connection_created", amqp.opened.get()),
         ("connection_closed", amqp.ended.get()),
