@@ -5,6 +5,7 @@
 
 use crate::access::connection_limits::ConnectionLimits;
 use crate::access::logins::Logins;
+use crate::bucket::tiering::Tiering;
 use crate::net::holders::Holders;
 use crate::net::loops::Loops;
 use crate::peers::Peers;
@@ -40,6 +41,8 @@ pub struct Node {
     pub cold_reads: Jobs,
     /// One thread for scans inside batches, so decompression bombs delay only other scans.
     pub looks: Jobs,
+    /// Set for tiered storage, before any shard runs.
+    pub tiering: OnceLock<Tiering>,
     /// Runs all tasks except connections.
     pub runtime: tokio::runtime::Handle,
     pub usage: Usage,
@@ -76,6 +79,7 @@ impl Node {
             background: Jobs::default(),
             cold_reads: Jobs::default(),
             looks: Jobs::default(),
+            tiering: OnceLock::new(),
             runtime: parts.runtime,
             usage: Usage::default(),
             peers: OnceLock::new(),

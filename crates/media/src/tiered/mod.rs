@@ -16,7 +16,7 @@ mod budget;
 mod claims;
 mod copier;
 mod eviction;
-mod formats;
+pub mod formats;
 mod gate;
 mod handover;
 mod inventory;
@@ -224,7 +224,7 @@ impl Tier {
         self.shared.state().finished.insert((shard, tag), done);
     }
 
-    /// Takes the images of all shards, in order. No shard may run between the first image and the last image.
+    /// Takes the images of all shards, in order. The images must show one instant, at or after `wall_ms`.
     pub fn handle_images(&mut self, wall_ms: u64, images: Vec<ShardImage>) {
         self.shared.state().images = Some((wall_ms, images));
     }

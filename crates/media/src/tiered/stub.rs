@@ -49,6 +49,12 @@ pub(super) fn header(disk: &mut dyn Disk, name: BlobName) -> Result<(u64, u64), 
     header.ok_or_else(|| DiskError::Io(advice()))
 }
 
+/// Returns the segment's length and head, given the first bytes of its stub.
+pub fn describe(start: &[u8]) -> Option<(u64, &[u8])> {
+    let (header, rest) = start.split_at_checked(HEADER_BYTES as usize)?;
+    unseal(Bytes::copy_from_slice(header), MAGIC)?.try_get_u64_le().ok().zip(rest.get(..EDGE_BYTES as usize))
+}
+
 /// Shows each stub as a segment file in which only the head and the index are readable.
 ///
 /// Every operation blocks inside `submit`, so this disk suits only starts and offline tools.

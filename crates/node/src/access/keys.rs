@@ -169,6 +169,15 @@ pub fn read_master_key(path: &Path) -> Result<Option<[u8; 32]>, String> {
     }
 }
 
+/// Returns a data directory's master key, after saving the `proposal` in a directory without a key.
+pub fn keep_master_key(dir: &Path, proposal: [u8; 32]) -> Result<[u8; 32], String> {
+    let path = dir.join(MASTER_KEY_FILE);
+    match read_master_key(&path)? {
+        Some(key) => Ok(key),
+        None => write_master_key(&path, &base64::write(&proposal)).map(|()| proposal),
+    }
+}
+
 fn write_master_key(path: &Path, text: &str) -> Result<(), String> {
     private_file::write(path, text, true).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

@@ -7,3 +7,4 @@ mod shard_io;
 mod shard_task;
 #[allow(dead_code, unused_imports)]
 pub mod store;
+pub mod tiering;

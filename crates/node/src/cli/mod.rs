@@ -28,9 +28,11 @@ mod topic;
 mod user;
 mod vhost;
 
+use crate::bucket::store::Store;
 use crate::offline::CannotRun;
 use crate::offline::fsck::{self, FsckReport};
 use crate::offline::inspect::{self, Inspected};
+use crate::offline::restore::{self, RestoreReport};
 use crate::offline::salvage::{self, SalvageReport};
 use crate::settings::list;
 use crate::settings::{self, Loaded, SettingsError, Sources};
@@ -83,6 +85,7 @@ pub fn main() -> ExitCode {
             let outcome = salvage::run(path(matches, "dir"), path(matches, "out"));
             offline(matches, outcome, SalvageReport::to_text, SalvageReport::to_json, SalvageReport::exit_code)
         }
+        Some(("restore", matches)) => restore(matches),
         Some(("topic", matches)) => talk(topic::TopicCommand::from_arg_matches(matches), |command| command.run()),
         Some(("group", matches)) => talk(group::GroupCommand::from_arg_matches(matches), group::GroupCommand::run),
         Some(("user", matches)) => talk(user::UserCommand::from_arg_matches(matches), user::UserCommand::run),
@@ -152,6 +155,7 @@ fn command() -> Command {
                 .arg(json())
                 .about("Copy the intact data of a damaged directory to a new directory and list the losses"),
         )
+        .subcommand(restore_command().arg(json()))
         .subcommand(family::<topic::TopicCommand>("topic", "Create, list, describe, alter and delete topics"))
         .subcommand(family::<group::GroupCommand>("group", "List, describe, reset and delete consumer groups"))
         .subcommand(family::<user::UserCommand>("user", "Manage users"))
@@ -187,6 +191,17 @@ fn command() -> Command {
                 .about("Print a completion script for bash, zsh, fish, elvish or powershell"),
         )
         .subcommand(Command::new("version").about("Print the version"))
+}
+
+/// Accepts all settings, like the node that wrote the bucket, but shows only the relevant flags.
+fn restore_command() -> Command {
+    let is_shown = |arg: &Arg| ["config", "data_dir", "bucket.endpoint"].contains(&arg.get_id().as_str());
+    let detach = "Download all segments, and make a directory for local storage that never uses the bucket";
+    with_settings(Command::new("restore"))
+        .mut_args(|arg| if is_shown(&arg) { arg } else { arg.hide(true) })
+        .arg(Arg::new("url").value_name("BUCKET").required(true).help("s3://NAME or s3://NAME/PREFIX"))
+        .arg(Arg::new("detach").long("detach").action(ArgAction::SetTrue).help(detach))
+        .about("Make a data directory from the backup that tiered storage keeps in a bucket")
 }
 
 /// Groups client subcommands under one name.
@@ -286,6 +301,17 @@ fn serve(matches: &ArgMatches) -> ExitCode {
             ExitCode::from(EXIT_FAILED)
         }
     }
+}
+
+fn restore(matches: &ArgMatches) -> ExitCode {
+    let mut settings = match load(matches) {
+        Ok(loaded) => loaded.settings,
+        Err(error) => return usage(&error),
+    };
+    settings.bucket_url = matches.get_one("url").cloned().unwrap_or_default();
+    let store = Store::open(&settings).map_err(CannotRun);
+    let outcome = store.and_then(|store| restore::run(&store, &settings.data_dir, matches.get_flag("detach")));
+    offline(matches, outcome, RestoreReport::to_text, RestoreReport::to_json, RestoreReport::exit_code)
 }
 
 fn ready(matches: &ArgMatches) -> ExitCode {

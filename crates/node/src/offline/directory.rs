@@ -120,6 +120,18 @@ pub fn blobs_of(disk: &mut dyn Disk, shard: ShardId, kind: BlobKind) -> Result<V
         .collect())
 }
 
+/// Lists the segments of a shard that have a stub instead of their file.
+pub fn evicted_of(disk: &mut dyn Disk, shard: ShardId) -> Result<BTreeSet<BlobName>, CannotRun> {
+    let dir = DirName::Blobs(shard, BlobKind::Segment);
+    let files = list(disk, dir).map_err(|error| CannotRun(error.on(dir).to_string()))?;
+    let is_whole = |name| files.binary_search_by_key(&FileName::Blob(name), |(file, _)| *file).is_ok();
+    let evicted = files.iter().filter_map(|(file, _)| match *file {
+        FileName::Stub(name) if !is_whole(name) => Some(name),
+        _ => None,
+    });
+    Ok(evicted.collect())
+}
+
 /// Reads a block from a segment file or a lent WAL slot.
 pub fn read_block(disk: &mut dyn Disk, file: BlobName, at: u64, bytes: u64) -> Result<Bytes, DiskError> {
     let file = file_of(file).ok_or(DiskError::Missing)?;

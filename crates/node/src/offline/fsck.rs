@@ -8,11 +8,11 @@
 //! 1. the identity
 //! 2. every checkpoint file and object, then the chain that a start would load
 //! 3. the WAL from that checkpoint on, replayed as at startup
-//! 4. segments: footer, blocks, batches, offsets
+//! 4. segments: footer, blocks, batches, offsets; only the footer of an evicted segment
 //! 5. runs against partition offsets
 
 use super::batches;
-use super::directory::{Directory, blobs_of, lent_to, place_of, read_block};
+use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block};
 use super::{CannotRun, Finding, bytes, count};
 use kernel::Catalog;
 use kernel::format::FormatError;
@@ -25,10 +25,12 @@ use kernel::shard::OpenError;
 use kernel::spill::checkpoint::{LoadedCheckpoints, load};
 use kernel::spill::segment_index;
 use kernel::state::State;
+use media::bucket::names;
 use media::disk::{Disk, FileName, read_all};
 use media::local::blobs::LocalBlobs;
 use media::local::wal::WalOpenError;
 use media::local::wal::survey::{Survey, SurveyRequest, survey};
+use media::tiered::{self, stub::WithStubs};
 use model::media::{BlobKind, BlobName};
 use model::{Offset, PartitionId, ShardId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +72,9 @@ pub fn run(path: &Path) -> Result<FsckReport, CannotRun> {
     directory.findings.iter().for_each(|finding| report.add(finding.clone()));
     if directory.shard_count == 0 {
         return Err(CannotRun(format!("{}: found no identity and no shard files", path.display())));
+    }
+    if let Err(error) = tiered::is_tiered(&mut directory.disk()?) {
+        report.add(Finding::damage(FileName::Tier, None, error.to_string(), "the broker will not start"));
     }
     for shard in directory.shards() {
         report.looked_at.shards += 1;
@@ -288,7 +293,13 @@ fn check_segments(
     known: Option<(&LoadedCheckpoints, &State)>,
     report: &mut FsckReport,
 ) -> Result<(), CannotRun> {
-    let files = blobs_of(disk, shard, BlobKind::Segment)?;
+    let files = blobs_of(&mut WithStubs::new(&mut *disk), shard, BlobKind::Segment)?;
+    let evicted = evicted_of(disk, shard)?;
+    if !evicted.is_empty() {
+        let what = format!("the records of {} are only in the bucket", count(evicted.len() as u64, "segment"));
+        let consequence = "only the indexes were checked; `polylog restore --detach` checks the records";
+        report.add(Finding::note(format!("seg/{:02}", shard.0), None, what, consequence));
+    }
     let listed: BTreeSet<u64> = known.map(|(loaded, _)| loaded.segments.iter().copied().collect()).unwrap_or_default();
     let let_go = known.map(|(_, state)| state.segments_gone.as_slice()).unwrap_or_default();
     for number in listed.iter().filter(|number| !let_go.contains(number)) {
@@ -299,7 +310,7 @@ fn check_segments(
         }
     }
     let compacted = known.map(|(loaded, _)| compacted_of(&loaded.objects)).unwrap_or_default();
-    let mut blobs = LocalBlobs::new(directory.disk()?);
+    let mut blobs = LocalBlobs::new(WithStubs::new(directory.disk()?));
     let mut runs: BTreeMap<PartitionId, Vec<(Run, BlobName)>> = BTreeMap::new();
     for (name, length) in files {
         let is_live = known.is_none() || listed.contains(&name.number);
@@ -312,6 +323,11 @@ fn check_segments(
         }
         let index = match segment_index::load(&mut blobs, name, length) {
             Ok(index) => index,
+            Err(error) if is_live && evicted.contains(&name) => {
+                let advice = format!("the broker will not start; download {} to {name}", names::blob(name));
+                report.add(Finding::damage(FileName::Stub(name), None, place_of(&error).1, advice));
+                continue;
+            }
             Err(error) => {
                 let (at, why) = place_of(&error);
                 let consequence = if is_live {
@@ -323,7 +339,9 @@ fn check_segments(
                 continue;
             }
         };
-        check_blocks(disk, name, &index, known.map(|(_, state)| state), is_live, report);
+        if !evicted.contains(&name) {
+            check_blocks(disk, name, &index, known.map(|(_, state)| state), is_live, report);
+        }
         if is_live {
             let is_replaced = |run: &Run| {
                 compacted.get(&run.partition).is_some_and(|row| row.replaces(name.number, run.first_offset))

@@ -15,11 +15,13 @@ use kernel::format::v1::object::{Compacted, Object};
 use kernel::format::v1::segment::{SHARED, SegmentIndex, Trailer, decode_footer};
 use kernel::queue::RoutedTopic;
 use kernel::routing::Binding;
+use media::bucket::names;
 use media::disk::real::RealDisk;
 use media::identity::{self, IdentityError};
 use media::local::wal::frame::FrameKind;
 use media::local::wal::offline::{FrameReport, FrameState, inspect_slot};
 use media::local::wal::slot::SlotPage;
+use media::tiered::{formats::Claim, stub};
 use model::ids::base64_url;
 use model::limits::PAGE_BYTES;
 use model::media::{BlobKind, BlobName};
@@ -64,6 +66,8 @@ pub fn run(path: &Path) -> Result<Inspected, CannotRun> {
         Some(BlobKind::Checkpoint) => checkpoint(&mut source).map_err(cannot)?,
         None if start.starts_with(b"PLWS") => log_slot(&mut source).map_err(cannot)?,
         None if start.starts_with(b"PLID") => identity(&start),
+        None if start.starts_with(b"PLTS") => stub(&start),
+        None if start.starts_with(b"PLTC") => claim(start),
         None | Some(BlobKind::Slot | BlobKind::Scratch) => unknown(&start, length),
     };
     inspected.text = format!("{}: {}, {}\n{}", path.display(), inspected.kind, bytes(length), inspected.text);
@@ -115,6 +119,25 @@ fn identity(start: &[u8]) -> Inspected {
         }
         Err(error) => damaged("identity", error.to_string()),
     }
+}
+
+fn stub(start: &[u8]) -> Inspected {
+    const KIND: &str = "stub of an evicted segment";
+    let found = stub::describe(start).and_then(|(length, head)| Some((length, head::FileHead::decode(head).ok()?)));
+    let Some((length, head)) = found else { return damaged(KIND, "the header is damaged".to_owned()) };
+    let key = names::blob(head.name);
+    let text = format!("the bucket's object {key} holds the records ({})\n", bytes(length));
+    Inspected { kind: KIND, is_damaged: false, text, json: json!({ "object": key, "segment_bytes": length }) }
+}
+
+fn claim(start: Vec<u8>) -> Inspected {
+    const KIND: &str = "claim on a bucket";
+    let Some(claim) = Claim::decode(start.into()) else { return damaged(KIND, "the checksum is wrong".to_owned()) };
+    let (cluster_id, number) = (base64_url(&claim.cluster_id), claim.number);
+    let time = claim.backup.and_then(|backup| crate::text::moment::write_rfc3339(backup.taken_ms as i64));
+    let text = format!("cluster {cluster_id}\nclaim {number}\nbackup: {}\n", time.as_deref().unwrap_or("none"));
+    let json = json!({ "cluster_id": cluster_id, "number": number, "backup": time });
+    Inspected { kind: KIND, is_damaged: false, text, json }
 }
 
 fn damaged(kind: &'static str, error: String) -> Inspected {

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Offline tools that check, inspect and salvage a data directory while no broker uses it.
+//! Offline tools that check, inspect, salvage and restore a data directory while no broker uses it.
 //!
-//! Owns: `fsck`, `inspect` and `salvage`, each with one entry function and a report in text and JSON.
+//! Owns: `fsck`, `inspect`, `salvage` and `restore`, each with one entry function and a report in text and JSON.
 //! Must not know: settings, sockets, file layouts (which belong to `kernel` and `media`).
-//! Invariants: `fsck` and `inspect` change nothing. `salvage` writes only into a new directory.
+//! Invariants: `fsck` and `inspect` change nothing. `salvage` and `restore` write only into a new directory.
 
 mod batches;
 mod directory;
 pub mod fsck;
 pub mod inspect;
+pub mod restore;
 pub mod salvage;
 
 #[cfg(test)]

@@ -22,7 +22,7 @@
 //! incomplete directory.
 
 use super::batches::{self, IntactBatch};
-use super::directory::{Directory, blobs_of, lent_to, place_of, read_block};
+use super::directory::{Directory, blobs_of, evicted_of, lent_to, place_of, read_block};
 use super::fsck::partition_name;
 use super::{CannotRun, Finding, bytes, count, thousands};
 use crate::{heads, settings};
@@ -43,6 +43,7 @@ use kernel::spill::checkpoint::load;
 use kernel::spill::{CheckpointPlan, PartitionPiece, PlannedBatch, SegmentPlan, Work, WorkDone, segment_index};
 use kernel::state::{HostedCoordinator, State};
 use kernel::{Catalog, Ctx, Shard};
+use media::bucket::names;
 use media::disk::real::{DirLock, RealDisk};
 use media::disk::{DirName, Disk, FileName, list, read_all};
 use media::identity;
@@ -478,10 +479,15 @@ impl ShardSalvage {
         let mut segments = Vec::new();
         let mut files = blobs_of(&mut disk, self.shard, BlobKind::Segment)?;
         files.sort_by_key(|(name, _)| (!self.listed.contains(&name.number), name.number));
+        let evicted = evicted_of(&mut disk, self.shard)?;
+        for name in &evicted {
+            let advice = format!("to include these records, download {} to {name} and repeat", names::blob(*name));
+            report.findings.push(Finding::damage(name, None, "the segment is only in the bucket", advice));
+        }
         let mut highest = self.listed.iter().copied().max().unwrap_or(0);
         for number in self.listed.iter().copied().filter(|number| !self.state.segments_gone.contains(number)) {
             let name = BlobName { shard: self.shard, kind: BlobKind::Segment, number };
-            if !files.iter().any(|(file, _)| *file == name) {
+            if !evicted.contains(&name) && !files.iter().any(|(file, _)| *file == name) {
                 let what = "the file is missing, but a checkpoint lists it";
                 report.findings.push(Finding::damage(
                     name,

@@ -25,7 +25,12 @@ pub fn divide(settings: &Settings) -> Division {
     let memory_bytes = settings.memory_bytes_max.unwrap_or_else(machine::memory_limit_bytes);
     let eighth = memory_bytes / 8;
     // Each segment in a bucket costs a read at every take-over, so fewer and larger segments are better there.
-    let tail_cap_bytes = if settings.storage == "bucket" { 256 * MIB } else { 64 * MIB };
+    let tail_cap_bytes = match (settings.storage.as_str(), settings.tier_local_bytes_max) {
+        ("bucket", _) => 256 * MIB,
+        // The WAL and the disk reserve take up to 5.5 tails, which is then a third of the disk budget.
+        ("tiered", Some(disk_bytes)) => (disk_bytes / 16).clamp(4 * MIB, 64 * MIB),
+        _ => 64 * MIB,
+    };
     let limits = Limits {
         total_bytes_max: memory_bytes,
         tail_bytes_max: settings.memory_tail_bytes_max.unwrap_or(eighth.clamp(4 * MIB, tail_cap_bytes)),

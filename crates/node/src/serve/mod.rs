@@ -16,6 +16,7 @@ mod threads;
 use crate::access::logins::Logins;
 use crate::access::{first_users, jwks, operator_token};
 use crate::bucket::store::Store;
+use crate::bucket::tiering::{self, Tiering};
 use crate::http::{self, About, Pages};
 use crate::net::loops::Loops;
 use crate::node::{Node, Parts};
@@ -72,18 +73,22 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     };
     let (pages, http) = start_http(settings, &parts, about)?;
 
+    let tiering = tiering::Plan::of(settings, &storage)?;
     let logins = match storage.bucket() {
         Some((store, ..)) => Logins::with_keyring(settings, member::keyring(settings, store)?)?,
         None => Logins::open(settings)?,
     };
     let recovered = storage.recover(&parts.health, parts.clock)?;
     let node = Node::new(parts, logins, recovered.shards);
+    if let Some(plan) = tiering {
+        runtime.block_on(Tiering::start(&node, plan))?;
+    }
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
     start_tasks(&node);
     if settings.fairness {
         node.runtime.spawn(share_fairly(node.clone()));
     }
-    if storage.mode() == "local" {
+    if storage.has_local_log() {
         directory_watch::start(&node, &settings.data_dir);
     }
     if storage.mode() != "memory" {
@@ -185,7 +190,7 @@ fn node_info(settings: &Settings, storage: &Storage, runtime: &Runtime) -> NodeI
         location: storage.mode().into(),
         ..NodeInfo::default()
     };
-    if storage.mode() == "local" {
+    if storage.has_local_log() {
         let dir = std::path::absolute(&settings.data_dir).unwrap_or_else(|_| settings.data_dir.clone());
         info.location = dir.to_string_lossy().into();
         volume::start(runtime, dir, info.volume.clone());

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Deadline for the shutdown, including the checkpoint. A cluster's hand-overs and releases come on top.
+/// Deadline for the shutdown, including the checkpoint. A cluster's hand-overs, or the last backup, come on top.
 const STOP_MAX: Duration = Duration::from_millis(4_500);
 /// The part of `STOP_MAX` reserved for the final WAL sync.
 const LOG_STOP: Duration = Duration::from_millis(500);
@@ -50,7 +50,10 @@ pub fn wait(
             let asked_at = Instant::now();
             runtime.block_on(stop_gently(node, drain, asked_at + STOP_MAX - LOG_STOP));
             drop(member);
-            threads.stop(node, asked_at + STOP_MAX);
+            if let Some(tiering) = node.tiering.get() {
+                runtime.block_on(tiering.finish());
+            }
+            threads.stop(node, (asked_at + STOP_MAX).max(Instant::now() + LOG_STOP));
             // A WAL failure during shutdown must not look like a clean exit.
             if node.failure.happened() { failure::EXIT_CODE } else { 0 }
         }

@@ -24,10 +24,11 @@ contract::declare_settings! {
 
     data_dir: PathBuf = "data_dir", Kind::Path, "./polylog-data", Some(("data-dir", "DIR")),
         "Directory for all persistent data. With storage = bucket, only for scratch files and the operator token.";
-    storage: String = "storage", Kind::Choice(&["local", "bucket", "memory"]), "local",
+    storage: String = "storage", Kind::Choice(&["local", "tiered", "bucket", "memory"]), "local",
         Some(("storage", "MODE")),
-        "Storage backend. local = files in data_dir, synced before each acknowledgement; bucket = objects in \
-         bucket.url, shared by any number of nodes; memory = all data is lost on exit.";
+        "Storage backend. local = files in data_dir, synced before each acknowledgement; tiered = the same, with old \
+         segments and a backup in bucket.url; bucket = objects in bucket.url, shared by any number of nodes; \
+         memory = all data is lost on exit.";
     shards: Option<u64> = "shards", Kind::CountOrAuto { min: 1, max: 64 }, "auto", Some(("shards", "N")),
         "Number of shards, each with its own write-ahead log. Fixed when the data directory or the cluster is \
          created. auto = 1, or 4 in a bucket. Records that a binding moves between shards are written once more.";

@@ -8,6 +8,7 @@
 //! interleave with a scan of thousands of partitions. These commands set no watches and create no session state, so
 //! dropping the client needs no cleanup at the shards. Only a cluster's router must forget the holder.
 
+use crate::bucket::tiering::Tiering;
 use crate::net::outbox::{Delivery, Outbox};
 use crate::node::Node;
 use crate::shards::shard_cell::Mail;
@@ -95,7 +96,9 @@ impl ShardClient {
             // `true` ignores the finish request, so these commands can complete during a graceful shutdown.
             let arrived = poll_fn(|context| outbox.poll(context, true));
             timeout_at(self.deadline, arrived).await.map_err(|_| NoReply::TooLate)?;
-            if outbox.take(&mut self.deliveries).close_asked {
+            // HTTP stays open during the last backup, which may lack the effects of these commands.
+            let is_too_late = || self.node.tiering.get().is_some_and(Tiering::is_finishing);
+            if outbox.take(&mut self.deliveries).close_asked || is_too_late() {
                 return Err(NoReply::Stopping);
             }
             let mut answered = |(ticket, reply): (Ticket, Reply)| {

@@ -8,6 +8,7 @@
 //! The queue needs no bound of its own. A shard runs one spill, one checkpoint and one merge at a time, and connections
 //! bound the reads. Slots are filled in steps between jobs.
 
+use crate::bucket::tiering::Tiering;
 use crate::node::Node;
 use crate::shards::shard_cell::Mail;
 use bytes::Bytes;
@@ -15,8 +16,9 @@ use kernel::log::read::BlockRead;
 use kernel::spill::{Work, WorkDone};
 use media::disk::real::RealDisk;
 use media::local::wal::SlotPreparation;
+use media::tiered::{self, Tier};
 use model::ShardId;
-use model::media::{BlobDone, BlobKind, BlobOp, BlobTag, Blobs};
+use model::media::{BlobDone, BlobKind, BlobName, BlobOp, BlobTag, Blobs};
 use ops::metrics::BackgroundKind;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
@@ -129,7 +131,14 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
             }
         }
         match jobs.take(!filling.is_empty()) {
+            Next::Job(Job::Blob { shard, tag, op: BlobOp::Get { name, at, len } }) => {
+                match get(node, blobs, name, at, len) {
+                    Ok(done) => answer(node, shard, Mail::Blob(tag, done)),
+                    Err(tiering) => tiering.get(node, tag, name, at, len),
+                }
+            }
             Next::Job(Job::Blob { shard, tag, op }) => {
+                let tiering = node.tiering.get().filter(|_| Tier::handles(&op));
                 let is_reserve = matches!(op, BlobOp::Reserve { .. });
                 let done = perform(node, blobs, shard, tag, op);
                 match &done {
@@ -152,16 +161,12 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
                     }
                     _ => {}
                 }
-                answer(node, shard, Mail::Blob(tag, done));
+                match tiering {
+                    Some(tiering) => tiering.handle_local(shard, tag, done),
+                    None => answer(node, shard, Mail::Blob(tag, done)),
+                }
             }
-            Next::Job(Job::Blocks { shard, tag, read }) => {
-                // Verify each piece while it is still in the CPU cache.
-                let checked = read.run(|op| {
-                    node.wal.yield_to_flush();
-                    perform(node, blobs, shard, tag, op)
-                });
-                answer(node, shard, Mail::Blocks(tag, checked));
-            }
+            Next::Job(Job::Blocks { shard, tag, read }) => read_blocks(node, blobs, shard, tag, read),
             Next::Job(Job::Work { shard, work }) => answer(node, shard, Mail::Work(compute(node, work))),
             Next::Job(Job::Call(call)) => call(blobs),
             Next::Job(Job::Prepare { shard, preparation }) => {
@@ -186,6 +191,30 @@ pub fn run(node: &Arc<Node>, jobs: &Jobs, blobs: &mut dyn Blobs, mut disk: Optio
             }
         }
     }
+}
+
+/// Verifies each piece while the piece is still in the CPU cache.
+fn read_blocks(node: &Arc<Node>, blobs: &mut dyn Blobs, shard: ShardId, tag: BlobTag, mut read: BlockRead) {
+    while let Some(BlobOp::Get { name, at, len }) = read.next_op() {
+        node.wal.yield_to_flush();
+        match get(node, blobs, name, at, len) {
+            Ok(done) => read.take(done),
+            Err(tiering) => return tiering.read_blocks(node, shard, tag, read),
+        }
+    }
+    answer(node, shard, Mail::Blocks(tag, read.finish()));
+}
+
+/// Reads from the local blobs. For an evicted segment, returns the tiering, which reads without blocking this thread.
+fn get<'a>(node: &'a Node, blobs: &mut dyn Blobs, name: BlobName, at: u64, len: u32) -> Result<BlobDone, &'a Tiering> {
+    let started_us = node.clock.mono_us();
+    blobs.submit(BlobTag(0), BlobOp::Get { name, at, len });
+    let (_, done) = blobs.wait_done();
+    if let Some(tiering) = node.tiering.get().filter(|_| tiered::is_evicted(name, &done)) {
+        return Err(tiering);
+    }
+    note_read(node, name.shard, &done, node.clock.mono_us() - started_us);
+    Ok(done)
 }
 
 /// Runs and measures one blob operation. Blocks until its end.
@@ -285,7 +314,8 @@ fn total(parts: &[Bytes]) -> u64 {
     parts.iter().map(|part| part.len() as u64).sum()
 }
 
-fn answer(node: &Arc<Node>, shard: ShardId, mail: Mail) {
+/// Sends a completion to a shard.
+pub fn answer(node: &Arc<Node>, shard: ShardId, mail: Mail) {
     if let Some(cell) = node.shard(shard) {
         cell.send(node, mail);
     }

@@ -32,7 +32,8 @@ use kernel::log::read::VerifiedBlocks;
 use kernel::shard::ShardMessage;
 use kernel::spill::{Work, WorkDone};
 use kernel::{Command, Ctx, Effect, Shard};
-use model::media::{BlobDone, BlobOp, BlobTag, WalDone};
+use media::tiered::Tier;
+use model::media::{BlobDone, BlobOp, BlobTag, ShardImage, WalDone};
 use model::{ShardId, Ticket};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -72,6 +73,8 @@ pub enum Mail {
     Timeout,
     /// Spill and checkpoint now, for a clean shutdown.
     Checkpoint,
+    /// Only the bucket holds this segment from now on.
+    Evicted(u64),
     /// Finish the commands that have started, for a hand-over.
     Quiesce,
 }
@@ -273,6 +276,16 @@ impl ShardCell {
         result
     }
 
+    /// Takes the images of all shards at one instant. No other code waits for a token while it holds a token.
+    pub fn images(node: &Arc<Node>) -> Vec<ShardImage> {
+        let tokens: Vec<_> = node.shards.iter().map(|cell| cell.token.lock()).collect();
+        assert!(node.shards.iter().all(|cell| !cell.broken.load(Ordering::Acquire)), "a broken shard has no image");
+        let images = tokens.into_iter().filter_map(|token| Some(token.as_ref()?.shard.image())).collect();
+        // Senders that found a token taken rely on these drains.
+        node.shards.iter().for_each(|cell| cell.drain(node));
+        images
+    }
+
     /// Completes the shard's first drain. On return, the catalog holds the shard's recovered topics.
     pub fn start(&self, node: &Arc<Node>) {
         self.drain(node);
@@ -320,6 +333,7 @@ impl ShardCell {
                     Mail::Work(done) => shard.handle_work(now, done),
                     Mail::Timeout => shard.handle_timeout(now),
                     Mail::Checkpoint => shard.request_checkpoint(now),
+                    Mail::Evicted(segment) => shard.mark_evicted(segment),
                     Mail::Quiesce => shard.quiesce(),
                 }
             }
@@ -404,7 +418,10 @@ impl ShardCell {
                 after.wal = true;
             }
             Effect::Blob(tag, op @ BlobOp::Get { .. }) => node.cold_reads.put(Job::Blob { shard: self.id, tag, op }),
-            Effect::Blob(tag, op) => node.background.put(Job::Blob { shard: self.id, tag, op }),
+            Effect::Blob(tag, op) => match node.tiering.get().filter(|_| Tier::handles(&op)) {
+                Some(tiering) => tiering.submit(self.id, tag, op),
+                None => node.background.put(Job::Blob { shard: self.id, tag, op }),
+            },
             Effect::Blocks(tag, read) => node.cold_reads.put(Job::Blocks { shard: self.id, tag, read }),
             Effect::Work(work @ Work::Scan(_)) => node.looks.put(Job::Work { shard: self.id, work }),
             Effect::Work(work) => node.background.put(Job::Work { shard: self.id, work }),

@@ -17,12 +17,13 @@ use crate::process::random;
 use crate::shards::read_pool::ReadPool;
 use contract::settings::Values;
 use kernel::Shard;
-use kernel::shard::{DeclaredBudget, Loaded, OpenError, SHARED_BYTES_MIN, ShardConfig};
+use kernel::shard::{DeclaredBudget, Loaded, MERGED_BYTES_MAX, OpenError, SHARED_BYTES_MIN, ShardConfig};
 use media::disk::real::{DirLock, RealDisk};
 use media::identity::{self, Identity};
 use media::local::blobs::LocalBlobs;
 use media::local::wal::{LocalWal, SlotPreparation, WalOptions};
 use media::memory::{MemoryMedia, MemoryWal};
+use media::tiered::{self, stub::WithStubs};
 use model::ids::base64_url;
 use model::limits::BLOCK_BYTES;
 use model::media::{Blobs, MediaError, Wal, WalDone, WalOp, WalOpened};
@@ -160,6 +161,7 @@ impl Storage {
         let dir = settings.data_dir.display();
         let lock = DirLock::take(&settings.data_dir).map_err(|error| error.to_string())?;
         let mut disk = RealDisk::open(&settings.data_dir).map_err(|error| error.to_string())?;
+        check_mode(settings, &mut disk).map_err(|why| format!("data directory {dir}: {why}"))?;
         let shards_wanted = settings.shards.unwrap_or(SHARDS_DEFAULT);
         let identity = identity::open(&mut disk, random::bytes(), shards_wanted)
             .map_err(|error| format!("data directory {dir}: {error}"))?;
@@ -200,6 +202,16 @@ impl Storage {
         Some((store, *cluster_id, disk))
     }
 
+    /// The directory's identity and a disk handle, if segments move to a bucket.
+    pub fn tiered(&self) -> Option<(Identity, RealDisk)> {
+        let Medium::Local { identity, disk, .. } = &self.medium else { return None };
+        (self.mode() == "tiered").then(|| (*identity, disk.another()))
+    }
+
+    pub fn has_local_log(&self) -> bool {
+        matches!(self.medium, Medium::Local { .. })
+    }
+
     /// The value of the `storage` setting.
     pub fn mode(&self) -> &str {
         &self.settings.mode
@@ -233,6 +245,7 @@ impl Storage {
     /// Each shard's settings and its share of the budgets. The shares are fixed, because one node may own all shards.
     pub fn shard_configs(&self) -> Vec<ShardConfig> {
         let declared = DeclaredBudget::new(self.settings.declared_bytes_max, self.shard_count);
+        let is_tiered = self.tiered().is_some();
         let config = |shard| ShardConfig {
             shard,
             declared: declared.clone(),
@@ -245,8 +258,9 @@ impl Storage {
             producers_max: (self.settings.producers_max / self.shard_count.max(1)).max(1),
             lent_batch_bytes_min: BLOCK_BYTES as u64,
             shared_bytes_min: SHARED_BYTES_MIN,
-            is_tiered: false,
-            merged_bytes_max: kernel::shard::MERGED_BYTES_MAX,
+            is_tiered,
+            // A merged segment must fit into the disk budget beside its sources.
+            merged_bytes_max: if is_tiered { 4 * self.shard_tail_bytes_max() } else { MERGED_BYTES_MAX },
             lease_bytes_max: self.settings.lease_bytes_max / u64::from(self.shard_count.max(1)),
             // Every shard can hold queues, so the shards split both budgets.
             volatile_bytes_max: self.settings.volatile_bytes_max / u64::from(self.shard_count.max(1)),
@@ -270,7 +284,7 @@ impl Storage {
                 tracing::info!(%shard, removed, "removed incomplete files from the previous run");
             }
         }
-        let loaded = Loaded::load(&config, &mut ReadPool::new(|| self.blobs_for_reading()))
+        let loaded = Loaded::load(&config, &mut ReadPool::new(|| self.blobs_for_loading()))
             .map_err(|error| failed(&OpenErrorText(&error)))?;
         let loaded_us = clock.mono_us();
         health.starting(format!("shard {shard}: reading its log"));
@@ -322,11 +336,7 @@ impl Storage {
             }
             Medium::Bucket { .. } => unreachable!("a shard's own task opens a log in a bucket"),
             Medium::Local { identity, disk, .. } => {
-                let tail_bytes_max = self.shard_tail_bytes_max();
-                let mut options = WalOptions::new(shard, identity.cluster_id, tail_bytes_max);
-                if let Some(slot_bytes) = self.settings.slot_bytes {
-                    options = options.with_slot_bytes(tail_bytes_max, slot_bytes);
-                }
+                let mut options = self.wal_options(shard, identity);
                 options.epoch_min = epoch_min;
                 options.lent = loaded.lent_slots();
                 options.nonce = random::seed();
@@ -334,6 +344,15 @@ impl Storage {
                 let (wal, opened) = LocalWal::open(disk.another(), options, from).map_err(|error| failed(&error))?;
                 Ok((AnyWal::Local(Box::new(wal)), opened))
             }
+        }
+    }
+
+    /// The sizes of a shard's local WAL.
+    pub fn wal_options(&self, shard: ShardId, identity: &Identity) -> WalOptions {
+        let options = WalOptions::new(shard, identity.cluster_id, self.shard_tail_bytes_max());
+        match self.settings.slot_bytes {
+            Some(slot_bytes) => options.with_slot_bytes(self.shard_tail_bytes_max(), slot_bytes),
+            None => options,
         }
     }
 
@@ -345,6 +364,13 @@ impl Storage {
     /// Memory tail limit of one shard.
     pub fn shard_tail_bytes_max(&self) -> u64 {
         (self.settings.tail_bytes_max / u64::from(self.shard_count.max(1))).max(SHARD_TAIL_BYTES_MIN)
+    }
+
+    fn blobs_for_loading(&self) -> Box<dyn Blobs + Send> {
+        match self.tiered() {
+            Some((_, disk)) => Box::new(LocalBlobs::new(WithStubs::new(disk))),
+            None => self.blobs_for_reading(),
+        }
     }
 
     /// A blob handle for a reader thread.
@@ -371,6 +397,22 @@ impl Storage {
             Medium::Memory(_) => None,
             Medium::Local { disk, .. } | Medium::Bucket { disk, .. } => Some(disk.another()),
         }
+    }
+}
+
+/// Refuses a tiered directory that would run without its bucket, or that a restore did not finish.
+fn check_mode(settings: &StorageSettings, disk: &mut RealDisk) -> Result<(), String> {
+    if !tiered::is_tiered(disk).map_err(|error| error.to_string())? {
+        Ok(())
+    } else if identity::read(disk) == Ok(None) {
+        Err("the file `identity` is missing. After an interrupted restore, restore again into an empty directory"
+            .into())
+    } else if settings.mode != "tiered" {
+        Err("old records may be only in a bucket. Start with storage = \"tiered\", or make a local directory with \
+             `polylog restore --detach`"
+            .into())
+    } else {
+        Ok(())
     }
 }
 

@@ -36,4 +36,5 @@ mod s3;
 mod schema;
 mod service;
 mod settings;
+mod tiered;
 mod tls;

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Turns the settings into the configuration of the tiering machine.
+//!
+//! Owns: the division of `tier.local_bytes_max`. Must not know: how the machine runs.
+
+use crate::access::keys;
+use crate::bucket::reads;
+use crate::bucket::store::Store;
+use crate::offline::bytes;
+use crate::process::random;
+use crate::settings::Settings;
+use crate::shards::storage::Storage;
+use contract::settings::MIB;
+use kernel::spill::segment_index;
+use media::disk::real::RealDisk;
+use media::identity::Identity;
+use media::tiered::{self, TierConfig};
+use model::ShardId;
+
+const PART_BYTES: u64 = 8 * MIB;
+
+/// Everything that tiering needs, except the epochs.
+pub struct Plan {
+    pub(super) store: Store,
+    pub(super) disk: RealDisk,
+    pub(super) identity: Identity,
+    /// The directory has never used a bucket.
+    pub(super) is_new: bool,
+    pub(super) cache_bytes_max: u64,
+    pub(super) config: TierConfig,
+}
+
+impl Plan {
+    /// Returns `None` for other storage. Call before the logins open, because a backup needs the master key saved.
+    ///
+    /// # Errors
+    /// A setting is wrong, or the directory is unusable.
+    pub fn of(settings: &Settings, storage: &Storage) -> Result<Option<Plan>, String> {
+        let Some((identity, mut disk)) = storage.tiered() else { return Ok(None) };
+        let cache_bytes_max = reads::cache_bytes_max(settings);
+        let spare_bytes = storage.shard_tail_bytes_max() / 16;
+        let owns_key = settings.auth_key_file.is_empty();
+        let config = TierConfig {
+            cluster_id: identity.cluster_id,
+            epochs: Vec::new(),
+            local_bytes_max: blob_bytes_max(settings, storage, identity, spare_bytes)?,
+            copy_age_us_max: settings.tier_copy_age_ms_max * 1_000,
+            part_bytes: PART_BYTES,
+            // Copies and read-backs together take at most as much memory as the cache, but at least two parts.
+            transfers_max: (cache_bytes_max / PART_BYTES / 2).clamp(1, 6) as usize,
+            spare_bytes,
+            master_key: owns_key.then(|| keys::keep_master_key(&settings.data_dir, random::bytes())).transpose()?,
+            find_index: segment_index::start_of_index,
+            seed: random::seed(),
+        };
+        let is_new = !tiered::is_tiered(&mut disk).map_err(|error| error.to_string())?;
+        Ok(Some(Plan { store: Store::open(settings)?, disk, identity, is_new, cache_bytes_max, config }))
+    }
+}
+
+/// The budget that remains beside the largest possible WALs, the disk reserves and the spare file.
+fn blob_bytes_max(settings: &Settings, storage: &Storage, identity: Identity, spare_bytes: u64) -> Result<u64, String> {
+    let total_bytes = match settings.tier_local_bytes_max {
+        Some(total_bytes) => total_bytes,
+        None => rustix::fs::statvfs(&settings.data_dir)
+            .map(|volume| volume.f_blocks * volume.f_frsize / 5 * 4)
+            .map_err(|error| format!("cannot measure the volume: {error}. Set tier.local_bytes_max"))?,
+    };
+    let (shard_count, wal) = (u64::from(identity.shard_count), storage.wal_options(ShardId::META, &identity));
+    let tail_bytes = shard_count * storage.shard_tail_bytes_max();
+    let fixed_bytes = shard_count * wal.slot_bytes * u64::from(wal.slot_count_max) + tail_bytes / 2 * 3 + spare_bytes;
+    // One spill must fit while the previous spill is being copied.
+    let needed_bytes = fixed_bytes + 2 * tail_bytes;
+    if total_bytes < needed_bytes {
+        let (total, needed) = (bytes(total_bytes), bytes(needed_bytes));
+        return Err(format!(
+            "tier.local_bytes_max is {total}, but the write-ahead log and two spills need {needed}. Raise the setting, \
+             or lower memory.tail_bytes_max"
+        ));
+    }
+    Ok(total_bytes - fixed_bytes)
+}
