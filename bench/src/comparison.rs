@@ -121,7 +121,7 @@ impl Comparison {
     /// # Errors
     /// The results are unreadable, or the page lacks its markers.
     pub fn write(&self, root: &Path) -> Result<(), String> {
-        page::write(root, self.command, &self.recorded_tables(root)?)
+        page::write(&root.join(page::BENCHMARKS), self.command, &self.recorded_tables(root)?)
     }
 
     /// The tables of all recorded results.
@@ -586,7 +586,7 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let all = [kafka::comparison(), amqp::comparison(), crate::rocketmq::comparison(), crate::mqtt::comparison()];
         for comparison in &all {
-            page::assert_shown(root, comparison.command, &comparison.recorded_tables(root).unwrap());
+            page::assert_shown(&root.join(page::BENCHMARKS), comparison.command, &comparison.recorded_tables(root).unwrap());
         }
         let text = fs::read_to_string(root.join("bench/reasons.txt")).unwrap();
         for name in read_reasons(&text).unwrap().keys() {

@@ -10,6 +10,7 @@
 //! - Comparisons: `kafka` (with Apache Kafka), `amqp` (with RabbitMQ), `rocketmq` (with Apache RocketMQ), `mqtt` (with
 //!   Mosquitto).
 //! - Measurements: `scale` (engine limits), `fairness` (between users), `floors` and `relay` (hardware limits).
+//! - `bucket` has both kinds for tiered storage, the standby and the cluster.
 //!
 //! Shared modules: `apart` (private namespaces), `fuse` (a faulty disk), `wire` (a raw client), `broker` (the program
 //! under test), `process` (`/proc`) and `results` (one JSON line per run).
@@ -18,6 +19,7 @@ mod amqp;
 mod apart;
 mod bare;
 mod broker;
+mod bucket;
 mod cells;
 mod comparison;
 mod disk;
@@ -90,6 +92,8 @@ enum Command {
         #[arg(long)]
         seed: Option<u64>,
     },
+    /// Stop the store, kill owners and restart a cluster under load (parts: outage, standby, cluster)
+    TortureBucket(bucket::Options),
     /// Cut the power of a virtual machine under load and check for data loss
     Power {
         /// Number of power cuts
@@ -203,6 +207,8 @@ enum Command {
     },
     /// Compare with Mosquitto, and measure large numbers of MQTT clients, sessions and retained messages
     Mqtt(mqtt::MqttPlan),
+    /// Measure tiered storage, the log in a bucket and the cluster (parts: history, latency, throughput, costs)
+    Bucket(bucket::Options),
     /// Measure the rate that a light user keeps beside a user who publishes at full speed
     Fairness {
         /// Duration of each of the 18 phases
@@ -300,6 +306,8 @@ fn run(arguments: Arguments) -> Result<bool, String> {
             scale::run(scale::ScalePlan { quick, large, root, program, only, keep })
         }
         Command::Mqtt(plan) => mqtt::run(mqtt::MqttPlan { root, program, ..plan }).map(|()| true),
+        Command::Bucket(options) => bucket::BENCH.run(&options, &root, &program),
+        Command::TortureBucket(options) => bucket::TORTURE.run(&options, &root, &program),
         Command::Floors => {
             let folder = root.join("target").join("bench");
             let floors = floors::measure(&folder, floors::FloorPlan::QUICK).map_err(|error| error.to_string())?;
@@ -314,6 +322,8 @@ fn run(arguments: Arguments) -> Result<bool, String> {
             mqtt::comparison().write(&root)?;
             amqp::comparison().write(&root)?;
             rocketmq::comparison().write(&root)?;
+            bucket::BENCH.write(&root)?;
+            bucket::TORTURE.write(&root)?;
             scale::table::write(&root).map(|()| true)
         }
     }

@@ -1,39 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Updates `docs/benchmarks.md`, which has handwritten prose and generated tables between markers.
+//! Updates a page that has handwritten prose and generated tables between markers.
 //!
-//! Owns: the page's path and its markers. Only text between markers changes.
+//! Owns: the markers. Only text between markers changes.
 //! Must not know: the content of the tables.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+pub const BENCHMARKS: &str = "docs/benchmarks.md";
 
 /// Replaces the text between the markers of `command` with `tables`.
 ///
 /// # Errors
 /// The page cannot be read or written, or its markers are missing.
-pub fn write(root: &Path, command: &str, tables: &str) -> Result<(), String> {
-    let page = place(root);
-    let text = read(&page)?;
+pub fn write(page: &Path, command: &str, tables: &str) -> Result<(), String> {
+    let text = read(page)?;
     let renewed =
         replace(&text, command, tables).ok_or_else(|| format!("{} lacks the markers of {command}", page.display()))?;
-    fs::write(&page, renewed).map_err(|error| format!("{}: {error}", page.display()))?;
+    fs::write(page, renewed).map_err(|error| format!("{}: {error}", page.display()))?;
     println!("table: {}", page.display());
     Ok(())
 }
 
 /// Asserts that the page matches the recorded results.
 #[cfg(test)]
-pub fn assert_shown(root: &Path, command: &str, tables: &str) {
-    let text = read(&place(root)).unwrap();
+pub fn assert_shown(page: &Path, command: &str, tables: &str) {
+    let text = read(page).unwrap();
     assert!(replace(&text, command, tables).as_ref() == Some(&text), "run `cargo xtask bench table`");
 }
 
 fn read(page: &Path) -> Result<String, String> {
     fs::read_to_string(page).map_err(|error| format!("{}: {error}", page.display()))
-}
-
-fn place(root: &Path) -> PathBuf {
-    root.join("docs").join("benchmarks.md")
 }
 
 fn replace(page: &str, command: &str, tables: &str) -> Option<String> {

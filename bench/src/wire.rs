@@ -16,6 +16,7 @@ use bytes::Bytes;
 use codec::{Decoder, Encoder, Malformed};
 use model::batch::{self, Header, Record, Records};
 use model::compression::Compression;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -204,7 +205,8 @@ impl Code {
         self.retriable() || matches!(self.0, 14..=16)
     }
 
-    fn check(self, api: Api) -> Result<(), WireError> {
+    /// Turns an error code into an error.
+    pub fn check(self, api: Api) -> Result<(), WireError> {
         if self == Code::NONE { Ok(()) } else { Err(WireError::Refused { api, code: self }) }
     }
 }
@@ -261,6 +263,8 @@ pub struct TopicMetadata {
     pub leader_epoch: i32,
     /// Partition numbers that have a leader.
     pub partitions: Vec<i32>,
+    /// The leader of each partition, if the leader advertises an IP address.
+    pub leaders: BTreeMap<i32, SocketAddr>,
 }
 
 /// One partition of a Produce response.
@@ -635,10 +639,10 @@ impl AsFd for Connection {
 
 fn read_metadata(answer: &mut Decoder<'_>) -> Result<Result<Vec<TopicMetadata>, Code>, Malformed> {
     answer.i32()?;
+    let mut brokers = BTreeMap::new();
     for _ in 0..answer.compact_count()? {
-        answer.i32()?;
-        answer.compact_string()?;
-        answer.i32()?;
+        let (id, host, port) = (answer.i32()?, answer.compact_string()?.unwrap_or_default().parse(), answer.i32()?);
+        brokers.extend(host.map(|host| (id, SocketAddr::new(host, port as u16))));
         answer.compact_string()?;
         answer.tags()?;
     }
@@ -650,7 +654,7 @@ fn read_metadata(answer: &mut Decoder<'_>) -> Result<Result<Vec<TopicMetadata>, 
         let name = answer.compact_string()?.unwrap_or_default().to_owned();
         let id = answer.uuid()?;
         answer.i8()?;
-        let (mut partitions, mut first_epoch) = (Vec::new(), -1);
+        let (mut partitions, mut leaders, mut first_epoch) = (Vec::new(), BTreeMap::new(), -1);
         for _ in 0..answer.compact_count()? {
             let (error, partition, leader) = (answer.i16()?, answer.i32()?, answer.i32()?);
             let leader_epoch = answer.i32()?;
@@ -665,11 +669,12 @@ fn read_metadata(answer: &mut Decoder<'_>) -> Result<Result<Vec<TopicMetadata>, 
             }
             if error == 0 && leader >= 0 {
                 partitions.push(partition);
+leaders.extend(brokers.get(&leader).map(|address| (partition, *address)));
             }
         }
         answer.i32()?;
         answer.tags()?;
-        topics.push(TopicMetadata { name, id, error, leader_epoch: first_epoch, partitions });
+        topics.push(TopicMetadata { name, id, error, leader_epoch: first_epoch, partitions, leaders });
     }
     Ok(Ok(topics))
 }

@@ -4,10 +4,8 @@
 //! Owns: the HTTP request and its parsing.
 //! Must not know: limits.
 
-use super::TIMEOUT;
 use crate::broker::Broker;
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use crate::http;
 use std::time::Instant;
 
 const DRAINS: &str = "polylog_shard_drain_seconds_bucket{le=\"";
@@ -26,12 +24,7 @@ pub fn look(broker: &Broker) -> Result<Scrape, String> {
     let said = |error: std::io::Error| format!("/metrics: {error}");
     let address = broker.http.ok_or("the broker has no HTTP listener")?;
     let begin = Instant::now();
-    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).map_err(said)?;
-    stream.set_read_timeout(Some(TIMEOUT)).map_err(said)?;
-    let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n");
-    stream.write_all(request.as_bytes()).map_err(said)?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text).map_err(said)?;
+    let text = http::page(address, "/metrics").map_err(said)?;
     let seconds = begin.elapsed().as_secs_f64();
     let drains: Vec<(f64, u64)> = text.lines().filter_map(bucket).collect();
     if drains.is_empty() {

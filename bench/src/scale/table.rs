@@ -16,7 +16,7 @@ const COMMAND: &str = "cargo xtask bench scale";
 /// # Errors
 /// There are no results, or the page's markers are missing.
 pub fn write(root: &Path) -> Result<(), String> {
-    page::write(root, COMMAND, &newest(root)?)
+    page::write(&root.join(page::BENCHMARKS), COMMAND, &newest(root)?)
 }
 
 /// The table of the newest results, and of the newest of `--large`.
@@ -45,7 +45,8 @@ fn newest(root: &Path) -> Result<String, String> {
     Ok(out)
 }
 
-fn tables(lines: &[Line]) -> String {
+/// Renders one table for each group of figures.
+pub fn tables(lines: &[Line]) -> String {
     let mut out = String::new();
     let figures: Vec<&BoundFigure> =
         lines.iter().filter_map(|line| if let Line::Bound(figure) = line { Some(figure) } else { None }).collect();
@@ -85,7 +86,7 @@ mod tests {
     #[test]
     fn the_page_matches_the_results() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        page::assert_shown(root, COMMAND, &newest(root).unwrap());
+        page::assert_shown(&root.join(page::BENCHMARKS), COMMAND, &newest(root).unwrap());
     }
 
     #[test]
