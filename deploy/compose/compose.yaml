@@ -1,0 +1,93 @@
+# SPDX-License-Identifier: Apache-2.0
+# Three nodes and a test store, for trying a cluster on one machine. From the repository root:
+#
+#   docker compose -f deploy/compose/compose.yaml up --build
+#   kcat -L -b 127.0.0.1:19092
+#   docker compose -f deploy/compose/compose.yaml exec node-1 polylog node list
+#
+# Node N publishes Kafka on N9092, AMQP on N5672, RocketMQ on N9876, MQTT on N1883 and HTTP on N7070.
+# The nodes admit anonymous clients and the user guest, so all ports stay on the host's loopback address.
+name: polylog
+
+x-node: &node
+  build:
+    context: ../..
+    dockerfile: deploy/Containerfile
+  depends_on:
+    store: {condition: service_healthy}
+  stop_grace_period: 60s
+
+x-settings: &settings
+  POLYLOG_STORAGE: bucket
+  POLYLOG_BUCKET_URL: s3://polylog/demo
+  POLYLOG_BUCKET_ENDPOINT: http://store:9000
+  POLYLOG_SHARDS: "6"
+  POLYLOG_CLUSTER_BIND: 0.0.0.0:7071
+  POLYLOG_INSECURE_ALLOW_ANONYMOUS: "true"
+  POLYLOG_INSECURE_ALLOW_REMOTE_GUEST: "true"
+  AWS_ACCESS_KEY_ID: &key demo
+  AWS_SECRET_ACCESS_KEY: &secret demo-secret
+
+services:
+  store:
+    image: minio/minio:RELEASE.2024-12-18T13-15-44Z
+    entrypoint: [sh, -c, mkdir -p /data/polylog && exec minio server /data]
+    environment:
+      MINIO_ROOT_USER: *key
+      MINIO_ROOT_PASSWORD: *secret
+    volumes: [store:/data]
+    healthcheck:
+      test: [CMD, mc, ready, local]
+      interval: 1s
+      retries: 60
+
+  node-1:
+    <<: *node
+    environment:
+      <<: *settings
+      POLYLOG_NODE_ID: "1"
+      POLYLOG_NODE_ZONE: zone-1
+      POLYLOG_CLUSTER_ADVERTISE: node-1
+      POLYLOG_KAFKA_ADVERTISE: 127.0.0.1:19092
+      POLYLOG_ROCKETMQ_ADVERTISE: 127.0.0.1:19876
+    ports:
+      - 127.0.0.1:19092:9092
+      - 127.0.0.1:15672:5672
+      - 127.0.0.1:19876:9876
+      - 127.0.0.1:11883:1883
+      - 127.0.0.1:17070:7070
+
+  node-2:
+    <<: *node
+    environment:
+      <<: *settings
+      POLYLOG_NODE_ID: "2"
+      POLYLOG_NODE_ZONE: zone-2
+      POLYLOG_CLUSTER_ADVERTISE: node-2
+      POLYLOG_KAFKA_ADVERTISE: 127.0.0.1:29092
+      POLYLOG_ROCKETMQ_ADVERTISE: 127.0.0.1:29876
+    ports:
+      - 127.0.0.1:29092:9092
+      - 127.0.0.1:25672:5672
+      - 127.0.0.1:29876:9876
+      - 127.0.0.1:21883:1883
+      - 127.0.0.1:27070:7070
+
+  node-3:
+    <<: *node
+    environment:
+      <<: *settings
+      POLYLOG_NODE_ID: "3"
+      POLYLOG_NODE_ZONE: zone-3
+      POLYLOG_CLUSTER_ADVERTISE: node-3
+      POLYLOG_KAFKA_ADVERTISE: 127.0.0.1:39092
+      POLYLOG_ROCKETMQ_ADVERTISE: 127.0.0.1:39876
+    ports:
+      - 127.0.0.1:39092:9092
+      - 127.0.0.1:35672:5672
+      - 127.0.0.1:39876:9876
+      - 127.0.0.1:31883:1883
+      - 127.0.0.1:37070:7070
+
+volumes:
+  store:

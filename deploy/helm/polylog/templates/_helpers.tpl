@@ -1,0 +1,28 @@
+{{/* SPDX-License-Identifier: Apache-2.0 */}}
+
+{{/* Kubernetes appends 11 characters to the name of a StatefulSet, in a label of at most 63. */}}
+{{- define "polylog.name" -}}
+{{- $name := ternary .Release.Name (print .Release.Name "-polylog") (contains "polylog" .Release.Name) -}}
+{{- $name | trunc 52 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "polylog.labels" -}}
+app.kubernetes.io/name: polylog
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "polylog.passwordSecret" -}}
+{{- .Values.admin.passwordSecret | default (print (include "polylog.name" .) "-admin") -}}
+{{- end }}
+
+{{/* The ports that the image opens for clients. */}}
+{{- define "polylog.ports" -}}
+kafka: 9092
+amqp: 5672
+management: 15672
+rocketmq: 9876
+rocketmq-vip: 9874
+rocketmq-grpc: 8081
+mqtt: 1883
+http: 7070
+{{- end }}
