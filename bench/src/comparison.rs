@@ -586,7 +586,11 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let all = [kafka::comparison(), amqp::comparison(), crate::rocketmq::comparison(), crate::mqtt::comparison()];
         for comparison in &all {
-            page::assert_shown(&root.join(page::BENCHMARKS), comparison.command, &comparison.recorded_tables(root).unwrap());
+            page::assert_shown(
+                &root.join(page::BENCHMARKS),
+                comparison.command,
+                &comparison.recorded_tables(root).unwrap(),
+            );
         }
         let text = fs::read_to_string(root.join("bench/reasons.txt")).unwrap();
         for name in read_reasons(&text).unwrap().keys() {

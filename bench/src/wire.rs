@@ -669,7 +669,7 @@ fn read_metadata(answer: &mut Decoder<'_>) -> Result<Result<Vec<TopicMetadata>, 
             }
             if error == 0 && leader >= 0 {
                 partitions.push(partition);
-leaders.extend(brokers.get(&leader).map(|address| (partition, *address)));
+                leaders.extend(brokers.get(&leader).map(|address| (partition, *address)));
             }
         }
         answer.i32()?;

@@ -16,9 +16,9 @@ mod process;
 mod programs;
 mod readme;
 mod report;
-mod stores;
 mod test;
 mod tidy;
+mod tools;
 mod workspace;
 
 use report::Report;
@@ -44,6 +44,10 @@ cargo xtask COMMAND
   torture flood [--seconds N] [--only WAVE]
                                       flood a 512 MiB broker with hostile clients (as root)
   torture soak [--minutes N]          run a mixed load with faults for an hour, and check for leaks
+  torture bucket [--only PART] [--percent N]
+                                      stop the store, kill owners and restart a cluster under load
+  bench bucket [--only PART] [--percent N]
+                                      measure tiered storage, the log in a bucket, the cluster and its costs
   bench kafka [--quick] [--only ROW] [--bulk-gb N]
                                       compare with Apache Kafka and check the performance goals
   bench amqp [--quick] [--only ROW]   compare with RabbitMQ over AMQP 0-9-1 (as root)

@@ -67,6 +67,7 @@ const STEPS: &[Step] = &[
     step(5, "torture rot --count 1000"),
     step(4, "torture disk --rounds 14"),
     step(7, "stores"),
+    more(9, "torture bucket --unrecorded", "--percent", 40),
     step(10, "torture flood"),
     step(10, "conformance amqp"),
     more(16, "torture soak", "--minutes", 12),

@@ -5,7 +5,7 @@
 
 use crate::dist;
 use crate::process;
-use crate::stores::MINIO;
+use crate::tools::MINIO;
 use crate::workspace::Workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -91,7 +91,12 @@ pub fn bench(workspace: &Workspace, arguments: &[String]) -> Result<bool, String
 /// free of planted bugs.
 pub fn torture(workspace: &Workspace, arguments: &[String]) -> Result<bool, String> {
     let planted = arguments.iter().any(|word| word == "--planted" || word.starts_with("--planted="));
-    with_bench(workspace, arguments, || if planted { planted_broker(workspace) } else { clean_broker(workspace) })
+    // `polylog-bench` has one list of commands, where the name `bucket` belongs to the benchmark.
+    let mut arguments = arguments.to_vec();
+    if let Some(rig) = arguments.first_mut().filter(|rig| *rig == "bucket") {
+        rig.insert_str(0, "torture-");
+    }
+    with_bench(workspace, &arguments, || if planted { planted_broker(workspace) } else { clean_broker(workspace) })
 }
 
 fn with_bench(

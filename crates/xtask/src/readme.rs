@@ -20,8 +20,8 @@ use crate::conformance::{self, Missing};
 use crate::process;
 use crate::programs;
 use crate::report::Report;
-use crate::stores::MINIO;
 use crate::tidy::Text;
+use crate::tools::MINIO;
 use crate::workspace::Workspace;
 use std::ffi::OsString;
 use std::fs::File;
@@ -41,7 +41,7 @@ const NOT_RUN: &str = "<!-- not run: ";
 /// On a page that names this package, `python3` has the package.
 const PYTHON_PACKAGE: &str = "rocketmq-python-client";
 /// On a page with this command, `minio` is in `PATH`.
-const MINIO_COMMAND: &str = "minio server";
+const MINIO_COMMAND: &str = "cluster_demo.sh store";
 const SERVER_ADDRESS: &str = "127.0.0.1:9092";
 /// Allows time for a first build.
 const SERVER_READY_S_MAX: u64 = 900;

@@ -9,7 +9,7 @@
 use crate::process::{self, Missing};
 use crate::programs;
 use crate::report::Report;
-use crate::stores::{GARAGE, MINIO, Server, VERSITYGW};
+use crate::tools::{GARAGE, MINIO, Tool, VERSITYGW};
 use crate::workspace::Workspace;
 use crate::{conformance, deploy, fuzz, readme, tidy};
 use std::collections::BTreeSet;
@@ -62,7 +62,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "deploy",
-        about: "the systemd unit and the container image, checked by their own tools",
+        about: "the files in deploy/, checked by their own tools",
         lane: Lane::Foreground,
         run: |run, report| deploy::step(run.workspace, report),
     },
@@ -195,7 +195,7 @@ pub fn other_stores(workspace: &Workspace, report: &mut Report) {
 }
 
 /// Gives the command an S3 server, or reports why the server is missing.
-fn provide(workspace: &Workspace, server: &Server, command: &mut Command, report: &mut Report) -> bool {
+fn provide(workspace: &Workspace, server: &Tool, command: &mut Command, report: &mut Report) -> bool {
     let program = server.program(workspace);
     match &program {
         Ok(_) => server.offer(workspace, command),
@@ -311,6 +311,7 @@ fn torture(Run { workspace, seed, .. }: &Run, report: &mut Report) {
         ("torture kill", ["kill", "--rounds", TORTURE_ROUNDS]),
         ("torture kill-rocketmq", ["kill-rocketmq", "--rounds", "8"]),
         ("torture kill-mqtt", ["kill-mqtt", "--rounds", "8"]),
+        ("torture bucket", ["torture-bucket", "--percent=2", "--unrecorded"]),
         ("torture rot", ["rot", "--count", TORTURE_PIECES]),
     ];
     for (name, arguments) in rigs {

@@ -14,7 +14,7 @@ use crate::process;
 pub use crate::process::Missing;
 use crate::programs;
 use crate::report::Report;
-use crate::stores::MINIO;
+use crate::tools::MINIO;
 use crate::workspace::Workspace;
 pub use install::system_program;
 use serde_json::Value;

@@ -6,6 +6,9 @@
 //! - The container is built with any available builder and asked for its version. Its toolchain version is always
 //!   checked.
 //! - The dashboard is checked by the tests of `ops`, which know all metric names.
+//! - `cluster.rs` checks the Helm chart and the Compose file.
+
+mod cluster;
 
 use crate::process;
 use crate::programs;
@@ -31,6 +34,7 @@ pub fn step(workspace: &Workspace, report: &mut Report) {
     unit(workspace, report);
     report.check("container toolchain", toolchain(workspace));
     container(workspace, report);
+    cluster::check(workspace, report);
 }
 
 fn unit(workspace: &Workspace, report: &mut Report) {

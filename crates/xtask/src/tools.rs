@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-//! Installs the S3 servers of the tests under `target/tools`. No release contains one of these servers.
+//! Installs the tests' S3 servers and deployment tools under `target/tools`. No release contains these programs.
 //!
-//! Must not know: how a server starts. A test finds the program in a variable, and says `skipped` without the variable.
+//! Must not know: how a tool runs. A test finds the program in a variable, and says `skipped` without the variable.
 
 use crate::process::{self, Missing};
 use crate::workspace::Workspace;
@@ -10,14 +10,15 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 /// The store of every test and benchmark. MinIO syncs each put, as a cloud's store does.
-pub static MINIO: Server = Server::new("minio", Source::Conda("minio-server=2024.12.18"));
+pub static MINIO: Tool = Tool::new("minio", Source::Conda("minio-server=2024.12.18"));
 /// A second implementation, for the cross-check.
-pub static VERSITYGW: Server =
-    Server::new("versitygw", Source::Go("github.com/versity/versitygw/cmd/versitygw@v1.8.0"));
+pub static VERSITYGW: Tool = Tool::new("versitygw", Source::Go("github.com/versity/versitygw/cmd/versitygw@v1.8.0"));
 /// This version ignores the conditions of puts, so the probe must refuse the server.
-pub static GARAGE: Server = Server::new("garage", Source::Conda("garage=2.2.0"));
+pub static GARAGE: Tool = Tool::new("garage", Source::Conda("garage=2.2.0"));
+pub static HELM: Tool = Tool::new("helm", Source::Conda("kubernetes-helm=4.2.0"));
+pub static COMPOSE: Tool = Tool::new("docker-compose", Source::Conda("docker-compose=5.5.1"));
 
-pub struct Server {
+pub struct Tool {
     pub name: &'static str,
     source: Source,
     program: OnceLock<Result<PathBuf, Missing>>,
@@ -29,18 +30,18 @@ enum Source {
     Go(&'static str),
 }
 
-impl Server {
-    const fn new(name: &'static str, source: Source) -> Server {
-        Server { name, source, program: OnceLock::new() }
+impl Tool {
+    const fn new(name: &'static str, source: Source) -> Tool {
+        Tool { name, source, program: OnceLock::new() }
     }
 
-    /// The program that the server's variable names, or else the pinned version, which the first call installs.
+    /// The program that the tool's variable names, or else the pinned version, which the first call installs.
     pub fn program(&self, workspace: &Workspace) -> Result<PathBuf, Missing> {
         let given = std::env::var_os(self.variable()).and_then(|path| std::path::absolute(path).ok());
         given.map_or_else(|| self.program.get_or_init(|| self.install(workspace)).clone(), Ok)
     }
 
-    /// Names the program in the command's environment. Without the program, the command skips the server's cases.
+    /// Names the program in the command's environment. Without the program, the command skips the tool's cases.
     pub fn offer(&self, workspace: &Workspace, command: &mut Command) {
         match self.program(workspace) {
             Ok(program) => _ = command.env(self.variable(), program),
@@ -49,7 +50,7 @@ impl Server {
     }
 
     fn variable(&self) -> String {
-        format!("POLYLOG_{}", self.name.to_uppercase())
+        format!("POLYLOG_{}", self.name.to_uppercase().replace('-', "_"))
     }
 
     fn install(&self, workspace: &Workspace) -> Result<PathBuf, Missing> {

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Checks the Helm chart and the Compose file: their own tools render them, and the broker validates their settings.
+//!
+//! Must not know: Kubernetes or a container engine. No container starts here.
+
+use crate::process::{self, Missing};
+use crate::programs;
+use crate::report::Report;
+use crate::tools::{COMPOSE, HELM};
+use crate::workspace::Workspace;
+use serde_json::Value;
+use std::path::Path;
+use std::process::Command;
+
+const CHART: &str = "deploy/helm/polylog";
+const COMPOSE_FILE: &str = "deploy/compose/compose.yaml";
+
+pub fn check(workspace: &Workspace, report: &mut Report) {
+    type Check = fn(&Workspace, &Path) -> Result<(), String>;
+    for (name, tool, check) in [("Helm chart", &HELM, chart as Check), ("Compose file", &COMPOSE, compose)] {
+        match tool.program(workspace) {
+            Ok(program) => report.check(name, check(workspace, &program)),
+            Err(Missing::Absent(reason)) => report.skip(name, &reason),
+            Err(Missing::Broken(why)) => report.fail(name, &why),
+        }
+    }
+}
+
+fn chart(workspace: &Workspace, helm: &Path) -> Result<(), String> {
+    let helm = |words: &str| {
+        let mut command = Command::new(helm);
+        process::answer(command.args(words.split(' ')).arg("--kube-version=1.34.0").arg(workspace.root.join(CHART)))
+    };
+    helm("lint --strict --set bucket=s3://name/prefix")?;
+    if !helm("template").is_err_and(|why| why.contains("Name the bucket")) {
+        return Err("the chart does not ask for its bucket".to_owned());
+    }
+    let rendered = helm("template --set bucket=s3://name/prefix,store.endpoint=http://store,store.region=here")?;
+    let rendered = rendered.replace("$(POD_IP)", "192.0.2.1").replace("$(POD_NAME)", "pod-0");
+    let lines: Vec<&str> = rendered.lines().map(str::trim).collect();
+    let variables = lines.windows(2).filter_map(|pair| {
+        let name = pair[0].strip_prefix("- name: ").filter(|name| name.starts_with("POLYLOG_"))?;
+        // Kubernetes fills the other values in.
+        Some((name, pair[1].strip_prefix("value: ").map_or("0", |value| value.trim_matches('"'))))
+    });
+    validate(workspace, variables.collect())
+}
+
+fn compose(workspace: &Workspace, compose: &Path) -> Result<(), String> {
+    let mut command = Command::new(compose);
+    command.arg("--file").arg(workspace.root.join(COMPOSE_FILE)).args(["config", "--format=json"]);
+    let rendered: Value = serde_json::from_str(&process::answer(&mut command)?).map_err(|why| why.to_string())?;
+    ["node-1", "node-2", "node-3"].into_iter().try_for_each(|node| {
+        let variables = rendered["services"][node]["environment"].as_object().into_iter().flatten();
+        validate(workspace, variables.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))).collect())
+    })
+}
+
+/// `polylog settings` refuses unknown names and invalid values.
+fn validate(workspace: &Workspace, variables: Vec<(&str, &str)>) -> Result<(), String> {
+    if !variables.contains(&("POLYLOG_STORAGE", "bucket")) {
+        return Err(format!("these are not the settings of a cluster's node: {variables:?}"));
+    }
+    process::answer(Command::new(programs::broker(workspace)).arg("settings").env_clear().envs(variables)).map(drop)
+}
