@@ -38,6 +38,8 @@ impl Nodes {
         let url = format!("s3://{BUCKET}/{prefix}");
         let nodes = Nodes { url, plan: Mutex::new(plan), running: Mutex::default(), turn: AtomicUsize::new(0) };
         nodes.set(&[("STORAGE", "bucket"), ("BUCKET_URL", &nodes.url), ("AMQP_MANAGEMENT_BIND", "off")]);
+        // The RocketMQ client of the rigs changes its node at once, without waiting for a new route.
+        nodes.set(&[("ROCKETMQ_STOP_DELAY_MS", "0ms")]);
         nodes.set(settings);
         (0..count).try_for_each(|id| nodes.start(id))?;
         Ok(nodes)
@@ -94,7 +96,7 @@ impl Nodes {
         eventually(|| {
             let page = http::fetch(Some(self.address("http")?), "GET /v1/shards", "")?;
             let list: serde_json::Value = serde_json::from_str(&page)?;
-            let shards = list["items"].as_array().ok_or("the list of shards has no items")?;
+            let shards = list["shards"].as_array().ok_or("the answer lists no shards")?;
             let serving = shards.iter().filter(|shard| shard["state"] == "serving");
             let owners: Vec<u64> = serving.filter_map(|shard| shard["node"].as_u64()).collect();
             let share_of = |id| owners.iter().filter(|owner| **owner == id).count();
