@@ -2,6 +2,8 @@
 //! Both filter languages, on one message.
 
 use super::Filter;
+use kernel::origin::Origin;
+use model::batch::{HEADER_BYTES, NewRecord, Numbering, Records, build};
 
 const PROPERTIES: [(&str, &str); 7] = [
     ("TAGS", "paid"),
@@ -89,6 +91,19 @@ fn an_expression_that_is_cut_inside_parentheses_is_rejected() {
     for (expression, _) in TRUTHS {
         for (end, _) in expression.char_indices() {
             assert!(matches("SQL92", &format!("({}", &expression[..end])).is_err(), "{expression} cut at {end}");
+        }
+    }
+}
+
+#[test]
+fn another_node_compiles_a_filter_from_its_source() {
+    for (kind, expression) in [("", "a:b"), ("TAG", "a:b || c"), ("SQL92", "TAGS = 'a:b'")] {
+        let compiled = Filter::compile(&Filter::parse(kind, expression).unwrap().0.unwrap().source).unwrap();
+        for (tag, is_accepted) in [("a:b", true), ("b", false)] {
+            let record = NewRecord { headers: vec![("subject".into(), Some(tag.into()))], ..NewRecord::default() };
+            let batch = build(&[record], Numbering::NONE);
+            let record = Records::of(&batch.bytes()[HEADER_BYTES..], batch.header()).next().unwrap().unwrap();
+            assert_eq!(compiled.accepts(Origin::VERBATIM, &record), is_accepted, "{expression} on {tag}");
         }
     }
 }

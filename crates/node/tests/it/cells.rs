@@ -16,7 +16,7 @@ fn start(dir: &TestDir) -> Node {
     Node::start_with(&dir.data(), &[("POLYLOG_SHARDS", "3")])
 }
 
-fn must(node: &Node, request: &str) -> serde_json::Value {
+pub fn must(node: &Node, request: &str) -> serde_json::Value {
     let (status, answer) = ask(node, request, GUEST);
     assert!((200..300).contains(&status), "{request}: {status} {answer}");
     answer

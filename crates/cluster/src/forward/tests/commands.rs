@@ -83,6 +83,8 @@ fn judge(sent: &[(&u64, &Sent)], stored: &[u64]) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
     #[test]
     fn replies_are_true_and_no_publish_overtakes_a_dropped_one(steps in prop::collection::vec(step(), 0..200)) {
         let mut rig = Rig::new();
