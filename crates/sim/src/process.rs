@@ -47,13 +47,35 @@ pub struct Settings {
     pub message_us: u64,
 }
 
-/// An effect addressed to a client.
+impl Settings {
+    pub fn shard_config(&self, shard: ShardId) -> ShardConfig {
+        ShardConfig {
+            shard,
+            shard_count: self.shard_count,
+            tail_bytes_max: self.tail_bytes_max,
+            lent_batch_bytes_min: self.lent_batch_bytes_min,
+            shared_bytes_min: self.shared_bytes_min,
+            retention_check_ms: self.retention_check_ms,
+            producers_max: self.producers_max,
+            volatile_bytes_max: self.volatile_bytes_max,
+            scratch_bytes_max: 64 * self.volatile_bytes_max,
+            ..ShardConfig::default()
+        }
+    }
+
+    pub fn all_coordinators(&self) -> Vec<Box<dyn Coordinator>> {
+        machines(&self.groups).into_iter().chain((self.coordinators)()).collect()
+    }
+}
+
+/// An effect addressed to a client. `Lost` tells that a shard has changed its owner, or that its link has broken.
 #[derive(Debug)]
 pub enum Output {
     Reply { holder: HolderId, ticket: Ticket, reply: Reply },
     Wake { holder: HolderId, watch: u64 },
     Deliver { holder: HolderId, deliveries: Vec<Delivery> },
     Notice { holder: HolderId, notice: Notice },
+    Lost { holder: HolderId, shard: ShardId },
 }
 
 /// Why a start failed.
@@ -89,18 +111,7 @@ impl DrivenShard {
         shard: u32,
         may_create: bool,
     ) -> Result<(DrivenShard, Recovery), StartError> {
-        let config = ShardConfig {
-            shard: ShardId(shard),
-            shard_count: settings.shard_count,
-            tail_bytes_max: settings.tail_bytes_max,
-            lent_batch_bytes_min: settings.lent_batch_bytes_min,
-            shared_bytes_min: settings.shared_bytes_min,
-            retention_check_ms: settings.retention_check_ms,
-            producers_max: settings.producers_max,
-            volatile_bytes_max: settings.volatile_bytes_max,
-            scratch_bytes_max: 64 * settings.volatile_bytes_max,
-            ..ShardConfig::default()
-        };
+        let config = settings.shard_config(ShardId(shard));
         let mut blobs = LocalBlobs::new(disk.handle());
         blobs.clean_tmp(ShardId(shard)).map_err(|error| StartError::Open(OpenError::Media(error)))?;
         let loaded = Loaded::load(&config, &mut blobs).map_err(StartError::Open)?;
@@ -116,7 +127,7 @@ impl DrivenShard {
         let (wal, opened) = LocalWal::open(disk.handle(), options, from).map_err(StartError::Wal)?;
         let WalOpened { copied_forward, next, .. } = opened;
         let torn = opened.torn_at.is_some();
-        let coordinators = machines(&settings.groups).into_iter().chain((settings.coordinators)()).collect();
+        let coordinators = settings.all_coordinators();
         let shard = Shard::open(config, loaded, opened, coordinators, clock.now()).map_err(StartError::Open)?;
         let recovered = Lsn(next.0 - 1);
         let lent_slots = shard.figures().lent_slots;
@@ -449,6 +460,10 @@ impl Process {
         &self.catalog
     }
 
+    pub fn shard_count(&self) -> u32 {
+        self.settings.shard_count
+    }
+
     /// Returns a shard by id.
     pub fn shard(&self, shard: ShardId) -> &Shard {
         &self.units[shard.0 as usize].shard
@@ -478,10 +493,10 @@ impl Process {
 /// Backoff after a failed slot preparation.
 const PREPARE_AGAIN_US: u64 = 50_000;
 /// More turns at one virtual instant indicate a livelock.
-const TURNS_MAX: u32 = 100_000;
+pub(crate) const TURNS_MAX: u32 = 100_000;
 
 /// Any 16 bytes.
-const CLUSTER_ID: [u8; 16] = *b"simulated system";
+pub(crate) const CLUSTER_ID: [u8; 16] = *b"simulated system";
 
 fn name_of(message: &ShardMessage) -> &'static str {
     match message {
@@ -497,7 +512,7 @@ fn name_of(message: &ShardMessage) -> &'static str {
     }
 }
 
-fn brief(reply: &Reply) -> String {
+pub(crate) fn brief(reply: &Reply) -> String {
     match reply {
         Reply::Read(Ok(read)) => {
             format!("Read {} bytes, start {} high {}", read.bytes, read.start, read.high)

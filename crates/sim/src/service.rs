@@ -4,14 +4,14 @@
 //! Owns: the connections, and the effect of a crash on them. Every login succeeds.
 //! Must not know: any protocol. Heads are driven through the `contract` traits, as in the node.
 
+use crate::broker::{Broker, Seat};
 use crate::network::{Arrival, LinkProfile, Pipe};
 use crate::process::Output;
 use crate::rng::Rng;
 use crate::world::{Death, World};
 use bytes::{Bytes, BytesMut};
 use contract::{Close, Event, Head, Peer, Session, Stream, Submission, login};
-use kernel::{Catalog, Command};
-use model::{HolderId, ShardId, Ticket};
+use model::{HolderId, Now};
 use std::collections::BTreeMap;
 
 struct Link<S> {
@@ -24,6 +24,7 @@ struct Link<S> {
 }
 
 struct Server<S> {
+    seat: Seat,
     session: S,
     input: BytesMut,
     /// Peak length of `input`.
@@ -53,23 +54,24 @@ pub struct Service<H: Head> {
     profiles: Vec<LinkProfile>,
     /// Whether bytes in flight may still arrive after a cut.
     late: bool,
-    shard_count: u32,
 }
 
 /// An input buffer's capacity may reach this size or four times its peak length.
 const INPUT_ROOM_BYTES_MAX: usize = 64 * 1024;
+/// Paces the clients while no node accepts them.
+const REFUSAL_US: u64 = 300_000;
 
 /// Answers the questions of a session of either layer and submits its commands. Returns true if there were any.
-pub fn drive(world: &mut World, session: &mut impl Session) -> bool {
+pub fn drive(now: Now, broker: &mut dyn Broker, session: &mut impl Session) -> bool {
     let mut busy = false;
     while let Some(question) = session.poll_question() {
-        let catalog = world.process().catalog().clone();
+        let catalog = broker.catalog().clone();
         let verdict = login::trust(&question, session.ctx(), &catalog);
-        session.handle_event(world.clock.now(), &catalog, Event::Verdict(verdict));
+        session.handle_event(now, &catalog, Event::Verdict(verdict));
         busy = true;
     }
     while let Some(Submission { shard, ctx, ticket, command }) = session.poll_command() {
-        world.process().submit(shard, &ctx, ticket, command);
+        broker.submit(shard, &ctx, ticket, command);
         busy = true;
     }
     while session.poll_served().is_some() {}
@@ -83,26 +85,33 @@ pub fn event(output: Output) -> (HolderId, Event) {
         Output::Wake { holder, watch } => (holder, Event::Wake(watch)),
         Output::Deliver { holder, deliveries } => (holder, Event::Records(deliveries)),
         Output::Notice { holder, notice } => (holder, Event::Notice(notice)),
+        Output::Lost { holder, shard } => (holder, Event::ShardLost(shard)),
     }
 }
 
 impl<H: Head> Service<H> {
     /// Starts without connections. Each new connection picks one of `profiles`.
-    pub fn new(seed: u64, head: H, profiles: Vec<LinkProfile>, late: bool, shard_count: u32) -> Service<H> {
-        Service { links: BTreeMap::new(), next_link: 1, net: Rng::of(seed, 102), head, profiles, late, shard_count }
+    pub fn new(seed: u64, head: H, profiles: Vec<LinkProfile>, late: bool) -> Service<H> {
+        Service { links: BTreeMap::new(), next_link: 1, net: Rng::of(seed, 102), head, profiles, late }
     }
 
     // The client side.
 
-    /// Opens a connection for a client.
+    /// Connects a client to a random node. If no node accepts clients, the connection ends after a while.
     pub fn open(&mut self, world: &World, client: usize) -> u64 {
         let id = self.next_link;
         self.next_link += 1;
         let profile = self.net.pick(&self.profiles);
         let session = self.head.open(&Peer::local(HolderId(id), self.net.bits(), world.clock.now()));
-        let server = Some(Server { session, input: BytesMut::new(), input_bytes_max: 0, fresh: true, blocked: false });
-        let link = Link { profile, up: Pipe::default(), down: Pipe::default(), server, half_open: false };
-        world.clock.note(44, [id, client as u64, 0], format_args!("client {client} opens connection {id}"));
+        let seats = world.seats();
+        let seat = if seats.len() > 1 { Some(self.net.pick(&seats)) } else { seats.first().copied() };
+        let input = BytesMut::new();
+        let server = seat.map(|seat| Server { seat, session, input, input_bytes_max: 0, fresh: true, blocked: false });
+        let mut link = Link { profile, up: Pipe::default(), down: Pipe::default(), server, half_open: false };
+        if seat.is_none() {
+            link.down.end(world.clock.us() + REFUSAL_US, profile, &mut self.net);
+        }
+        world.clock.note(44, [id, client as u64, 0], format_args!("client {client} opens connection {id} to {seat:?}"));
         self.links.insert(id, link);
         id
     }
@@ -201,17 +210,21 @@ impl<H: Head> Service<H> {
 
     /// Passes shard outputs to their sessions.
     pub fn deliver(&mut self, world: &mut World, outputs: Vec<Output>) {
-        if outputs.is_empty() {
-            return;
-        }
         let now = world.clock.now();
-        let catalog = world.process().catalog().clone();
         for output in outputs {
             let (holder, event) = event(output);
             let Some(server) = self.links.get_mut(&holder.0).and_then(|link| link.server.as_mut()) else {
                 continue;
             };
-            server.session.handle_event(now, &catalog, event);
+            let Some(broker) = world.broker(server.seat) else { continue };
+            if let Event::ShardLost(shard) = event {
+                // The commands that the session has ready must not overtake the failed commands.
+                drive(now, broker, &mut server.session);
+                for (ticket, reply) in broker.take_loss(holder, shard) {
+                    server.session.handle_event(now, broker.catalog(), Event::Reply(ticket, reply));
+                }
+            }
+            server.session.handle_event(now, broker.catalog(), event);
             server.fresh = true;
         }
     }
@@ -225,21 +238,33 @@ impl<H: Head> Service<H> {
         if world.paused() {
             return Ok(false);
         }
-        let due: Vec<u64> = self.links.iter().filter(|(_, link)| link.has_work(now_us)).map(|(id, _)| *id).collect();
-        if due.is_empty() {
-            return Ok(false);
+        let mut due = Vec::new();
+        for (id, link) in &mut self.links {
+            let seat = link.server.as_ref().map(|server| server.seat);
+            match (&world.fleet, seat) {
+                (Some(fleet), Some(seat)) if !fleet.is_running(seat) => {
+                    link.server = None;
+                    link.down.end(now_us, link.profile, &mut self.net);
+                }
+                (Some(fleet), Some(seat)) if fleet.is_paused(seat) => {}
+                _ => due.extend(link.has_work(now_us).then_some(*id)),
+            }
         }
-        let catalog = world.process().catalog().clone();
         let mut busy = false;
         for id in due {
-            busy |= self.serve_one(world, &catalog, id)?;
+            busy |= self.serve_one(world, id)?;
         }
         Ok(busy)
     }
 
-    fn serve_one(&mut self, world: &mut World, catalog: &Catalog, id: u64) -> Result<bool, String> {
-        let now = world.clock.now();
+    fn serve_one(&mut self, world: &mut World, id: u64) -> Result<bool, String> {
+        let (now, clients_alone) = (world.clock.now(), world.clients_alone);
         let Some(link) = self.links.get_mut(&id) else { return Ok(false) };
+        let Some(broker) = link.server.as_ref().and_then(|server| world.broker(server.seat)) else {
+            link.up.lose();
+            return Ok(true);
+        };
+        let catalog = broker.catalog();
         let mut busy = false;
         let mut close = None;
         while let Some(arrival) = link.up.arrived(now.mono_us) {
@@ -255,7 +280,7 @@ impl<H: Head> Service<H> {
                     }
                     server.blocked = !server.session.wants_input();
                     let (room, came) = (server.input.capacity(), server.input_bytes_max);
-                    if !world.clients_alone && room > INPUT_ROOM_BYTES_MAX.max(4 * came) {
+                    if !clients_alone && room > INPUT_ROOM_BYTES_MAX.max(4 * came) {
                         return Err(format!(
                             "an announced length was allocated: {room} bytes are held for {came} received"
                         ));
@@ -290,14 +315,14 @@ impl<H: Head> Service<H> {
         if let Some(reason) = close.or(over) {
             world.clock.note(40, [id, 0, 0], format_args!("connection {id} closed by the server: {reason:?}"));
             let Some(link) = self.links.get_mut(&id) else { return Ok(true) };
-            if let Some(mut server) = link.server.take() {
+            if let Some(mut server) = link.server.take()
+                && let Some(broker) = world.broker(server.seat)
+            {
                 link.down.end(now.mono_us, link.profile, &mut self.net);
                 for Submission { shard, ctx, ticket, command } in server.session.handle_end() {
-                    world.process().submit(shard, &ctx, ticket, command);
+                    broker.submit(shard, &ctx, ticket, command);
                 }
-                for shard in 0..self.shard_count {
-                    world.process().submit(ShardId(shard), server.session.ctx(), Ticket(0), Command::Gone);
-                }
+                broker.leave(server.session.ctx());
             }
             busy = true;
         }
@@ -319,8 +344,9 @@ impl<H: Head> Service<H> {
         server.fresh = false;
         let mut busy = false;
         loop {
-            let mut is_any = drive(world, &mut server.session);
-            while let Some(bytes) = server.session.poll_output(world.clock.now()) {
+            let now = world.clock.now();
+            let mut is_any = world.broker(server.seat).is_some_and(|broker| drive(now, broker, &mut server.session));
+            while let Some(bytes) = server.session.poll_output(now) {
                 let length = bytes.len() as u64;
                 world.clock.note(41, [id, length, 0], format_args!("connection {id} <- {length} bytes"));
                 link.down.send(now_us, link.profile, &mut self.net, bytes);

@@ -126,6 +126,18 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("request landed despite an error", STORE),
     ("request landed twice", STORE),
     ("object misread", STORE),
+    ("take-over from a checkpoint", STORE),
+    ("shard released", STORE),
+    ("living owner deposed", STORE),
+    ("claimant deposed", STORE),
+    ("claim came too late", STORE),
+    ("command in doubt", STORE),
+    ("command passed to the next owner", STORE),
+    ("dedupe hit at another owner", STORE),
+    ("store refused by the probe", &["bucket"]),
+    ("command forwarded", CLUSTER),
+    ("shard moved by an operator", CLUSTER),
+    ("node stopped in order", CLUSTER),
     (BETTER_NEVER, &[]),
 ];
 
@@ -147,6 +159,7 @@ const AMQP: &[&str] = &["amqp"];
 const ROCKETMQ: &[&str] = &["rocketmq"];
 const MQTT: &[&str] = &["mqtt"];
 const QUEUES: &[&str] = &["queues"];
+const CLUSTER: &[&str] = &["cluster"];
 const STORE: &[&str] = &["bucket", "cluster"];
 const ROT: &[&str] = &["rot"];
 

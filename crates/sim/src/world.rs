@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The broker's environment: one disk, one clock and a sequence of processes.
+//! The broker's environment: one clock, and either a sequence of processes on one disk or a fleet on one bucket.
 //!
 //! Owns: starts and crashes (kill, power loss, WAL failure), including crashes during recovery.
 //! Must not know: clients, scenarios.
 //! Invariants: a frame reported durable survives every restart. The recovered state at a frame equals the live state at
 //! that frame.
 
+use crate::broker::{Broker, Seat};
 use crate::clock::Clock;
 use crate::disk::{DiskFigures, Knobs, SimDisk};
+use crate::fleet::{Fleet, Layout};
 use crate::process::{HashAt, Output, Process, Settings, StartError};
 use crate::rng::Rng;
 use crate::sometimes::Sightings;
-use kernel::shard::OpenError;
+use kernel::shard::{OpenError, ShardFigures};
 use media::disk::FileName;
 use media::identity::IdentityError;
 use media::local::wal::WalOpenError;
@@ -35,6 +37,10 @@ pub struct World {
     pub disk: SimDisk,
     pub sightings: Sightings,
     process: Option<Process>,
+    /// Replaces the disk and its process.
+    pub fleet: Option<Fleet>,
+    /// The fleet dies after this many more pumps.
+    fleet_fuse: Option<u64>,
     settings: Settings,
     knobs: Knobs,
     rng: Rng,
@@ -89,6 +95,8 @@ impl World {
             disk,
             sightings: Sightings::default(),
             process: None,
+            fleet: None,
+            fleet_fuse: None,
             settings,
             knobs,
             rng: Rng::of(seed, 101),
@@ -108,17 +116,83 @@ impl World {
         }
     }
 
-    /// The running process.
-    ///
-    /// # Panics
-    /// No process is running.
-    pub fn process(&mut self) -> &mut Process {
-        self.process.as_mut().expect("a process runs")
+    /// Puts the log into a bucket, before the first start.
+    pub fn move_to_bucket(&mut self, seed: u64, layout: Layout) -> &mut Fleet {
+        let mut settings = self.settings.clone();
+        if layout == Layout::Cluster {
+            // A cluster's run lasts long, and frequent checks would use most of its processor time.
+            settings.retention_check_ms = settings.retention_check_ms.max(2_000);
+        }
+        self.fleet.insert(Fleet::new(seed, layout, self.clock.clone(), settings, self.clients_alone))
     }
 
-    /// Number of process starts so far.
+    /// # Panics
+    /// The log is on the disk.
+    pub fn fleet(&self) -> &Fleet {
+        self.fleet.as_ref().expect("the log is in a bucket")
+    }
+
+    pub fn layout(&self) -> Option<Layout> {
+        self.fleet.as_ref().map(|fleet| fleet.options().layout)
+    }
+
+    /// Whether a shard can change its owner while a connection stays open.
+    pub fn is_cluster(&self) -> bool {
+        self.layout() == Some(Layout::Cluster)
+    }
+
+    /// The only process, or the process of a fleet's first node.
+    ///
+    /// # Panics
+    /// That process is not running.
+    pub fn process(&mut self) -> &mut dyn Broker {
+        self.broker(self.fleet.as_ref().map(Fleet::first_seat).unwrap_or_default()).expect("a process runs")
+    }
+
+    /// The process on the disk.
+    ///
+    /// # Panics
+    /// No such process is running.
+    pub fn local(&mut self) -> &mut Process {
+        self.process.as_mut().expect("a process runs on the disk")
+    }
+
+    /// The processes that accept clients.
+    pub fn seats(&self) -> Vec<Seat> {
+        self.fleet.as_ref().map_or_else(|| vec![Seat::default()], Fleet::seats)
+    }
+
+    /// A process, unless that process has ended.
+    pub fn broker(&mut self, seat: Seat) -> Option<&mut dyn Broker> {
+        match &mut self.fleet {
+            Some(fleet) => fleet.broker(seat),
+            None => Some(self.process.as_mut()?),
+        }
+    }
+
+    /// Whether only timers are pending.
+    pub fn idle(&self) -> bool {
+        self.process.as_ref().is_some_and(Process::idle) || self.fleet.as_ref().is_some_and(Fleet::idle)
+    }
+
+    /// The statistics of all open shards, in order.
+    pub fn figures(&self) -> impl Iterator<Item = ShardFigures> {
+        let owned = (0..self.settings.shard_count).filter_map(|shard| self.fleet.as_ref()?.shard(ShardId(shard)));
+        self.process.iter().flat_map(Process::figures).chain(owned.map(|shard| shard.figures()))
+    }
+
+    /// Starts at 1, and grows whenever a shard loses its memory.
     pub fn lives(&self) -> u64 {
-        self.lives
+        self.fleet.as_ref().map_or(self.lives, Fleet::lives)
+    }
+
+    /// Plans a crash after this many operations on the disk, or turns of the fleet.
+    pub fn light_fuse(&mut self, death: Death, operations: u64) {
+        self.fuse_death = death;
+        match self.fleet {
+            Some(_) => self.fleet_fuse = Some(operations),
+            None => self.disk.light_fuse(operations),
+        }
     }
 
     /// Starts the process, retrying after crashes during recovery.
@@ -126,6 +200,9 @@ impl World {
     /// # Errors
     /// [`Refused`] if the process cannot start or recovers the wrong state.
     pub fn start(&mut self) -> Result<(), Refused> {
+        if let Some(fleet) = &mut self.fleet {
+            return fleet.start().map_err(Refused::Violation);
+        }
         std::mem::replace(&mut self.rival, Ok(())).map_err(Refused::Violation)?;
         if std::mem::take(&mut self.failing_sync) {
             self.disk.set_knobs(self.knobs.clone());
@@ -280,8 +357,10 @@ impl World {
         self.disk.fail_next_sync();
     }
 
-    /// Ends all disk faults and crashes during recovery.
+    /// Ends all faults of the disk and the store, and crashes during recovery.
     pub fn heal(&mut self) {
+        self.fleet.iter().for_each(|fleet| fleet.bucket().heal());
+        self.fleet_fuse = None;
         self.disk.heal();
         self.failing_sync = false;
         self.storm_one_in = 0;
@@ -316,8 +395,9 @@ impl World {
         self.paused_until_us
     }
 
-    /// Crashes the process now.
+    /// Crashes the process, or all processes of the fleet.
     pub fn die(&mut self, death: Death) {
+        self.fleet.iter_mut().for_each(Fleet::kill_all);
         self.paused_until_us = self.paused_until_us.min(self.clock.us());
         if let Some(process) = self.process.take() {
             for figures in process.figures() {
@@ -360,13 +440,21 @@ impl World {
             return Some(self.paused_until_us);
         }
         let process = self.process.as_ref().and_then(Process::next_due_us);
-        [process, self.disk.next_due_us()].into_iter().flatten().min()
+        [process, self.fleet.as_ref().map(Fleet::next_due_us), self.disk.next_due_us()].into_iter().flatten().min()
     }
 
     /// Runs the work that is due. Returns `None` if the process died, which loses its outputs.
     ///
     /// After a WAL failure the outputs are still returned, and the caller must restart the process.
     pub fn pump(&mut self) -> Option<Vec<Output>> {
+        if let Some(outputs) = self.fleet.as_mut().map(Fleet::pump) {
+            self.fleet_fuse = self.fleet_fuse.and_then(|left| left.checked_sub(1));
+            if self.fleet_fuse != Some(0) {
+                return Some(outputs);
+            }
+            self.die(self.fuse_death);
+            return None;
+        }
         let process = self.process.as_mut()?;
         let mut hashes: Vec<HashAt> = Vec::new();
         process.pump(&self.disk, (!self.clients_alone).then_some(&mut hashes));

@@ -86,7 +86,7 @@ pub(crate) fn open(
     for run in state.dropped.drain(..).flat_map(|partition| partition.runs) {
         segments.release(&run);
     }
-    settle_partitions(&mut state, &mut segments);
+    settle_partitions(&config, &mut state, &mut segments);
 
     let mut journal = Journal {
         epoch,
@@ -205,10 +205,10 @@ fn missed(config: &ShardConfig, checkpoints: &LoadedCheckpoints, number: u64) ->
 }
 
 /// Makes all recovered records visible, because they are durable.
-fn settle_partitions(state: &mut State, segments: &mut Segments) {
+fn settle_partitions(config: &ShardConfig, state: &mut State, segments: &mut Segments) {
     for id in state.partitions.ids_from(PartitionId(0)).collect::<Vec<_>>() {
         let Some(partition) = state.partitions.get_mut(id) else { continue };
-        if planted(Bug::DuplicateAfterRestart) {
+        if planted(Bug::DuplicateAfterRestart) || (planted(Bug::DedupeLostInHandOver) && config.is_in_bucket) {
             state.producer_count -= partition.producers.len() as u64;
             partition.producers.clear();
             state.producers_idle.clear();

@@ -27,6 +27,7 @@ use crate::log::hosted::{Hosted, HostedRow};
 use crate::quota::DELAY_MS_MAX;
 use crate::reply::{Altered, Declared, Reply, log_failed};
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
+use model::planted::{Bug, planted};
 use model::{HolderId, Lsn, NamespaceId, PartitionId, ShardEpoch, ShardId, Ticket, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -115,7 +116,8 @@ impl PeerOps<'_> {
                 ShardMessage::Cells { epoch, cells: state.topics.catalog.access.cells().clone() },
                 ShardMessage::Reconcile { epoch, partition_next: state.partition_next, topics },
             ];
-            messages.extend(self.peers.pending.iter().filter_map(|(id, pending)| {
+            let pending = self.peers.pending.iter().filter(|_| !planted(Bug::PendingPlaceForgotten));
+            messages.extend(pending.filter_map(|(id, pending)| {
                 let (number, topic) = (*pending.unconfirmed.get(&shard)?, state.topics.get(*id)?.clone());
                 Some(ShardMessage::Place { epoch, number, topic })
             }));

@@ -115,7 +115,7 @@ impl<C: Client> Crowd<C> {
         let mut world = World::new(setup.seed, storage.settings, storage.knobs);
         world.storm_one_in = storage.storm_one_in;
         world.rival_at_death = storage.odds.swarm.has(Fault::Rival);
-        let service = Service::new(setup.seed, head, profiles, storage.odds.swarm.has(Fault::Late), setup.shard_count);
+        let service = Service::new(setup.seed, head, profiles, storage.odds.swarm.has(Fault::Late));
         Crowd { scene: Scene { world, service, judge: C::Judge::default() }, clients, last_death: storage.last_death }
     }
 

@@ -14,6 +14,7 @@ use super::trouble::Trouble;
 use super::{Failure, Outcome, Setup};
 use crate::actors::kafka::{Answer, RequestPipeline};
 use crate::checker;
+use crate::fleet::{Fleet, Layout};
 use crate::guard::guard;
 use crate::history::History;
 use crate::network::Arrival;
@@ -67,7 +68,15 @@ pub fn play<R: Drive>(
         run.world().clock.trace_lines();
     }
     run.world().clients_alone = setup.clients_alone;
-    let failure = guard(|| how(&mut run, &plan)).err().map(Failure::new);
+    if let Some(layout) = setup.layout {
+        run.world().move_to_bucket(setup.seed, layout).spares_first_node = !R::REMOTE_CLIENTS;
+    }
+    let checked = guard(|| {
+        how(&mut run, &plan)?;
+        let cluster = run.world().fleet.as_mut().filter(|_| setup.layout == Some(Layout::Cluster));
+        cluster.map_or(Ok(()), Fleet::come_to_rest)
+    });
+    let failure = checked.err().map(Failure::new);
     let operations = plan.iter().map(|(index, planned)| (*index, format!("+{} us {:?}", planned.gap_us, planned.step)));
     let history = run.take_history();
     Outcome::of(failure, run.world(), &history, options, operations)
@@ -115,6 +124,10 @@ pub trait Drive {
             self.run_for(planned.gap_us)?;
             self.world().clock.note(30, [*index as u64, 0, 0], format_args!("#{index} {:?}", planned.step));
             self.step(planned.step)?;
+            if let Some(gap_us) = self.world().fleet.as_ref().map(|fleet| fleet.gap_after(*index)) {
+                self.run_for(gap_us)?;
+                self.world().fleet.iter_mut().for_each(|fleet| fleet.strike_after(*index));
+            }
         }
         Ok(())
     }
@@ -122,12 +135,15 @@ pub trait Drive {
     /// Injects a fault.
     fn inject(&mut self, trouble: Trouble) -> Checked {
         let now_us = self.world().clock.us();
+        let layout = self.world().layout();
         match trouble {
+            Trouble::Quiet { ms } => self.run_for(ms * 1000)?,
+            // A cluster has mishaps of its own.
+            _ if layout == Some(Layout::Cluster) => {}
+            Trouble::Full { ms } if layout.is_some() => self.world().fleet().bucket().cut_until(0, now_us + ms * 1000),
+            Trouble::FailSync | Trouble::Rival { .. } if layout.is_some() => self.die(Death::Kill)?,
             Trouble::Die { death, after_operations: 0 } => self.die(death)?,
-            Trouble::Die { death, after_operations } => {
-                self.world().fuse_death = death;
-                self.world().disk.light_fuse(after_operations);
-            }
+            Trouble::Die { death, after_operations } => self.world().light_fuse(death, after_operations),
             Trouble::Full { ms } => {
                 self.world().sightings.saw("disk full");
                 self.world().disk.fill_until(now_us + ms * 1000);
@@ -151,7 +167,6 @@ pub trait Drive {
                     self.world().clock.advance_to(now_us + pause_ms * 1000);
                 }
             }
-            Trouble::Quiet { ms } => self.run_for(ms * 1000)?,
         }
         Ok(())
     }
@@ -190,6 +205,7 @@ pub trait Drive {
                     self.restart(death)?;
                     continue;
                 };
+                self.world().fleet.iter().try_for_each(Fleet::check)?;
                 busy = !outputs.is_empty();
                 self.take(outputs)?;
                 if self.world().failed() {

@@ -16,6 +16,8 @@ pub fn run(setup: &Setup) -> Outcome {
         super::kafka::run,
         super::compaction::run,
         super::rot::run,
+        super::nodes::bucket,
+        super::nodes::cluster,
     ];
     let differs = others.into_iter().map(|run| twice(run, setup)).find(|outcome| outcome.failure.is_some());
     differs.unwrap_or_else(|| twice(super::kernel::run, setup))

@@ -12,12 +12,15 @@ pub mod leases;
 pub mod line;
 pub mod meta;
 pub mod mqtt;
+pub mod nodes;
 pub mod queues;
+pub mod roaming;
 pub mod rocketmq;
 pub mod rot;
 pub mod shards;
 pub mod trouble;
 
+use crate::fleet::Layout;
 use crate::history::History;
 use crate::sometimes::Sightings;
 use crate::world::World;
@@ -35,12 +38,14 @@ pub struct Setup {
     pub trace: bool,
     /// Use only the checks that real clients could make.
     pub clients_alone: bool,
+    /// Puts the log into a bucket that processes share in this way.
+    pub layout: Option<Layout>,
 }
 
 impl Setup {
     /// A seed's full plan with all checks.
     pub fn of(seed: u64, shard_count: u32) -> Setup {
-        Setup { seed, shard_count, keep: None, trace: false, clients_alone: false }
+        Setup { seed, shard_count, keep: None, trace: false, clients_alone: false, layout: None }
     }
 
     /// Whether this operation of the plan runs.
@@ -101,12 +106,17 @@ impl Outcome {
         operations: impl Iterator<Item = (usize, String)>,
     ) -> Outcome {
         let failed = failure.is_some();
+        let mut options = format!("{options:?}");
+        if let Some(fleet) = world.fleet.take() {
+            options = format!("{:?} {options}", fleet.options());
+            world.sightings.add(&fleet.into_sightings());
+        }
         Outcome {
             failure,
             trace_hash: world.clock.trace_hash(),
             virtual_us: world.clock.us(),
             trace: world.clock.take_lines(),
-            options: format!("{options:?}"),
+            options,
             operations: if failed { operations.collect() } else { Vec::new() },
             history: if failed { history.to_text() } else { String::new() },
             sightings: std::mem::take(&mut world.sightings),
@@ -131,6 +141,9 @@ pub const ALL: &[(&str, Run)] = &[
     ("line", line::run),
     ("rot", rot::run),
     ("shards", shards::run),
+    ("bucket", nodes::bucket),
+    ("owners", nodes::owners),
+    ("cluster", nodes::cluster),
     ("meta", meta::run),
 ];
 

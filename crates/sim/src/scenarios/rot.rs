@@ -59,10 +59,10 @@ fn tell(run: &mut Run<'_>, plan: &[(usize, Planned)], rng: &mut Rng) -> Checked 
     }
     run.run_for(200_000)?;
     // Wait for the last frame's proof. Timers such as retention can still add frames.
-    let mut durable = run.world.process().durable();
+    let mut durable = run.world.local().durable();
     run.wait(PROVEN_US, SETTLE_US_MAX, |run| {
-        let before = std::mem::replace(&mut durable, run.world.process().durable());
-        let is_at_rest = before == durable && run.world.process().idle();
+        let before = std::mem::replace(&mut durable, run.world.local().durable());
+        let is_at_rest = before == durable && run.world.idle();
         (!is_at_rest).then(|| format!("the WAL still grows, at {durable:?}"))
     })?;
 

@@ -34,7 +34,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Runs a seed.
 pub fn run(setup: &Setup) -> Outcome {
-    let (options, plan) = plan::draw(setup.seed, setup.shard_count);
+    let (mut options, plan) = plan::draw(setup.seed, setup.shard_count);
+    for way in &mut options.ways {
+        // Nodes on a bucket are never idle, so a long delay is costly there.
+        if let (RouteKind::Delay { ms }, Some(_)) = (way, setup.layout) {
+            *ms = (*ms).min(6_000);
+        }
+    }
     play(setup, &options, plan, Run::new(setup, &options), Run::play)
 }
 
@@ -59,6 +65,8 @@ enum Kind {
 struct Client {
     kind: Kind,
     link: Option<u64>,
+    /// The life in which the connection began. In a cluster, an answer may arrive during a later life.
+    life: u64,
     decoder: FrameDecoder,
     not_before_us: u64,
     rng: Rng,
@@ -131,8 +139,7 @@ impl<'a> Run<'a> {
         world.storm_one_in = storage.storm_one_in;
         world.rival_at_death = storage.odds.swarm.has(Fault::Rival);
         let late = storage.odds.swarm.has(Fault::Late);
-        let service =
-            Service::new(setup.seed, Amqp::default(), options.profiles.clone(), late, storage.settings.shard_count);
+        let service = Service::new(setup.seed, Amqp::default(), options.profiles.clone(), late);
         let mut clients = Vec::new();
         for number in 0..options.producers + options.consumers {
             let mut rng = Rng::of(setup.seed, 2000 + u64::from(number));
@@ -161,7 +168,7 @@ impl<'a> Run<'a> {
     fn connect(&mut self, client: usize) {
         let id = self.service.open(&self.world, client);
         let state = &mut self.clients[client];
-        (state.link, state.decoder) = (Some(id), FrameDecoder::default());
+        (state.link, state.life, state.decoder) = (Some(id), self.world.lives(), FrameDecoder::default());
         let mut out = BytesMut::new();
         amqp::hello(&mut out);
         self.options.ways.iter().enumerate().for_each(|(number, way)| declare(&mut out, number, *way));
@@ -247,13 +254,20 @@ impl<'a> Run<'a> {
             }
             (Received::Method(Method::QueueDeclareOk(_)), Kind::Consumer { asked, .. }) => {
                 let settled = asked.pop_front().ok_or("a declare-ok without a request")?;
-                settled.iter().for_each(|message| self.judge.settled(*message, life, false));
+                settled.iter().for_each(|message| self.judge.settled(*message, state.life, false));
                 Ok(())
             }
             (Received::Method(Method::TxCommitOk(_)), Kind::Consumer { asked, .. }) => {
                 self.world.sightings.saw("transaction committed");
                 let settled = asked.pop_front().ok_or("a commit-ok without a request")?;
-                settled.iter().for_each(|message| self.judge.settled(*message, life, true));
+                settled.iter().for_each(|message| self.judge.settled(*message, state.life, true));
+                Ok(())
+            }
+            // The vhost has moved to another node.
+            (Received::Method(Method::ConnectionClose(close)), _)
+                if close.reply_code == 320 && self.world.is_cluster() =>
+            {
+                self.cut(client);
                 Ok(())
             }
             // The disk is full or the WAL failed. The client reconnects.
@@ -485,6 +499,6 @@ impl Kind {
 
 impl Client {
     fn new(kind: Kind, rng: Rng) -> Client {
-        Client { kind, link: None, decoder: FrameDecoder::default(), not_before_us: 0, rng, stopped: false }
+        Client { kind, link: None, life: 0, decoder: FrameDecoder::default(), not_before_us: 0, rng, stopped: false }
     }
 }

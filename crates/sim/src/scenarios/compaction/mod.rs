@@ -526,7 +526,7 @@ impl<'a> Run<'a> {
     fn settle(&mut self) -> Checked {
         self.wait(1_000, SETTLE_US_MAX, |run| {
             let sent = run.producers.iter().all(|producer| producer.boxes.values().all(Outbox::is_empty));
-            let (open, idle) = (run.asked.len(), run.world.process().idle());
+            let (open, idle) = (run.asked.len(), run.world.idle());
             (!sent || open > 0 || !idle).then(|| format!("{open} requests are open, all sent: {sent}, idle: {idle}"))
         })
     }

@@ -106,6 +106,8 @@ struct Client {
     not_before_us: u64,
     rng: Rng,
     stopped: bool,
+    /// The node no longer leads a partition, so the client tries another connection.
+    is_sent_away: bool,
 }
 
 struct Run<'a> {
@@ -129,11 +131,29 @@ const STRANGERS_MAX: usize = 4;
 const STRANGER: usize = 999;
 
 const REQUEST_US_MAX: u64 = 30_000_000;
+const LEADER_BACKOFF_US: u64 = 300_000;
+const UNORDERED: u32 = 1000;
 const DRAINER: u32 = 201;
 const COMPRESSIONS: [Compression; 4] = [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
 fn name_of(topic: u32) -> TopicName {
     TopicName(StrBytes::from_string(format!("topic-{topic}")))
+}
+
+fn names_another_leader(answer: &Answer) -> bool {
+    const NOT_LEADER: i16 = 6;
+    match answer {
+        Answer::Produced(all) => {
+            all.responses.iter().flat_map(|topic| &topic.partition_responses).any(|one| one.error_code == NOT_LEADER)
+        }
+        Answer::Fetched(all) => {
+            all.responses.iter().flat_map(|topic| &topic.partitions).any(|one| one.error_code == NOT_LEADER)
+        }
+        Answer::Offsets(all) => {
+            all.topics.iter().flat_map(|topic| &topic.partitions).any(|one| one.error_code == NOT_LEADER)
+        }
+        _ => false,
+    }
 }
 
 impl<'a> Run<'a> {
@@ -162,7 +182,6 @@ impl<'a> Run<'a> {
                 Kafka(Settings::default().into()),
                 options.profiles.clone(),
                 storage.odds.swarm.has(Fault::Late),
-                storage.settings.shard_count,
             ),
             topics: BTreeMap::new(),
             next_values: (0..options.producers).map(value::first_of_client).collect(),
@@ -174,6 +193,10 @@ impl<'a> Run<'a> {
 
     fn play(&mut self, plan: &[(usize, Planned)]) -> Checked {
         self.start()?;
+        if self.world.fleet.is_some() {
+            // The store is slow, so the plan would be over before the producers are ready.
+            self.run_for(2 * LEADER_BACKOFF_US)?;
+        }
         self.carry_out(plan)?;
         self.finish()
     }
@@ -322,8 +345,9 @@ impl<'a> Run<'a> {
             epoch: numbering.producer_epoch.0,
             sequence: numbering.base_sequence,
         });
-        let event =
-            Event::Send { op, client: producer, partition: key.number(), first, count: records, producer: sender };
+        // In a cluster, a send in doubt can land after a later send. Only sequence numbers keep the order there.
+        let client = if sender.is_none() && self.world.is_cluster() { UNORDERED + op as u32 } else { producer };
+        let event = Event::Send { op, client, partition: key.number(), first, count: records, producer: sender };
         self.history.push(now.mono_us, event);
         outbox.push(PendingBatch { op, first, count: records, batch, tries: 0, in_flight: false, base: None });
     }
@@ -524,7 +548,7 @@ impl<'a> Run<'a> {
         let state = &mut self.clients[client];
         state.introduced = all;
         if !all {
-            state.not_before_us = now_us + 5_000;
+            state.not_before_us = now_us + if self.world.is_cluster() { LEADER_BACKOFF_US } else { 5_000 };
         }
         Ok(())
     }
@@ -607,7 +631,8 @@ impl<'a> Run<'a> {
         let now_us = self.world.clock.us();
         let topics = self.topics.clone();
         let state = &mut self.clients[client];
-        state.not_before_us = now_us + state.rng.magnitude(12);
+        // A run on a cluster lasts far longer, so its consumers poll less often.
+        state.not_before_us = now_us + state.rng.magnitude(if self.world.is_cluster() { 21 } else { 12 });
         let Kind::Consumer { positions, highs, session, told, located, sessions } = &mut state.kind else {
             return Ok(());
         };
@@ -769,6 +794,11 @@ impl Wired for Run<'_> {
         if self.clients[client].stopped || self.clients[client].not_before_us > now_us {
             return Ok(busy);
         }
+        if std::mem::take(&mut self.clients[client].is_sent_away) {
+            self.cut(client, false);
+            self.clients[client].not_before_us = now_us + LEADER_BACKOFF_US;
+            return Ok(true);
+        }
         if self.clients[client].line.waiting_since_us().is_some_and(|since| since + REQUEST_US_MAX <= now_us) {
             self.cut(client, false);
             return Ok(true);
@@ -798,6 +828,7 @@ impl Wired for Run<'_> {
 
     fn answered(&mut self, client: usize, note: Note, answer: Answer) -> Checked {
         let now_us = self.world.clock.us();
+        self.clients[client].is_sent_away |= self.world.is_cluster() && names_another_leader(&answer);
         match (note, answer) {
             (Note::Versions, Answer::Versions(versions)) => {
                 if versions.error_code != 0 || versions.api_keys.is_empty() {
@@ -910,6 +941,7 @@ impl Client {
             not_before_us: 0,
             rng: Rng::of(seed, 1000 + u64::from(number)),
             stopped: false,
+            is_sent_away: false,
         }
     }
 

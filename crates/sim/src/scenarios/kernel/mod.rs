@@ -860,7 +860,7 @@ impl<'a> Run<'a> {
         self.wait(1_000, SETTLE_US_MAX, |run| {
             let sends: usize = run.producers.iter().flat_map(|producer| producer.boxes.values().map(Outbox::len)).sum();
             let woken = run.readers.iter().any(|reader| !reader.woken.is_empty());
-            let idle = run.world.process().idle();
+            let idle = run.world.idle();
             let (open, first) = (run.asked.len(), run.asked.iter().next());
             (sends > 0 || open > 0 || woken || !idle).then(|| {
                 format!(
@@ -1029,7 +1029,7 @@ impl<'a> Run<'a> {
     }
 
     fn shard_figures(&mut self, shard: ShardId) -> ShardFigures {
-        self.world.process().shard(shard).figures()
+        self.world.figures().nth(shard.0 as usize).expect("every shard is open")
     }
 
     fn check_times(&mut self, partition: PartitionId, placement: Placement, times: &[(u64, i64)]) -> Checked {
@@ -1075,7 +1075,7 @@ impl Drive for Run<'_> {
             match output {
                 Output::Reply { ticket, reply, .. } => self.answered(ticket, reply)?,
                 Output::Wake { holder, watch } => self.woken(holder, watch)?,
-                Output::Deliver { holder, .. } | Output::Notice { holder, .. } => {
+                Output::Deliver { holder, .. } | Output::Notice { holder, .. } | Output::Lost { holder, .. } => {
                     return Err(format!("holder {holder} got an unexpected queue delivery"));
                 }
             }

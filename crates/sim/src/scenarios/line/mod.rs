@@ -58,7 +58,7 @@ pub fn run(setup: &Setup) -> Outcome {
     let (options, _) = draw_options(setup.seed, setup.shard_count);
     let mut rng = Rng::of(setup.seed, 3);
     let world = World::new(setup.seed, options.settings.clone(), options.knobs.clone());
-    let mut service = Service::new(setup.seed, HEAD, profiles(options.odds.swarm, &mut rng), false, setup.shard_count);
+    let mut service = Service::new(setup.seed, HEAD, profiles(options.odds.swarm, &mut rng), false);
     let (link, machine) = (service.open(&world, STREAM), open_machine(&world));
     let plan = (0..80).map(|_| {
         let publish = Step::Publish { client: rng.pick(&[STREAM, MACHINE]) };
@@ -143,7 +143,7 @@ impl Run {
     }
 
     fn act_on_machine(&mut self) -> Result<bool, String> {
-        let mut busy = service::drive(&mut self.world, &mut self.machine);
+        let mut busy = service::drive(self.world.clock.now(), self.world.process(), &mut self.machine);
         let client = &mut self.clients[MACHINE];
         if self.machine.wants_input()
             && let Some(line) = client.unsent.pop_front()

@@ -597,7 +597,7 @@ impl<'a> Run<'a> {
     /// Waits until all requests are answered and the process is idle.
     fn settle(&mut self) -> Checked {
         self.wait(1_000, SETTLE_US_MAX, |run| {
-            let (open, idle) = (run.asked.len(), run.world.process().idle());
+            let (open, idle) = (run.asked.len(), run.world.idle());
             (open > 0 || !idle)
                 .then(|| format!("{open} requests are open, idle: {idle}: {:?}", run.asked.values().next()))
         })
@@ -676,6 +676,7 @@ impl Drive for Run<'_> {
                 Output::Reply { ticket, reply, .. } => self.answered(ticket, reply)?,
                 Output::Deliver { holder, deliveries } => self.delivered(holder.0, &deliveries)?,
                 Output::Notice { notice: Notice::ConsumerGone(_), .. } => {}
+                Output::Lost { shard, .. } => return Err(format!("the only process has lost shard {shard}")),
                 other => return Err(format!("unexpected {other:?}")),
             }
         }

@@ -178,9 +178,8 @@ impl Run {
     fn finish(&mut self) -> Checked {
         self.world.heal();
         self.wait(1_000_000, SETTLE_US_MAX, |run| {
-            let process = run.world.process();
-            let is_moving = process.figures().any(|figures| figures.outbox_bytes + figures.queue_unsettled > 0);
-            (is_moving || !process.idle()).then(|| "records are still on their way".into())
+            let is_moving = run.world.figures().any(|figures| figures.outbox_bytes + figures.queue_unsettled > 0);
+            (is_moving || !run.world.idle()).then(|| "records are still on their way".into())
         })?;
         // A queue retries a failed read after a second.
         self.run_for(10_000_000)?;
@@ -255,6 +254,7 @@ impl Drive for Run {
         match step {
             Step::Send(path) => self.send(path),
             Step::Bind => self.bind(),
+            Step::Restart(_) if self.world.is_cluster() => Ok(()),
             Step::Restart(shard) if self.world.restart_shard(shard) => Ok(()),
             Step::Restart(_) => self.die(Death::Kill),
             Step::Trouble(trouble) => self.inject(trouble),
@@ -263,11 +263,17 @@ impl Drive for Run {
 
     fn take(&mut self, outputs: Vec<Output>) -> Checked {
         for output in outputs {
-            let Output::Reply { ticket, reply, .. } = output else { continue };
-            if let Some(sent) = self.sent.get_mut(&ticket.0) {
-                sent.is_accepted = is_accepted(&reply);
-            } else if ticket.0 == self.ticket {
-                self.answer = Some(Some(reply));
+            let replies = match output {
+                Output::Reply { ticket, reply, .. } => vec![(ticket, reply)],
+                Output::Lost { holder, shard } => self.world.process().take_loss(holder, shard),
+                _ => continue,
+            };
+            for (ticket, reply) in replies {
+                if let Some(sent) = self.sent.get_mut(&ticket.0) {
+                    sent.is_accepted = is_accepted(&reply);
+                } else if ticket.0 == self.ticket {
+                    self.answer = Some(Some(reply));
+                }
             }
         }
         Ok(())

@@ -1,0 +1,263 @@
+// SPDX-License-Identifier: Apache-2.0
+//! One epoch of one shard on one node, driven in the same order as by the node's `bucket/shard_task.rs`.
+//!
+//! ```text
+//! claim -> load -> serve <-> stand still
+//!                    '-> checkpoint -> quiesce -> vacate -> release
+//! ```
+//! Must not know: the reason for a claim or a release.
+
+use super::Surroundings;
+use super::jobs::Jobs;
+use super::node::Timepiece;
+use crate::bucket::Port;
+use crate::process::{CLUSTER_ID, brief};
+use cluster::forward::{Input, Router, first_epochs};
+use kernel::Effect;
+use kernel::log::read::VerifiedBlocks;
+use kernel::shard::{Loaded, Loader, Shard, ShardConfig};
+use kernel::spill::WorkDone;
+use media::bucket::owner::{End, Event, Owner, OwnerConfig};
+use media::bucket::store::StoreClient;
+use model::media::{BlobDone, BlobTag, WalDone, WalOpened};
+use model::{Lsn, Now, ShardEpoch, ShardId};
+use std::collections::VecDeque;
+
+/// An input that waits until the owner may answer.
+pub enum Mail {
+    Routed(Input),
+    Wal(WalDone),
+    Blob(BlobTag, BlobDone),
+    Blocks(BlobTag, VerifiedBlocks),
+    Work(WorkDone),
+    Checkpoint,
+    Quiesce,
+    /// Only makes the shard emit its first effects.
+    Start,
+}
+
+pub struct Cell {
+    pub mailbox: VecDeque<Mail>,
+    /// The shard has opened, and placement has not heard of that yet.
+    pub has_opened: bool,
+    config: ShardConfig,
+    owner: Owner,
+    port: Port,
+    jobs: Jobs,
+    stage: Stage,
+    /// The current step of a hand-over, and the step's deadline.
+    hand_over: Option<(HandOver, u64)>,
+}
+
+enum Stage {
+    Empty,
+    Loading(Box<Loader>),
+    Loaded(Box<Loaded>),
+    Open(Box<Shard>),
+    Vacated,
+}
+
+#[derive(Clone, Copy)]
+enum HandOver {
+    Checkpoint { count_before: u64 },
+    Quiesce,
+}
+
+/// Each step of a hand-over gets this long.
+pub const STEP_US_MAX: u64 = 2_000_000;
+
+impl Cell {
+    pub fn claim(around: &mut Surroundings, node: usize, shard: ShardId, after: ShardEpoch) -> Cell {
+        let (nonce, tuning) = (around.rng.bits(), around.options.tuning);
+        Cell {
+            mailbox: VecDeque::new(),
+            has_opened: false,
+            config: ShardConfig { is_in_bucket: true, ..around.settings.shard_config(shard) },
+            owner: Owner::claim(OwnerConfig { shard, cluster_id: CLUSTER_ID, node: node as u32, nonce, after, tuning }),
+            port: around.bucket.port(node),
+            jobs: Jobs::new(around.bucket.port(node), nonce),
+            stage: Stage::Empty,
+            hand_over: None,
+        }
+    }
+
+    pub fn epoch(&self) -> ShardEpoch {
+        self.owner.epoch()
+    }
+
+    /// The kernel's shard, from the open until the release.
+    pub fn shard(&self) -> Option<&Shard> {
+        if let Stage::Open(shard) = &self.stage { Some(shard) } else { None }
+    }
+
+    /// Whether the shard answers, and no hand-over has begun.
+    pub fn is_serving(&self, now_us: u64) -> bool {
+        self.hand_over.is_none() && self.owner.answer_window().contains(&now_us)
+    }
+
+    /// Begins a hand-over. A shard whose lease has expired cannot finish its commands, and is released at once.
+    pub fn release(&mut self, now: Now, router: &mut Router) {
+        match self.shard().filter(|_| now.mono_us < self.owner.answer_window().end) {
+            _ if self.hand_over.is_some() => {}
+            Some(shard) => {
+                let step = HandOver::Checkpoint { count_before: shard.figures().checkpoints };
+                self.begin(now, step, Mail::Checkpoint);
+            }
+            None => self.vacate(now, router),
+        }
+    }
+
+    /// Does the due work, and returns whether there was any.
+    pub fn pump(&mut self, now: Now, around: &mut Surroundings, router: &mut Router) -> Result<bool, End> {
+        let mut busy = self.continue_hand_over(now, router);
+        busy |= self.port.pump(now.mono_us, &mut self.owner) | self.jobs.pump(now.mono_us, &mut self.mailbox);
+        while let Some(event) = self.owner.poll_event() {
+            self.handle_event(now, around, router, event)?;
+            self.continue_loading();
+            busy = true;
+        }
+        Ok(busy | self.run(now, around, router))
+    }
+
+    /// The true time of the next event.
+    pub fn next_due_us(&self, time: &Timepiece) -> Option<u64> {
+        let (window, now_us) = (self.owner.answer_window(), time.now().mono_us);
+        let timers = [
+            self.shard().filter(|_| window.contains(&now_us)).and_then(Shard::poll_timeout),
+            (now_us < window.start).then_some(window.start),
+            self.hand_over.map(|(_, deadline_us)| deadline_us),
+            self.owner.poll_timeout(),
+            self.jobs.poll_timeout(),
+        ];
+        [time.earliest(timers), self.port.next_due_us(), self.jobs.port.next_due_us()].into_iter().flatten().min()
+    }
+
+    fn handle_event(
+        &mut self,
+        now: Now,
+        around: &mut Surroundings,
+        router: &mut Router,
+        event: Event,
+    ) -> Result<(), End> {
+        match (event, &mut self.stage) {
+            (Event::Ended(end), _) => return Err(end),
+            (_, Stage::Vacated) => {}
+            (Event::Claimed, _) => self.stage = Stage::Loading(Box::new(Loader::new(&self.config))),
+            (Event::Blob(tag, done), Stage::Loading(loader)) => loader.handle(tag, done),
+            (Event::Blob(tag, done), _) => self.mailbox.push_back(Mail::Blob(tag, done)),
+            (Event::Opened(log), _) => {
+                self.open(now, around, log)?;
+                router.shard_opened(now, self.config.shard, self.epoch());
+            }
+            (Event::Wal(done), _) => {
+                if let WalDone::Durable { through } = done {
+                    around.audit(self.config.shard, |audit| audit.durable(self.epoch(), through));
+                }
+                self.mailbox.push_back(Mail::Wal(done));
+            }
+        }
+        Ok(())
+    }
+
+    fn continue_loading(&mut self) {
+        let Stage::Loading(loader) = &mut self.stage else { return };
+        while let Some((tag, op)) = loader.poll_op() {
+            self.owner.submit_blob(tag, op);
+        }
+        if let Some(loaded) = loader.poll_loaded() {
+            let resume = loaded.as_ref().map(|loaded| (loaded.epoch(), loaded.wal_from()));
+            self.owner.loaded(resume.map_err(|error| format!("{error:?}")));
+            self.stage = loaded.map_or(Stage::Empty, |loaded| Stage::Loaded(Box::new(loaded)));
+        }
+    }
+
+    fn open(&mut self, now: Now, around: &mut Surroundings, log: WalOpened) -> Result<(), End> {
+        let Stage::Loaded(loaded) = std::mem::replace(&mut self.stage, Stage::Empty) else {
+            unreachable!("a log opens after its checkpoint has loaded")
+        };
+        let (id, epoch, recovered) = (self.config.shard, log.epoch, Lsn(log.next.0 - 1));
+        around.sightings.saw_if(loaded.wal_from() > Lsn(1), "take-over from a checkpoint");
+        let text = format_args!("shard {id} opens epoch {epoch} at frame {recovered}");
+        around.clock.note(70, [id.0.into(), epoch.0.into(), recovered.0], text);
+        let mut shard = Shard::open(self.config.clone(), *loaded, log, around.settings.all_coordinators(), now)
+            .map_err(|error| End::Damaged(format!("{error:?}")))?;
+        around.audit(id, |audit| audit.opened(epoch, recovered, shard.state_hash()));
+        shard.hello(now, first_epochs(self.config.shard_count, id, epoch));
+        (self.stage, self.has_opened) = (Stage::Open(Box::new(shard)), true);
+        self.mailbox.push_back(Mail::Start);
+        Ok(())
+    }
+
+    /// Runs the shard on its mail and timers, unless the shard must stand still.
+    fn run(&mut self, now: Now, around: &mut Surroundings, router: &mut Router) -> bool {
+        let Stage::Open(shard) = &mut self.stage else { return false };
+        let (id, window) = (self.config.shard, self.owner.answer_window());
+        let is_due = shard.poll_timeout().is_some_and(|due_us| due_us <= now.mono_us);
+        if !window.contains(&now.mono_us) || (self.mailbox.is_empty() && !is_due) {
+            return false;
+        }
+        self.mailbox.drain(..).for_each(|mail| mail.hand_to(shard, now));
+        if is_due {
+            shard.handle_timeout(now);
+        }
+        shard.finish(now);
+        around.inspect(id, shard);
+        while let Some(effect) = shard.poll_effect() {
+            if let Effect::Reply { holder, ticket, reply } = &effect {
+                let text =
+                    format_args!("shard {id} epoch {} replies to {holder}: {}", self.owner.epoch(), brief(reply));
+                around.clock.note(71, [holder.0, ticket.0, 0], text);
+            }
+            if let Some(effect) = router.handle_effect(now, id, effect) {
+                self.jobs.start(now.mono_us, around, &mut self.owner, effect);
+            }
+        }
+        true
+    }
+
+    fn continue_hand_over(&mut self, now: Now, router: &mut Router) -> bool {
+        let (Some((step, deadline_us)), Some(shard)) = (self.hand_over, self.shard()) else { return false };
+        let is_done = match step {
+            _ if !self.mailbox.is_empty() => false,
+            HandOver::Checkpoint { count_before } => shard.idle() || shard.figures().checkpoints > count_before,
+            HandOver::Quiesce => shard.is_quiet(),
+        };
+        match step {
+            _ if !is_done && now.mono_us < deadline_us => return false,
+            HandOver::Checkpoint { .. } => {
+                router.shard_releasing(now, self.config.shard);
+                self.begin(now, HandOver::Quiesce, Mail::Quiesce);
+            }
+            HandOver::Quiesce => self.vacate(now, router),
+        }
+        true
+    }
+
+    fn begin(&mut self, now: Now, step: HandOver, mail: Mail) {
+        self.hand_over = Some((step, now.mono_us + STEP_US_MAX));
+        self.mailbox.push_back(mail);
+    }
+
+    fn vacate(&mut self, now: Now, router: &mut Router) {
+        (self.stage, self.hand_over) = (Stage::Vacated, None);
+        router.shard_closed(now, self.config.shard);
+        self.owner.release();
+    }
+}
+
+impl Mail {
+    fn hand_to(self, shard: &mut Shard, now: Now) {
+        match self {
+            Mail::Routed(Input::Command { ctx, ticket, command }) => shard.submit(now, &ctx, ticket, command),
+            Mail::Routed(Input::Message { from, message }) => shard.handle_message(now, from, message),
+            Mail::Routed(Input::Access(access)) => shard.set_access(access),
+            Mail::Wal(done) => shard.handle_wal(now, done),
+            Mail::Blob(tag, done) => shard.handle_blob(now, tag, done),
+            Mail::Blocks(tag, blocks) => shard.handle_blocks(now, tag, blocks),
+            Mail::Work(done) => shard.handle_work(now, done),
+            Mail::Checkpoint => shard.request_checkpoint(now),
+            Mail::Quiesce => shard.quiesce(),
+            Mail::Start => {}
+        }
+    }
+}

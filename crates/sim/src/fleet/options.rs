@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+//! The options that a seed fixes for the nodes, the store and the links.
+
+use super::mishap::Kind;
+use crate::bucket::Knobs;
+use crate::rng::Rng;
+use media::bucket::owner::Tuning;
+
+/// The way in which processes share the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// One process at a time owns all shards, so each restart is a take-over.
+    Succession,
+    /// Processes claim shards at any time, without regard for a living owner.
+    Rivals,
+    /// Membership and placement decide about each claim.
+    Cluster,
+}
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub layout: Layout,
+    /// The speed of each node's monotonic clock, in percent of true time.
+    pub clock_percents: Vec<u64>,
+    pub store: Knobs,
+    pub tuning: Tuning,
+    /// Without leases, a deposed owner runs on. Reads may then be stale, but fences must still protect every record.
+    pub has_leases: bool,
+    /// A message between nodes travels for up to 2^`link_bits` microseconds.
+    pub link_bits: u64,
+    pub mishaps: Vec<Kind>,
+    /// The share of a plan's operations that a mishap follows.
+    pub mishap_percent: u64,
+}
+
+/// Longer than any run.
+const ENDLESS_LEASE_US: u64 = 3_600_000_000;
+
+impl Options {
+    pub fn draw(rng: &mut Rng, layout: Layout) -> Options {
+        let mut options = Options {
+            layout,
+            clock_percents: (0..rng.within(2..5)).map(|_| rng.pick(&[95, 100, 105])).collect(),
+            store: Knobs::draw(rng),
+            tuning: Tuning {
+                put_rate_max: rng.pick(&[0, 0, 0, 50]),
+                puts_max: rng.pick(&[1, 4, 4, 8]),
+                reads_max: rng.pick(&[2, 128]),
+                spill_objects: rng.pick(&[2, 5, 20, 512]),
+                object_bytes_max: rng.pick(&[1, 8 << 20, 8 << 20]),
+                part_bytes: rng.pick(&[4 << 10, 8 << 20]),
+                ..Tuning::default()
+            },
+            has_leases: layout != Layout::Rivals || rng.percent(50),
+            link_bits: rng.pick(&[8, 13, 16]),
+            mishaps: Kind::swarm(rng, layout),
+            mishap_percent: rng.pick(&[4, 8]),
+        };
+        match layout {
+            Layout::Succession => {
+                (options.clock_percents, options.store.latency_us) = (vec![100], rng.pick(&[50, 400]))
+            }
+            Layout::Rivals => {
+                options.store.latency_us = rng.pick(&[2_000, 15_000]);
+                options.store.ignores_conditions = rng.once_in(100);
+            }
+            Layout::Cluster => {}
+        }
+        if !options.has_leases {
+            (options.tuning.lease_us, options.tuning.successor_wait_us) = (ENDLESS_LEASE_US, 0);
+        }
+        options
+    }
+}
