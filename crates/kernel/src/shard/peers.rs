@@ -23,6 +23,7 @@ use crate::footprint::Footprint;
 use crate::format::v1::entry::Record;
 use crate::format::v1::object::hosted_of;
 use crate::journal::Journal;
+use crate::lease::Source;
 use crate::log::hosted::{Hosted, HostedRow};
 use crate::quota::DELAY_MS_MAX;
 use crate::reply::{Altered, Declared, Reply, log_failed};
@@ -87,9 +88,27 @@ impl PeerOps<'_> {
     /// Tells whether this shard may decide the command.
     pub(super) fn owns(&self, ctx: &Ctx, command: &Command) -> bool {
         match command.owner() {
-            Owner::Addressee => true,
+            Owner::Addressee => !(self.journal.config().is_in_bucket && self.awaits_placement(command)),
             Owner::Meta => self.journal.config().shard == ShardId::META,
             Owner::Cell => self.peers.cells.get(ctx.namespace) == Some(self.journal.config().shard),
+        }
+    }
+
+    /// A new owner of the meta shard shows a topic at once, and may not reach this shard yet. `NotFound` would tell the
+    /// client that the topic was deleted.
+    fn awaits_placement(&self, command: &Command) -> bool {
+        let awaits = |partition| self.peers.may_be_placed_later(self.journal, partition);
+        match command {
+            Command::Publish(publish) => awaits(publish.partition),
+            Command::PublishIf { publish, .. } => awaits(publish.partition),
+            Command::Read(read) => awaits(read.partition),
+            Command::Locate(locate) => awaits(locate.partition),
+            Command::Find(find) => awaits(find.partition),
+            Command::Trim(trim) => awaits(trim.partition),
+            Command::Acquire(acquire) => {
+                acquire.sources.iter().any(|source| matches!(source, Source::Partition(id) if awaits(*id)))
+            }
+            _ => false,
         }
     }
 
