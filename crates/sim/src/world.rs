@@ -9,7 +9,7 @@
 use crate::broker::{Broker, Seat};
 use crate::clock::Clock;
 use crate::disk::{DiskFigures, Knobs, SimDisk};
-use crate::fleet::{Fleet, Layout};
+use crate::fleet::{self, Fleet, Layout};
 use crate::process::{HashAt, Output, Process, Settings, StartError};
 use crate::rng::Rng;
 use crate::sometimes::Sightings;
@@ -66,6 +66,8 @@ pub struct World {
     rival: Result<(), Violation>,
     /// Skip the checks of internal state.
     pub clients_alone: bool,
+    /// The judge compares the broker's deadlines with the clients' clock, so no node's clock may run fast.
+    pub judges_deadlines: bool,
 }
 
 /// The reason that a start failed: located damage or a violation.
@@ -113,6 +115,7 @@ impl World {
             rival_at_death: false,
             rival: Ok(()),
             clients_alone: false,
+            judges_deadlines: false,
         }
     }
 
@@ -123,7 +126,11 @@ impl World {
             // A cluster's run lasts long, and frequent checks would use most of its processor time.
             settings.retention_check_ms = settings.retention_check_ms.max(2_000);
         }
-        self.fleet.insert(Fleet::new(seed, layout, self.clock.clone(), settings, self.clients_alone))
+        let mut options = fleet::Options::draw(&mut Rng::of(seed, 113), layout);
+        if self.judges_deadlines {
+            options.clock_percents.iter_mut().for_each(|percent| *percent = 100.min(*percent));
+        }
+        self.fleet.insert(Fleet::new(seed, options, self.clock.clone(), settings, self.clients_alone))
     }
 
     /// # Panics

@@ -76,9 +76,7 @@ const REBOOT_US: u64 = 200_000;
 
 impl Fleet {
     /// An empty bucket and no process.
-    pub fn new(seed: u64, layout: Layout, clock: Clock, settings: Settings, clients_alone: bool) -> Fleet {
-        let mut rng = Rng::of(seed, 110);
-        let options = Options::draw(&mut rng, layout);
+    pub fn new(seed: u64, options: Options, clock: Clock, settings: Settings, clients_alone: bool) -> Fleet {
         let slots: Vec<Slot> = options.clock_percents.iter().map(|_| Slot::default()).collect();
         let around = Surroundings {
             bucket: SimBucket::new(clock.clone(), Rng::of(seed, 111), options.store.clone()),
@@ -88,7 +86,7 @@ impl Fleet {
             sightings: Sightings::default(),
             violation: None,
             clock,
-            rng,
+            rng: Rng::of(seed, 110),
             settings,
             options,
             clients_alone,

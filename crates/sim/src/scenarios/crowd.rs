@@ -113,6 +113,7 @@ impl<C: Client> Crowd<C> {
     pub fn new(setup: &Setup, environment: &Environment, head: C::Head, clients: Vec<C>) -> Crowd<C> {
         let Environment { storage, profiles } = environment.clone();
         let mut world = World::new(setup.seed, storage.settings, storage.knobs);
+        world.judges_deadlines = true;
         world.storm_one_in = storage.storm_one_in;
         world.rival_at_death = storage.odds.swarm.has(Fault::Rival);
         let service = Service::new(setup.seed, head, profiles, storage.odds.swarm.has(Fault::Late));

@@ -87,6 +87,21 @@ fn queues_keep_what_they_took_on_two_shards() {
 }
 
 #[test]
+fn rivals_on_a_faulty_bucket_lose_nothing_and_serve_no_stale_read() {
+    clean("bucket", 1..6, 1);
+}
+
+#[test]
+fn every_workload_keeps_its_guarantees_across_owners() {
+    clean("owners", 1..11, 1);
+}
+
+#[test]
+fn clients_of_any_node_lose_nothing_and_the_cluster_comes_to_rest() {
+    clean("cluster", 1..5, 1);
+}
+
+#[test]
 fn damage_at_rest_is_found_or_harmless() {
     clean("rot", 1..21, 1);
     clean("rot", 61..81, 2);

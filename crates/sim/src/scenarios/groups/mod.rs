@@ -180,6 +180,7 @@ impl<'a> Run<'a> {
     fn new(setup: &Setup, options: &'a Options) -> Run<'a> {
         let storage = &options.storage;
         let mut world = World::new(setup.seed, storage.settings.clone(), storage.knobs.clone());
+        world.judges_deadlines = true;
         world.storm_one_in = storage.storm_one_in;
         world.rival_at_death = storage.odds.swarm.has(Fault::Rival);
         let workers = FIRST_COMMITTER + options.committers as usize;
@@ -649,13 +650,17 @@ impl Wired for Run<'_> {
         self.history.push(now_us, Event::Restart { power_lost: death == Death::Power });
         let moving = self.members().any(|(_, member)| matches!(member.phase, Phase::Joining | Phase::Joined));
         self.world.sightings.saw_if(moving, "death during a rebalance");
+        self.life_began_us = now_us;
         self.judge.restarted();
         self.forgetting.clear();
         self.forgettings += 1;
     }
 
     fn restarted(&mut self) {
-        self.life_began_us = self.world.clock.us();
+        // In a cluster, the groups' shard may have started long before the last shard.
+        if !self.world.is_cluster() {
+            self.life_began_us = self.world.clock.us();
+        }
     }
 }
 

@@ -460,6 +460,10 @@ impl Run<'_> {
                 return Err(format!("ListGroups answers state {state:?}"));
             }
         }
+        // In a cluster, only the coordinator lists groups.
+        if names.is_empty() && self.world.is_cluster() {
+            return Ok(());
+        }
         for (group, epoch) in there {
             if !names.contains(&group) && self.judge.anchored(group) == Some(epoch) {
                 return Err(format!("a group with committed offsets is listed: group {group} is not in {names:?}"));

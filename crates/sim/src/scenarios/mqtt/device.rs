@@ -246,7 +246,9 @@ impl Device {
         }
         self.has_session = terms.is_durable;
         self.enter(Phase::Open);
-        self.cancel_wills(scene);
+        if !scene.judge.links_may_break {
+            self.cancel_wills(scene);
+        }
         if terms.will_delay_s == 0 {
             self.set_will_duty(scene, Duty::Deliver);
         }
@@ -366,7 +368,8 @@ impl Device {
         match packet {
             Packet::Connack { is_present, code: 0 } => return self.connected(scene, is_present),
             Packet::Connack { code, .. } | Packet::Disconnect(Reason(code)) => {
-                if !BLAMELESS.contains(&Reason(code)) {
+                let has_moved = Reason(code) == Reason::SERVER_SHUTTING_DOWN && scene.world.is_cluster();
+                if !BLAMELESS.contains(&Reason(code)) && !has_moved {
                     return Err(format!("a correct client was refused with {code:#x}"));
                 }
                 self.enter(Phase::Refused);

@@ -62,6 +62,8 @@ struct Subscription {
 
 #[derive(Debug, Default)]
 pub struct Judge {
+    /// A broken link between nodes starts a will before the device's node notices. The connection must then close.
+    pub links_may_break: bool,
     messages: Vec<Message>,
     subscriptions: BTreeMap<Reader, Subscription>,
 }
@@ -110,6 +112,7 @@ impl Judge {
             _ if qos != message.qos.min(granted) => "a message arrived at the wrong QoS",
             _ if !is_first && qos == Qos::ExactlyOnce => "a QoS 2 message arrived twice",
             _ if !is_first && qos == Qos::AtMostOnce => "a message at QoS 0 arrived twice",
+            Kind::Will { .. } if self.links_may_break => return Ok(is_first),
             Kind::Will { due_us: None } => "the will of an open connection was published",
             Kind::Will { due_us: Some(due_us) } if now_us + SLACK_US < due_us => "a will came before its delay ended",
             Kind::Plain { publisher } if is_first && !subscription.advance((publisher, message.qos), number) => {
@@ -128,9 +131,11 @@ impl Judge {
                     && subscription.covers(number)
                     && !subscription.seen.contains(&number)
             };
+            let is_open = matches!(message.kind, Kind::Will { due_us: None });
             let noun = if matches!(message.kind, Kind::Will { .. }) { "will" } else { "message" };
             let why = match (message.duty, self.subscriptions.iter().find(misses)) {
-                _ if matches!(message.kind, Kind::Will { due_us: None }) => continue,
+                _ if is_open && message.is_seen => "was published, but its connection stays open".to_owned(),
+                _ if is_open => continue,
                 (Duty::Deliver, Some((reader, _))) => format!("is lost for {reader:?}"),
                 (Duty::Withhold, _) if message.is_seen => "was refused or cancelled, but delivered".to_owned(),
                 _ => continue,

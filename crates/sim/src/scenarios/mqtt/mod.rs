@@ -35,6 +35,7 @@ fn phases(crowd: &mut Crowd<Device>, plan: &[(usize, Planned<Step<Action>>)]) ->
         crowd.clients.iter().try_for_each(Device::check_idle)?;
         crowd.scene.judge.check_complete()
     };
+    crowd.scene.judge.links_may_break = crowd.scene.world.is_cluster();
     crowd.start()?;
     crowd.settle(is_settled)?;
     crowd.carry_out(plan)?;

@@ -8,7 +8,7 @@ use kernel::queue::Route;
 use kernel::{Command, Ctx, Reply};
 use model::batch::{NewRecord, build};
 use model::{Now, Ticket};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub const COMMITTER: u8 = 127;
 const ORIGIN: Origin = Origin::of_head(255);
@@ -21,14 +21,16 @@ pub fn route(topic: &str, id: u64) -> Route {
     Route::plain(topic.into(), vec![key], batch, ORIGIN)
 }
 
-/// The input names a topic, and the ticket is the record's id. An empty input lists the noted ids, 8 bytes each.
+/// The input is the record's id in 8 bytes, and then a topic. An empty input lists the noted ids.
 #[derive(Default)]
 pub struct Committer {
     noted: BTreeSet<Bytes>,
+    /// The record of each open act.
+    acting: BTreeMap<Ticket, u64>,
 }
 
-fn note(ticket: Ticket, is_kept: bool) -> Note {
-    let key = Bytes::copy_from_slice(&ticket.0.to_le_bytes());
+fn note(id: u64, is_kept: bool) -> Note {
+    let key = Bytes::copy_from_slice(&id.to_le_bytes());
     Note { value: is_kept.then(|| key.clone()), key }
 }
 
@@ -38,13 +40,15 @@ impl Coordinator for Committer {
     }
 
     fn handle(&mut self, _now: Now, ctx: &Ctx, ticket: Ticket, input: &Bytes) -> Decision {
-        if input.is_empty() {
+        let Some((id, topic)) = input.split_first_chunk() else {
             let ids = self.noted.iter().flatten().copied().collect();
             return Decision { replies: vec![(ctx.holder, ticket, ids)], ..Decision::default() };
-        }
-        let command = Command::Route(Box::new(route(&String::from_utf8_lossy(input), ticket.0)));
+        };
+        let id = u64::from_le_bytes(*id);
+        self.acting.insert(ticket, id);
+        let command = Command::Route(Box::new(route(&String::from_utf8_lossy(topic), id)));
         let acts = vec![Act { ctx: ctx.clone(), ticket, command }];
-        Decision { notes: vec![note(ticket, true)], acts, replies: Vec::new() }
+        Decision { notes: vec![note(id, true)], acts, replies: Vec::new() }
     }
 
     /// Answers 1 for a published record. A refused record loses its note and gets 0.
@@ -52,7 +56,7 @@ impl Coordinator for Committer {
         let mut decision = Decision::default();
         for Acted { holder, ticket, reply } in results {
             let is_published = matches!(reply, Reply::Routed(Ok(_)));
-            decision.notes.extend((!is_published).then(|| note(ticket, false)));
+            decision.notes.extend(self.acting.remove(&ticket).filter(|_| !is_published).map(|id| note(id, false)));
             decision.replies.push((holder, ticket, vec![u8::from(is_published)].into()));
         }
         decision

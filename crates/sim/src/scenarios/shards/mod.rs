@@ -167,7 +167,10 @@ impl Run {
                 to_cell(Route { delay_ms, insists_on_delay: true, partition, ..route(SINK, id) })
             }
             Path::DeadLetter => to_cell(Route { keys: vec![EXPIRING.into()], ..route("", id) }),
-            Path::Act => (ShardId::META, Command::PublishVia { which: COMMITTER, input: SINK.into() }),
+            Path::Act => {
+                let input = [&id.to_le_bytes()[..], SINK.as_bytes()].concat().into();
+                (ShardId::META, Command::PublishVia { which: COMMITTER, input })
+            }
         };
         self.sent.insert(id, Sent { path, was_bound: self.is_bound, is_accepted: None });
         self.submit(shard, command);
