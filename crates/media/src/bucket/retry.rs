@@ -86,6 +86,11 @@ impl<T> Retrier<T> {
         self.sent.retain(|_, open| keep(&open.tag));
     }
 
+    /// The tags of the unsettled requests.
+    pub fn tags(&self) -> impl Iterator<Item = &T> {
+        self.waiting.values().chain(self.sent.values()).map(|open| &open.tag)
+    }
+
     /// The number of unsettled requests.
     pub fn len(&self) -> usize {
         self.waiting.len() + self.sent.len()

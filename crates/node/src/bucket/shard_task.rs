@@ -31,8 +31,10 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 
-/// Each step of a hand-over gets this long. A step that is cut short costs time or a retry, but no record.
-const STEP_US_MAX: u64 = 2_000_000;
+/// A hand-over spends at most this long on shortening the log. The successor replays the rest.
+const SHORTEN_US_MAX: u64 = 2_000_000;
+/// A hand-over waits this long for the started commands. The router reports the remaining commands as in doubt.
+const QUIESCE_US_MAX: u64 = 10_000_000;
 /// Other threads drain the shard too, so a hand-over checks its progress at this interval.
 const STEP_POLL_US: u64 = 2_000;
 
@@ -103,7 +105,10 @@ impl ShardTask<'_> {
             self.turn(None).await?;
         }
         if matches!(self.stage, Stage::Open { has_expired: false, .. }) {
-            self.prepare_hand_over().await?;
+            self.shorten_log().await?;
+        }
+        if matches!(self.stage, Stage::Open { .. }) {
+            self.quiesce().await?;
         }
         self.vacate();
         self.owner.release();
@@ -112,20 +117,29 @@ impl ShardTask<'_> {
         }
     }
 
-    async fn prepare_hand_over(&mut self) -> Result<(), End> {
-        // The shard still serves during this checkpoint, which leaves the successor little to replay.
+    /// Writes a checkpoint and deletes the log behind it, while the shard still serves.
+    async fn shorten_log(&mut self) -> Result<(), End> {
+        let deadline_us = now_us() + SHORTEN_US_MAX;
         let before = self.cell.with(self.node, |shard| shard.figures().checkpoints);
-        self.step(Mail::Checkpoint, |shard| shard.idle() || Some(shard.figures().checkpoints) > before).await?;
-        self.node.router().releasing(self.node, self.config.shard);
-        self.step(Mail::Quiesce, Shard::is_quiet).await
+        let is_written = |shard: &Shard| shard.idle() || Some(shard.figures().checkpoints) > before;
+        self.cell.send(self.node, Mail::Checkpoint);
+        self.serve_until(deadline_us, |task| task.has_reached(is_written)).await?;
+        self.serve_until(deadline_us, |task| task.effects.is_empty() && !task.owner.is_trimming()).await
     }
 
-    /// Sends the mail, and serves until the shard has handled the mail and `is_done` holds.
-    async fn step(&mut self, mail: Mail, is_done: impl Fn(&Shard) -> bool) -> Result<(), End> {
-        let (cell, deadline_us) = (self.cell, now_us() + STEP_US_MAX);
-        cell.send(self.node, mail);
-        while now_us() < deadline_us && cell.with(self.node, |shard| !cell.has_mail() && is_done(shard)) == Some(false)
-        {
+    async fn quiesce(&mut self) -> Result<(), End> {
+        self.node.router().releasing(self.node, self.config.shard);
+        self.cell.send(self.node, Mail::Quiesce);
+        self.serve_until(now_us() + QUIESCE_US_MAX, |task| task.has_reached(Shard::is_quiet)).await
+    }
+
+    /// Whether the shard has handled all its mail and meets the condition.
+    fn has_reached(&self, condition: impl Fn(&Shard) -> bool) -> bool {
+        self.cell.with(self.node, |shard| !self.cell.has_mail() && condition(shard)) == Some(true)
+    }
+
+    async fn serve_until(&mut self, deadline_us: u64, is_done: impl Fn(&Self) -> bool) -> Result<(), End> {
+        while now_us() < deadline_us && !is_done(self) {
             self.turn(Some(now_us() + STEP_POLL_US)).await?;
         }
         Ok(())

@@ -22,7 +22,7 @@ use crate::net::request_memory::{STEP_BYTES, Share};
 use crate::net::tls::Tls;
 use crate::net::websocket::{self, WebSocket};
 use crate::node::Node;
-use crate::shards::shard_cell::MAILBOX_BYTES_MAX;
+use crate::shards::shard_cell::ShardCell;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use contract::memory::Charge;
 use contract::{Close, Stream, Submission};
@@ -649,7 +649,7 @@ impl<S: Stream> Connection<S> {
     }
 
     fn mailbox_full(&self) -> bool {
-        self.node.shards.iter().any(|cell| cell.mailbox_bytes() > MAILBOX_BYTES_MAX)
+        self.node.shards.iter().any(ShardCell::is_full)
             || self.node.forwarding.get().is_some_and(|forwarding| forwarding.is_congested())
     }
 

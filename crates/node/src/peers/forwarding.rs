@@ -14,7 +14,7 @@ use crate::node::Node;
 use crate::process::random;
 use crate::serve::budget;
 use crate::settings::Loaded;
-use crate::shards::shard_cell::{MAILBOX_BYTES_MAX, Mail};
+use crate::shards::shard_cell::{Mail, ShardCell};
 use bytes::Bytes;
 use cluster::forward::{self, Config, Event, Figures, Input, Message, Output, Router};
 use contract::Submission;
@@ -250,7 +250,7 @@ impl State {
 
     /// A full mailbox holds the peers back as it holds back the node's own connections.
     fn check_links(&mut self, node: &Node, now: Now) {
-        let is_mailbox_full = node.shards.iter().any(|cell| cell.mailbox_bytes() > MAILBOX_BYTES_MAX);
+        let is_mailbox_full = node.shards.iter().any(ShardCell::is_full);
         for (peer, wire) in &self.wires {
             let is_full = is_mailbox_full || wire.link.queued_bytes() > LINK_BYTES_MAX;
             if wire.is_full.swap(is_full, Ordering::Relaxed) != is_full {

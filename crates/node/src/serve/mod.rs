@@ -84,13 +84,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
         runtime.block_on(Tiering::start(&node, plan))?;
     }
     let threads = Threads::start(&node, &storage, recovered.wals, settings.threads_cold_read as usize)?;
-    start_tasks(&node);
-    if settings.fairness {
-        node.runtime.spawn(share_fairly(node.clone()));
-    }
-    if storage.has_local_log() {
-        directory_watch::start(&node, &settings.data_dir);
-    }
+    start_tasks(&node, &storage, settings);
     if storage.mode() != "memory" {
         operator_token::publish(&settings.data_dir, http, &node.logins.operator_token);
     }
@@ -211,7 +205,13 @@ fn start_http(settings: &Settings, parts: &Parts, about: About) -> Result<(Arc<P
 }
 
 /// Starts the periodic tasks, and carries out the effects that the shards queued during recovery.
-fn start_tasks(node: &Arc<Node>) {
+fn start_tasks(node: &Arc<Node>, storage: &Storage, settings: &Settings) {
+    if settings.fairness {
+        node.runtime.spawn(share_fairly(node.clone()));
+    }
+    if storage.has_local_log() {
+        directory_watch::start(node, &settings.data_dir);
+    }
     timers::start(node);
     spare_memory::start(node);
     if let Some(issuer) = &node.logins.issuer {

@@ -20,7 +20,7 @@
 //! command. A cell without a valid lease stands still: the mail waits, and no effect leaves the shard.
 //!
 //! Bound: the mailbox holds each connection's in-flight commands plus one completion per operation. Connections stop
-//! reading while the mailbox exceeds `MAILBOX_BYTES_MAX`.
+//! reading while the mailbox exceeds `MAILBOX_BYTES_MAX` or `STILL_MAIL_MAX`.
 
 use crate::bucket::store;
 use crate::net::loops::Sleeper;
@@ -49,7 +49,9 @@ const MAIL_MAX: usize = 256;
 /// partitions thus splits into turns of about a millisecond.
 const PARTITIONS_PER_MAIL: usize = 8;
 /// Connections stop reading while one mailbox holds more batch bytes than this.
-pub const MAILBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
+const MAILBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The same for the items of a shard that stands still, where the commands of closed connections pile up.
+const STILL_MAIL_MAX: usize = 65_536;
 
 /// An input for a shard.
 #[derive(Debug)]
@@ -86,6 +88,7 @@ impl Mail {
             Mail::Command { command: Command::PublishIf { publish, .. }, .. } => publish.batch.bytes().len(),
             Mail::Command { command: Command::Route(route), .. } => route.batch.bytes().len(),
             Mail::Command { command: Command::Atomic(atomic), .. } => atomic.batch_bytes(),
+            Mail::Command { command: Command::Coordinator { input, .. }, .. } => input.len(),
             _ => 0,
         }
     }
@@ -139,6 +142,8 @@ pub struct ShardCell {
     id: ShardId,
     mailbox: Mutex<VecDeque<Mail>>,
     mailbox_bytes: AtomicUsize,
+    /// The shard stands still with more than `STILL_MAIL_MAX` items.
+    is_crowded: AtomicBool,
     token: Mutex<Option<Occupant>>,
     /// The reason why this node cannot serve a shard that the node should serve.
     pub trouble: Mutex<Option<String>>,
@@ -177,6 +182,7 @@ impl ShardCell {
             id,
             mailbox: Mutex::default(),
             mailbox_bytes: AtomicUsize::new(0),
+            is_crowded: AtomicBool::new(false),
             token: Mutex::new(shard.map(|shard| Occupant { shard, tenure: None })),
             trouble: Mutex::default(),
             broken: AtomicBool::new(false),
@@ -186,7 +192,7 @@ impl ShardCell {
         }
     }
 
-    /// Puts a shard into the empty cell, and drops the mail of earlier epochs. The shard stands still until `set_lease`.
+    /// Puts a shard into the empty cell, and drops older mail. The shard stands still until `set_lease`.
     pub fn occupy(&self, shard: Shard, io: UnboundedSender<Effect>) {
         let mut token = self.token.lock();
         assert!(token.is_none(), "shard {} is open twice", self.id);
@@ -198,6 +204,7 @@ impl ShardCell {
     pub fn set_lease(&self, end_us: u64) {
         if let Some(Occupant { tenure: Some(tenure), .. }) = &mut *self.token.lock() {
             tenure.lease_end_us = end_us;
+            self.is_crowded.store(false, Ordering::Relaxed);
             // `with` drains only for mail, and a shard that stood still has effects to route and a timer to set.
             self.put(Mail::Timeout);
         }
@@ -209,6 +216,7 @@ impl ShardCell {
     }
 
     fn drop_mail(&self) {
+        self.is_crowded.store(false, Ordering::Relaxed);
         let mails = std::mem::take(&mut *self.mailbox.lock());
         self.mailbox_bytes.fetch_sub(mails.iter().map(Mail::bytes).sum(), Ordering::Relaxed);
     }
@@ -223,6 +231,11 @@ impl ShardCell {
     pub fn put(&self, mail: Mail) {
         self.mailbox_bytes.fetch_add(mail.bytes(), Ordering::Relaxed);
         self.mailbox.lock().push_back(mail);
+    }
+
+    /// True while connections and peers should send no further commands.
+    pub fn is_full(&self) -> bool {
+        self.mailbox_bytes() > MAILBOX_BYTES_MAX || self.is_crowded.load(Ordering::Relaxed)
     }
 
     pub fn has_mail(&self) -> bool {
@@ -313,6 +326,7 @@ impl ShardCell {
             let mut mailbox = self.mailbox.lock();
             // The lock keeps new mail out, so the lease held after each command of this turn had arrived.
             if tenure.as_ref().is_some_and(|tenure| tenure.lease_end_us <= store::now_us()) {
+                self.is_crowded.store(mailbox.len() > STILL_MAIL_MAX, Ordering::Relaxed);
                 break Stopped::NoLease;
             }
             take_turn(&mut mailbox, &mut mails);
@@ -609,6 +623,20 @@ pub mod tests {
         cell.set_lease(u64::MAX);
         cell.drain(&node);
         assert!(matches!(effects.try_recv(), Ok(Effect::Wal(_))));
+    }
+
+    #[test]
+    fn small_mail_fills_the_mailbox_of_a_shard_that_stands_still() {
+        let Rig { node, runtime: _runtime } = rig();
+        let (cell, (io, _effects)) = (&node.shards[0], tokio::sync::mpsc::unbounded_channel());
+        cell.occupy(cell.vacate().unwrap(), io);
+        (0..STILL_MAIL_MAX).for_each(|_| cell.send(&node, Mail::Timeout));
+        assert!(!cell.is_full());
+        cell.send(&node, Mail::Timeout);
+        assert!(cell.is_full());
+        cell.vacate();
+        cell.drain(&node);
+        assert!(!cell.is_full() && !cell.has_mail());
     }
 
     #[test]

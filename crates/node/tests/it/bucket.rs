@@ -13,6 +13,7 @@ use head_amqp::wire::methods::{ChannelOpen, TxCommit, TxSelect};
 use head_amqp::wire::{Method, Properties, TableWriter, Value};
 use kafka_protocol::messages::{FetchRequest, InitProducerIdRequest, ProduceRequest};
 use media::bucket::names;
+use media::bucket::objects::{Head, Kind};
 use model::batch::{self, NewRecord, Numbering};
 use model::media::BlobKind;
 use model::{ProducerEpoch, ProducerId, ShardId};
@@ -100,6 +101,8 @@ fn a_restart_with_an_empty_directory_finds_records_and_access_keys() {
     client.produce("t", &[b"one", b"two"]);
     let secret = operate(&dir, "first", &["user", "key", "create", "guest", "k"]);
     assert_eq!(first.terminate(), 0);
+    let last = bucket.get(bucket.keys(&names::wals(ShardId::META)).last().unwrap()).unwrap();
+    assert_eq!(Head::decode(&last).unwrap().kind, Kind::Release, "a release spares the next owner its wait");
 
     let second = Node::from(command(&dir, "second", bucket.env(), 2));
     assert_eq!(second.ready["cluster_id"], first.ready["cluster_id"]);

@@ -53,6 +53,10 @@ impl<A> Lease<A> {
         self.waiting.push_back((if planted(Bug::DeletedWithoutLook) { 0 } else { look }, action));
     }
 
+    pub fn has_waiting_actions(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub fn poll_permitted(&mut self) -> Option<A> {
         self.waiting.pop_front_if(|(look, _)| *look <= self.look_clear).map(|(_, action)| action)
     }

@@ -122,6 +122,11 @@ impl Owner {
         }
     }
 
+    /// Whether trimmed log objects may still exist. A successor would read those objects, so a hand-over should wait.
+    pub fn is_trimming(&self) -> bool {
+        self.lease.has_waiting_actions() || self.requests.is_deleting()
+    }
+
     /// Closes the answer window, completes the appends, and tells the successor not to wait. Legal in every phase.
     ///
     /// The driver must have stopped answering before its next call of `poll_request`.

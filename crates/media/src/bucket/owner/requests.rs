@@ -125,6 +125,10 @@ impl Requests {
         }
     }
 
+    pub fn is_deleting(&self) -> bool {
+        self.attempts.tags().any(|attempt| matches!(attempt.job, Job::Delete(_)))
+    }
+
     /// Ends all attempts of a job. An attempt in flight may still take effect.
     pub fn forget(&mut self, job: Job) {
         self.attempts.retain(|attempt| attempt.job != job);

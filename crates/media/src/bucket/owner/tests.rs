@@ -270,7 +270,9 @@ fn a_trim_keeps_the_markers_and_the_object_with_the_last_frame() {
     assert_eq!(world.write(0, 2).spills_wanted, 0);
     let mut node = world.write(1, 3);
     node.owner.submit_wal(WalOp::Trim { below: Lsn(5) });
+    assert!(node.owner.is_trimming());
     world.pass(&mut node, TRIP_US);
+    assert!(!node.owner.is_trimming());
     assert_eq!(world.log(), [key(1, 1), key(1, 4), key(2, 1), key(2, 3), key(2, 4)]);
     assert_eq!(node.spills_wanted, 1);
 }
