@@ -170,6 +170,9 @@ fn open_storage(loaded: &Loaded) -> Result<(Storage, Limits), String> {
         producers_max: producers_max as u32,
         values: loaded.values.clone(),
     };
+    if !settings.bucket_url.is_empty() && matches!(settings.storage.as_str(), "local" | "memory") {
+        tracing::warn!("no data reaches bucket.url: set --storage to tiered or bucket");
+    }
     let storage = match settings.storage.as_str() {
         "bucket" => Storage::open_bucket(&wanted, Store::open(settings)?)?,
         _ => Storage::open(&wanted)?,
