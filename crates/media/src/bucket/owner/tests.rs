@@ -272,7 +272,7 @@ fn a_trim_keeps_the_markers_and_the_object_with_the_last_frame() {
     node.owner.submit_wal(WalOp::Trim { below: Lsn(5) });
     assert!(node.owner.is_trimming());
     world.pass(&mut node, TRIP_US);
-    assert!(!node.owner.is_trimming());
+    assert_eq!(world.until(&mut node, |node| !node.owner.is_trimming()), TRIP_US, "the delete follows the look");
     assert_eq!(world.log(), [key(1, 1), key(1, 4), key(2, 1), key(2, 3), key(2, 4)]);
     assert_eq!(node.spills_wanted, 1);
 }
