@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// An id is vacant after its object has stood still for this long.
-const VACANT_AFTER_US: u64 = 5 * PUT_US / 2;
+/// A starting process has no own puts that would show a slow store, so the process waits this much longer than a peer.
+const MARGIN_US: u64 = PUT_US / 2;
 /// A single change may be the late put of a dead process.
 const CHANGES_OF_THE_LIVING: u32 = 2;
 
@@ -113,7 +113,7 @@ impl Joining {
             let has_ended = earlier.status.stage == Stage::Left
                 || earlier.profile.incarnation == self.profile.incarnation
                 || (!self.profile.lock.is_empty() && earlier.profile.lock == self.profile.lock)
-                || found.unchanged_until_us >= found.changed_us + VACANT_AFTER_US;
+                || found.unchanged_until_us >= found.changed_us + self.config.dead_after_us + MARGIN_US;
             if !has_ended {
                 match found.change_count < CHANGES_OF_THE_LIVING {
                     true => self.read(now_us + BEAT_US, id),

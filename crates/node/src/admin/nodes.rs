@@ -69,7 +69,8 @@ async fn insist(
     is_done: impl Fn(&View) -> bool,
 ) -> Result<()> {
     let Some(peers) = node.peers.get() else {
-        return Err(AdminError::conflict("this node runs alone; a cluster needs storage = \"bucket\""));
+        let refusal = AdminError::conflict("this node runs alone; a cluster needs storage = \"bucket\"");
+        return if is_done(&alone(node)) { Ok(()) } else { Err(refusal) };
     };
     for attempt in 0..ATTEMPTS_MAX {
         match peers.ask(order).await.ok_or(NoReply::Stopping)? {

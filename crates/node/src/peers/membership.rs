@@ -87,7 +87,8 @@ impl Peers {
             fingerprint: credentials.fingerprint.clone(),
             ..profile::describe(settings, listener.local_addr().map_err(unbound)?, http, &listeners)
         };
-        let joining = timeout(JOIN_TIME_MAX, join(store, settings, profile, node.shards.len() as u32));
+        let time_max = JOIN_TIME_MAX + Duration::from_millis(settings.cluster_dead_after_ms);
+        let joining = timeout(time_max, join(store, settings, profile, node.shards.len() as u32));
         let members = joining.await.map_err(|_| format!("cannot join the cluster: {store} does not answer"))??;
 
         let id = members.id();

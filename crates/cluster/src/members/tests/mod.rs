@@ -163,7 +163,7 @@ fn faults() -> impl Strategy<Value = Faults> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 16))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn a_killed_node_is_replaced_within_five_seconds(phase_ms in 0..3_000u64, victim in 0..3usize, refuses: bool) {
