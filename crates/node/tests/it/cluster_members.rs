@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// A stall of a busy machine does not count as a death, while a killed process still does.
-fn member(bucket: &Bucket, dir: &TestDir, name: &str, shard_count: u32) -> Command {
+pub fn member(bucket: &Bucket, dir: &TestDir, name: &str, shard_count: u32) -> Command {
     let mut command = serve(&dir.path().join(name));
     command.args(["--storage", "bucket", "--shards", &shard_count.to_string(), "--zone", name]).envs(bucket.env());
     command.envs([("POLYLOG_CLUSTER_BALANCE_DELAY_MS", "0"), ("POLYLOG_CLUSTER_DEAD_AFTER_MS", "30s")]);
@@ -19,13 +19,13 @@ fn member(bucket: &Bucket, dir: &TestDir, name: &str, shard_count: u32) -> Comma
 }
 
 /// One field of each row of `/v1/nodes` or `/v1/shards`.
-fn column(node: &Node, list: &str, field: &str) -> Value {
+pub fn column(node: &Node, list: &str, field: &str) -> Value {
     let page: Value = node.get(&format!("/v1/{list}")).1.parse().unwrap();
     page[list].as_array().into_iter().flatten().map(|row| row[field].clone()).collect()
 }
 
 #[track_caller]
-fn until(expected: Value, look: impl Fn() -> Value) {
+pub fn until(expected: Value, look: impl Fn() -> Value) {
     let started = Instant::now();
     while look() != expected {
         assert!(started.elapsed() < LONG, "expected {expected}, found {}", look());
@@ -34,14 +34,14 @@ fn until(expected: Value, look: impl Fn() -> Value) {
 }
 
 /// The number of shards that each of the first `node_count` nodes serves.
-fn counts(node: &Node, node_count: u32) -> Value {
+pub fn counts(node: &Node, node_count: u32) -> Value {
     let page: Value = node.get("/v1/shards").1.parse().unwrap();
     let served = page["shards"].as_array().into_iter().flatten().filter(|shard| shard["state"] == "serving");
     (0..node_count).map(|id| served.clone().filter(|shard| shard["node"] == id).count()).collect()
 }
 
 /// Runs the command line against `node`, and returns the exit code with all output.
-fn cli(node: &Node, command: &str) -> (i32, String) {
+pub fn cli(node: &Node, command: &str) -> (i32, String) {
     let output = run(&format!("{command} --api {}", node.http).split(' ').collect::<Vec<_>>());
     let (code, messages) = refused(&output);
     (code, messages + &String::from_utf8_lossy(&output.stdout))

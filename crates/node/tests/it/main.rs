@@ -15,6 +15,7 @@ mod bucket;
 mod cells;
 mod cli;
 mod client;
+mod cluster_forwarding;
 mod cluster_members;
 mod formats;
 mod golden;

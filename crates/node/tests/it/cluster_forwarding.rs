@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+//! Sessions and administration on one real node, with their shards on other nodes.
+
+use crate::amqp_client::{AmqpClient, Received};
+use crate::cells::must;
+use crate::client::Client;
+use crate::cluster_members::{cli, column, counts, member, until};
+use crate::management::{GUEST, ask};
+use crate::mqtt_client::MqttClient;
+use crate::process::{Node, TestDir};
+use crate::s3::Bucket;
+use head_amqp::wire::Method;
+use serde_json::json;
+
+/// Starting a cluster is the slow part, so all cases share one cluster.
+#[test]
+fn every_node_serves_the_shards_of_the_other_nodes() {
+    let Some(bucket) = Bucket::new() else { return };
+    let dir = TestDir::new();
+    let mut nodes = ["a", "b", "c"].map(|name| Node::from(member(&bucket, &dir, name, 3)));
+    for node in &nodes {
+        until(json!([1, 1, 1]), || counts(node, 3));
+        // This answer needs the link over which the node gets its catalog.
+        until(json!([]), || ask(node, "GET queues", GUEST).1);
+    }
+    a_new_object_is_usable_through_another_node_at_once(&nodes);
+    the_metrics_count_each_queue_and_each_lag_once(&nodes);
+    let owner = column(&nodes[0], "shards", "node")[0].as_u64().unwrap() as usize;
+    nodes.rotate_left(owner);
+    records_cross_between_protocols_and_nodes(&nodes);
+    a_deleted_user_loses_an_idle_connection_on_another_node(&nodes);
+    a_move_closes_only_the_sessions_of_the_moved_shard(&nodes, (owner + 1) % 3);
+    a_dead_nodes_deliveries_return_to_their_queue(&mut nodes);
+}
+
+fn a_new_object_is_usable_through_another_node_at_once(nodes: &[Node; 3]) {
+    for (number, name) in ["one", "two", "three"].into_iter().enumerate() {
+        let [first, second, third] = [0, 1, 2].map(|step| &nodes[(number + step) % 3]);
+        must(first, &format!("PUT vhosts/{name} {{}}"));
+        assert_eq!(AmqpClient::connect_to(second.amqp(), name).declare("q"), 0);
+        AmqpClient::connect_to(third.amqp(), name).publish("q", name.as_bytes());
+        assert_eq!(AmqpClient::connect_to(first.amqp(), name).get("q").unwrap().1, name);
+        Client::connect(first.kafka).make_topic(name);
+        Client::connect(second.kafka).produce(name, &[name.as_bytes()]);
+        assert_eq!(Client::connect(third.kafka).fetch_all(name, 0), [name]);
+    }
+}
+
+fn the_metrics_count_each_queue_and_each_lag_once(nodes: &[Node; 3]) {
+    let samples = |name: &str| -> Vec<u64> {
+        let pages = nodes.each_ref().map(|node| node.get("/metrics").1).concat();
+        let lines = pages.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+        lines.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
+    };
+    for node in nodes {
+        assert_eq!(must(node, "GET queues").as_array().unwrap().len(), 3);
+        assert!(node.figure(r#"polylog_forward_commands_total{direction="served"}"#) > 0);
+    }
+    assert_eq!(samples("polylog_queues").iter().sum::<u64>(), 3);
+    until(json!([0]), || json!(samples("polylog_kafka_group_lag_largest")));
+}
+
+/// The three topics lie on three shards, so two of the topics feed the queue through a link.
+fn records_cross_between_protocols_and_nodes([owner, second, third]: &[Node; 3]) {
+    let mut consumer = AmqpClient::connect(second.amqp());
+    consumer.declare("fed");
+    consumer.consume("fed", true);
+    for topic in ["one", "two", "three"] {
+        must(third, &format!(r#"PUT exchanges/%2F/{topic} {{"type":"fanout","durable":true}}"#));
+        must(owner, &format!("POST bindings/%2F/e/{topic}/q/fed {{}}"));
+        let value = topic.repeat(100_000);
+        Client::connect(third.kafka).produce(topic, &[value.as_bytes()]);
+        assert!(matches!(consumer.hear(), Received::Content(_, body) if body == value));
+    }
+    let mut subscriber = MqttClient::connect(second, "id=subscriber");
+    assert_eq!(subscriber.ask("subscribe 1 t:0"), "suback 1 00");
+    let mut publisher = MqttClient::connect(third, "id=publisher");
+    publisher.say("publish t hello");
+    assert_eq!(subscriber.hear(), "publish t hello");
+}
+
+fn a_deleted_user_loses_an_idle_connection_on_another_node([owner, second, third]: &[Node; 3]) {
+    must(second, r#"PUT users/ann {"password":"secret","tags":""}"#);
+    must(owner, r#"PUT permissions/%2F/ann {"configure":"","write":"","read":".*"}"#);
+    let (mut ann, opened) = AmqpClient::open(third.amqp(), "ann", "secret");
+    assert!(matches!(opened, Method::ConnectionOpenOk(_)), "{opened:?}");
+    must(second, "DELETE users/ann");
+    assert_is_forced_to_close(&mut ann);
+}
+
+fn a_move_closes_only_the_sessions_of_the_moved_shard(nodes: &[Node; 3], successor: usize) {
+    let mut sessions = nodes.each_ref().map(|node| AmqpClient::connect(node.amqp()));
+    sessions.iter_mut().for_each(|session| assert_eq!(session.declare("kept"), 0));
+    sessions[2].publish("kept", b"through a move");
+    let mut bystander = AmqpClient::connect_to(nodes[0].amqp(), "one");
+    bystander.declare("q");
+    assert_eq!(cli(&nodes[2], &format!("shard move 0 --to {successor}")).0, 0);
+    sessions.iter_mut().for_each(assert_is_forced_to_close);
+    bystander.publish("q", b"undisturbed");
+}
+
+fn a_dead_nodes_deliveries_return_to_their_queue([first, _owner, third]: &mut [Node; 3]) {
+    let mut doomed = AmqpClient::connect(third.amqp());
+    assert_eq!(doomed.get("kept").unwrap().1, "through a move");
+    let mut heir = AmqpClient::connect(first.amqp());
+    heir.consume("kept", true);
+    third.kill();
+    assert!(matches!(heir.hear(), Received::Content(_, body) if body == "through a move"));
+}
+
+fn assert_is_forced_to_close(client: &mut AmqpClient) {
+    let said = client.hear();
+    assert!(matches!(&said, Received::Method(Method::ConnectionClose(close)) if close.reply_code == 320), "{said:?}");
+}
