@@ -11,5 +11,6 @@ pub mod names;
 pub mod objects;
 pub mod owner;
 pub mod probe;
+pub mod rehearsal;
 pub mod retry;
 pub mod store;

@@ -31,6 +31,7 @@ mod vhost;
 use crate::bucket::store::Store;
 use crate::offline::CannotRun;
 use crate::offline::fsck::{self, FsckReport};
+use crate::offline::fsck_bucket;
 use crate::offline::inspect::{self, Inspected};
 use crate::offline::restore::{self, RestoreReport};
 use crate::offline::salvage::{self, SalvageReport};
@@ -67,13 +68,9 @@ pub fn main() -> ExitCode {
             println!("polylog {}", crate::VERSION);
             ExitCode::SUCCESS
         }
-        Some(("fsck", matches)) => offline(
-            matches,
-            fsck::run(path(matches, "dir")),
-            FsckReport::to_text,
-            FsckReport::to_json,
-            FsckReport::exit_code,
-        ),
+        Some(("fsck", matches)) => {
+            offline(matches, check(matches), FsckReport::to_text, FsckReport::to_json, FsckReport::exit_code)
+        }
         Some(("inspect", matches)) => offline(
             matches,
             inspect::run(path(matches, "file")),
@@ -137,10 +134,10 @@ fn command() -> Command {
                 .about("Exit with 0 if the local broker (at http.bind) is ready, otherwise with 1"),
         )
         .subcommand(
-            Command::new("fsck")
-                .arg(place("dir", "DIR"))
+            with_hidden_settings("fsck", &["config", "bucket.endpoint"])
+                .arg(place("dir", "DIR").help("A data directory, or s3://NAME/PREFIX"))
                 .arg(json())
-                .about("Verify every file and checksum of a stopped broker's data directory; read-only"),
+                .about("Verify every file and checksum of a stopped broker's data directory or bucket; read-only"),
         )
         .subcommand(
             Command::new("inspect")
@@ -194,11 +191,14 @@ fn command() -> Command {
 }
 
 /// Accepts all settings, like the node that wrote the bucket, but shows only the relevant flags.
+fn with_hidden_settings(name: &'static str, shown: &[&str]) -> Command {
+    with_settings(Command::new(name))
+        .mut_args(|arg| if shown.contains(&arg.get_id().as_str()) { arg } else { arg.hide(true) })
+}
+
 fn restore_command() -> Command {
-    let is_shown = |arg: &Arg| ["config", "data_dir", "bucket.endpoint"].contains(&arg.get_id().as_str());
     let detach = "Download all segments, and make a directory for local storage that never uses the bucket";
-    with_settings(Command::new("restore"))
-        .mut_args(|arg| if is_shown(&arg) { arg } else { arg.hide(true) })
+    with_hidden_settings("restore", &["config", "data_dir", "bucket.endpoint"])
         .arg(Arg::new("url").value_name("BUCKET").required(true).help("s3://NAME or s3://NAME/PREFIX"))
         .arg(Arg::new("detach").long("detach").action(ArgAction::SetTrue).help(detach))
         .about("Make a data directory from the backup that tiered storage keeps in a bucket")
@@ -301,6 +301,15 @@ fn serve(matches: &ArgMatches) -> ExitCode {
             ExitCode::from(EXIT_FAILED)
         }
     }
+}
+
+/// Runs `fsck` on a directory or a bucket. Only a bucket needs settings.
+fn check(matches: &ArgMatches) -> Result<FsckReport, CannotRun> {
+    let place = path(matches, "dir");
+    let Some(url) = place.to_str().filter(|place| place.starts_with("s3://")) else { return fsck::run(place) };
+    let mut settings = load(matches).map_err(|error| CannotRun(error.to_string()))?.settings;
+    settings.bucket_url = url.to_owned();
+    fsck_bucket::run(&Store::open(&settings).map_err(CannotRun)?)
 }
 
 fn restore(matches: &ArgMatches) -> ExitCode {

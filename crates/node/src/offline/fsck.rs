@@ -85,23 +85,8 @@ pub fn run(path: &Path) -> Result<FsckReport, CannotRun> {
 
 fn check_shard(directory: &Directory, shard: ShardId, report: &mut FsckReport) -> Result<(), CannotRun> {
     let mut disk = directory.disk()?;
-    let bad_checkpoints = check_checkpoints(&mut disk, shard, report)?;
+    let loaded = load_checkpoints(&mut disk, shard, report)?;
     let mut blobs = LocalBlobs::new(directory.disk()?);
-    let loaded = match load(&mut blobs, shard) {
-        Ok(loaded) => Some(loaded),
-        Err(error) => {
-            let (at, why) = place_of(&error);
-            let file = match &error {
-                OpenError::Corrupt(corrupt) => corrupt.name.clone(),
-                OpenError::Newer { name, .. } => name.clone(),
-                OpenError::Media(_) => format!("ckpt/{:02}", shard.0),
-            };
-            if !bad_checkpoints.contains(&file) {
-                report.add(Finding::damage(file, at, why, "the broker will not start"));
-            }
-            None
-        }
-    };
     let files = blobs_of(&mut disk, shard, BlobKind::Segment)?;
     let listed = loaded.iter().flat_map(|loaded| loaded.segments.iter().copied()).collect();
     let lent = lent_to(&mut blobs, &files, &listed);
@@ -131,10 +116,36 @@ fn check_shard(directory: &Directory, shard: ShardId, report: &mut FsckReport) -
         report.add(Finding::note(&passed.corrupt.name, passed.corrupt.at, &passed.corrupt.why, consequence));
     }
     let Some(loaded) = loaded else {
-        return check_segments(&mut disk, directory, shard, None, report);
+        return check_segments(&mut disk, shard, None, report);
     };
-    let state = fold(&loaded, log.as_ref(), shard, report);
-    check_segments(&mut disk, directory, shard, Some((&loaded, &state)), report)
+    let frames = log.iter().flat_map(|log| &log.frames);
+    let frames = frames.map(|frame| (FileName::WalSlot { shard, slot: frame.slot }, frame.lsn, &frame.body));
+    let state = fold(&loaded, frames, shard, report);
+    check_segments(&mut disk, shard, Some((&loaded, &state)), report)
+}
+
+/// Verifies all checkpoints, and returns the chain that a start would load.
+pub(super) fn load_checkpoints(
+    disk: &mut dyn Disk,
+    shard: ShardId,
+    report: &mut FsckReport,
+) -> Result<Option<LoadedCheckpoints>, CannotRun> {
+    let bad_checkpoints = check_checkpoints(disk, shard, report)?;
+    Ok(match load(&mut LocalBlobs::new(disk), shard) {
+        Ok(loaded) => Some(loaded),
+        Err(error) => {
+            let (at, why) = place_of(&error);
+            let file = match &error {
+                OpenError::Corrupt(corrupt) => corrupt.name.clone(),
+                OpenError::Newer { name, .. } => name.clone(),
+                OpenError::Media(_) => format!("ckpt/{:02}", shard.0),
+            };
+            if !bad_checkpoints.contains(&file) {
+                report.add(Finding::damage(file, at, why, "the broker will not start"));
+            }
+            None
+        }
+    })
 }
 
 /// Verifies every checkpoint file, needed or not. Returns the names of the damaged files.
@@ -231,8 +242,13 @@ fn note_log(log: &Survey, shard: ShardId, report: &mut FsckReport) {
     }
 }
 
-/// Rebuilds the state as recovery would, and reports inconsistencies.
-fn fold(loaded: &LoadedCheckpoints, log: Option<&Survey>, shard: ShardId, report: &mut FsckReport) -> State {
+/// Rebuilds the state as recovery would, and reports inconsistencies. Each frame comes with the name of its file.
+pub(super) fn fold<'a>(
+    loaded: &LoadedCheckpoints,
+    frames: impl Iterator<Item = (impl std::fmt::Display, model::Lsn, &'a bytes::Bytes)>,
+    shard: ShardId,
+    report: &mut FsckReport,
+) -> State {
     let mut state = State::new(Catalog::new(Arc::from([])), Vec::new());
     let name = loaded.number.map(|number| BlobName { shard, kind: BlobKind::Checkpoint, number });
     let checkpoint = name.map_or_else(|| "no checkpoint".to_owned(), |name| name.to_string());
@@ -247,16 +263,15 @@ fn fold(loaded: &LoadedCheckpoints, log: Option<&Survey>, shard: ShardId, report
             report.add(Finding::damage(&checkpoint, None, error.to_string(), "the broker will not start"));
         }
     }
-    for frame in log.map_or([].as_slice(), |log| &log.frames) {
-        let file = FileName::WalSlot { shard, slot: frame.slot };
-        for record in Entries::of(&frame.body) {
+    for (file, lsn, body) in frames {
+        for record in Entries::of(body) {
             let record = match record {
                 Ok(record) => record,
                 Err(error) => {
                     report.add(Finding::damage(
                         file,
                         None,
-                        format!("frame {}: {error}", frame.lsn),
+                        format!("frame {lsn}: {error}"),
                         "the broker will not start",
                     ));
                     break;
@@ -271,24 +286,18 @@ fn fold(loaded: &LoadedCheckpoints, log: Option<&Survey>, shard: ShardId, report
                 _ => 0,
             };
             if let Err(error) = state.check(&record) {
-                report.add(Finding::damage(
-                    file,
-                    None,
-                    format!("frame {}: {error}", frame.lsn),
-                    "the broker will not start",
-                ));
+                report.add(Finding::damage(file, None, format!("frame {lsn}: {error}"), "the broker will not start"));
                 return state;
             }
-            state.apply(frame.lsn, &record);
+            state.apply(lsn, &record);
         }
     }
     state
 }
 
 /// Verifies each segment of a shard, then compares the runs with the partitions.
-fn check_segments(
+pub(super) fn check_segments(
     disk: &mut dyn Disk,
-    directory: &Directory,
     shard: ShardId,
     known: Option<(&LoadedCheckpoints, &State)>,
     report: &mut FsckReport,
@@ -310,7 +319,6 @@ fn check_segments(
         }
     }
     let compacted = known.map(|(loaded, _)| compacted_of(&loaded.objects)).unwrap_or_default();
-    let mut blobs = LocalBlobs::new(WithStubs::new(directory.disk()?));
     let mut runs: BTreeMap<PartitionId, Vec<(Run, BlobName)>> = BTreeMap::new();
     for (name, length) in files {
         let is_live = known.is_none() || listed.contains(&name.number);
@@ -321,7 +329,8 @@ fn check_segments(
             let consequence = "harmless: the file is from an unfinished spill or awaits deletion";
             report.add(Finding::note(name, None, what, consequence));
         }
-        let index = match segment_index::load(&mut blobs, name, length) {
+        let index = segment_index::load(&mut LocalBlobs::new(WithStubs::new(&mut *disk)), name, length);
+        let index = match index {
             Ok(index) => index,
             Err(error) if is_live && evicted.contains(&name) => {
                 let advice = format!("the broker will not start; download {} to {name}", names::blob(name));
@@ -479,7 +488,7 @@ pub fn partition_name(state: Option<&State>, id: PartitionId) -> String {
 }
 
 impl FsckReport {
-    fn add(&mut self, finding: Finding) {
+    pub(super) fn add(&mut self, finding: Finding) {
         if self.findings.len() < FINDINGS_MAX {
             self.findings.push(finding);
         } else {
@@ -504,7 +513,7 @@ impl FsckReport {
             count(looked_at.shards, "shard"),
             count(looked_at.partitions, "partition"),
             count(looked_at.frames, "frame"),
-            count(looked_at.slots, "log slot"),
+            if looked_at.slots == 0 { "the log".to_owned() } else { count(looked_at.slots, "log slot") },
             count(looked_at.objects, "object"),
             count(looked_at.checkpoints, "checkpoint"),
             count(looked_at.batches, "batch").replace("batchs", "batches"),

@@ -6,8 +6,10 @@
 //! Invariants: `fsck` and `inspect` change nothing. `salvage` and `restore` write only into a new directory.
 
 mod batches;
+mod bucket_disk;
 mod directory;
 pub mod fsck;
+pub mod fsck_bucket;
 pub mod inspect;
 pub mod restore;
 pub mod salvage;

@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+//! `polylog fsck s3://NAME/PREFIX` applies the checks of a data directory to a bucket, and writes nothing.
+//!
+//! Owns: the order of the checks. A rehearsed take-over stands in for the recovery of the WAL.
+//! Invariant: the deletes of a running owner never count as damage.
+
+use super::bucket_disk::BucketDisk;
+use super::directory::blobs_of;
+use super::fsck::{FsckReport, check_segments, fold, load_checkpoints};
+use super::{CannotRun, Finding};
+use crate::bucket::store::{Purpose, Store, now_us};
+use crate::process::random;
+use kernel::spill::checkpoint::LoadedCheckpoints;
+use media::bucket::names;
+use media::bucket::owner::{End, OwnerConfig, Tuning};
+use media::bucket::rehearsal::Rehearsal;
+use model::media::{BlobKind, WalOpened};
+use model::{ShardEpoch, ShardId};
+
+const PATIENCE_US: u64 = 30_000_000;
+const UNOPENED: &str = "the shard will not open";
+
+/// Reads every checkpoint, log object and segment.
+///
+/// # Errors
+/// The store fails, a tiered node holds the log, or a running owner makes the findings doubtful.
+pub fn run(store: &Store) -> Result<FsckReport, CannotRun> {
+    let identity = store.connect(Purpose::Read).map_err(|error| CannotRun(error.to_string()))?;
+    let mut report = FsckReport { directory: store.to_string(), ..FsckReport::default() };
+    for shard in (0..identity.shard_count).map(ShardId) {
+        let mut disk = BucketDisk::new(store.blobs(PATIENCE_US));
+        let (damage_before, checkpoints) = (report.damage_count(), blobs_of(&mut disk, shard, BlobKind::Checkpoint)?);
+        check_shard(store, identity.cluster_id, &mut disk, shard, &mut report)?;
+        disk.check()?;
+        // An owner deletes a needed object only after a new checkpoint.
+        if report.damage_count() > damage_before && blobs_of(&mut disk, shard, BlobKind::Checkpoint)? != checkpoints {
+            return Err(changed(shard));
+        }
+    }
+    report.findings.iter_mut().for_each(restate_for_bucket);
+    Ok(report)
+}
+
+fn check_shard(
+    store: &Store,
+    cluster_id: [u8; 16],
+    disk: &mut BucketDisk,
+    shard: ShardId,
+    report: &mut FsckReport,
+) -> Result<(), CannotRun> {
+    report.looked_at.shards += 1;
+    let Some(loaded) = load_checkpoints(disk, shard, report)? else { return check_segments(disk, shard, None, report) };
+    if let Some(passed) = &loaded.passed_over {
+        report.add(Finding::damage(&passed.corrupt.name, passed.corrupt.at, &passed.corrupt.why, UNOPENED));
+    }
+    let frames = match rehearse(store, cluster_id, shard, &loaded)? {
+        Ok(log) => log.frames,
+        Err(why) => {
+            report.add(Finding::damage(names::wals(shard), None, why, UNOPENED));
+            Vec::new()
+        }
+    };
+    report.looked_at.frames += frames.len() as u64;
+    report.looked_at.bytes += frames.iter().map(|(_, body)| body.len() as u64).sum::<u64>();
+    let state = fold(&loaded, frames.iter().map(|(lsn, body)| (names::wals(shard), *lsn, body)), shard, report);
+    check_segments(disk, shard, Some((&loaded, &state)), report)
+}
+
+/// Returns the log after the checkpoint, or the damage that would stop the next owner.
+fn rehearse(
+    store: &Store,
+    cluster_id: [u8; 16],
+    shard: ShardId,
+    loaded: &LoadedCheckpoints,
+) -> Result<Result<WalOpened, String>, CannotRun> {
+    let mut after = ShardEpoch(0);
+    loop {
+        let config =
+            OwnerConfig { shard, cluster_id, node: 0, nonce: random::seed(), after, tuning: Tuning::default() };
+        let ended = store.run(&mut Rehearsal::new(config, (loaded.epoch, loaded.lsn.next())), |rehearsal| {
+            match rehearsal.trouble() {
+                Some((since_us, why)) if now_us() > since_us + PATIENCE_US => Some(Err(CannotRun(why.to_string()))),
+                _ => rehearsal.poll_done().map(Ok),
+            }
+        });
+        match ended? {
+            Ok(log) => return Ok(Ok(log)),
+            Err(End::Overtaken { epoch, .. }) => after = epoch,
+            Err(End::Damaged(why)) => return Ok(Err(why)),
+            Err(End::Refused(why)) => return Err(CannotRun(why)),
+            Err(End::Lost | End::Released) => return Err(changed(shard)),
+        }
+    }
+}
+
+fn changed(shard: ShardId) -> CannotRun {
+    CannotRun(format!("shard {shard} changed during the check: stop the nodes, and check again"))
+}
+
+/// Names the object's key in place of a file. In a cluster, damage stops one shard and not the broker.
+fn restate_for_bucket(finding: &mut Finding) {
+    if let [folder @ ("seg" | "ckpt"), shard, ref name @ ..] = finding.file.split('/').collect::<Vec<_>>()[..]
+        && let Ok(shard) = shard.parse()
+    {
+        finding.file = format!("{}{folder}/{}", names::shard(ShardId(shard)), name.concat());
+    }
+    finding.consequence = finding.consequence.replace("the broker will not start", UNOPENED);
+}
