@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-//! The two values that all nodes of a bucket share for ever: the identity and the master key.
+//! The values that all nodes of a bucket share for ever: the identity, the master key and the cluster's name.
 //!
 //! ```text
 //! identity     64 bytes, like the data directory's file
 //! master.key   0 key 32 B | 32 crc u32 of bytes 0..32
+//! name         the name in UTF-8 | crc u32 of the name
 //! ```
 //! Must not know: whether the bucket's value suits this node.
 //! Invariants:
@@ -53,7 +54,7 @@ impl fmt::Display for SetupError {
 impl std::error::Error for SetupError {}
 
 /// A value with a fixed key and a checksum.
-pub trait Shared: Copy {
+pub trait Shared: Sized {
     const KEY: &str;
     /// Whether every node stores this value before the node's first claim.
     const PRECEDES_CLAIMS: bool;
@@ -79,12 +80,28 @@ impl Shared for [u8; 32] {
     const PRECEDES_CLAIMS: bool = false;
 
     fn encode(self) -> Bytes {
-        [&self[..], &crc32c(&self).to_le_bytes()].concat().into()
+        seal(&self)
     }
 
     fn decode(bytes: &[u8]) -> Result<[u8; 32], String> {
-        let key = bytes.first_chunk::<32>().copied().filter(|key| key.encode() == bytes);
-        key.ok_or_else(|| "the length or the checksum is wrong".to_owned())
+        unseal(bytes)?.try_into().map_err(|_| "the length is wrong".to_owned())
+    }
+}
+
+/// The operator's name for a cluster, which may be empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterName(pub String);
+
+impl Shared for ClusterName {
+    const KEY: &str = names::CLUSTER_NAME;
+    const PRECEDES_CLAIMS: bool = false;
+
+    fn encode(self) -> Bytes {
+        seal(self.0.as_bytes())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<ClusterName, String> {
+        Ok(ClusterName(String::from_utf8_lossy(unseal(bytes)?).into_owned()))
     }
 }
 
@@ -119,7 +136,7 @@ impl<T: Shared> Agreement<T> {
     }
 
     fn propose(&mut self) -> Result<(), SetupError> {
-        let parts = vec![self.proposal.ok_or(SetupError::Absent)?.encode()];
+        let parts = vec![self.proposal.take().ok_or(SetupError::Absent)?.encode()];
         self.requests.send((), Request::Create { key: T::KEY.to_owned(), parts });
         Ok(())
     }
@@ -161,6 +178,15 @@ impl<T: Shared> StoreClient for Agreement<T> {
     fn poll_timeout(&self) -> Option<u64> {
         self.requests.poll_timeout()
     }
+}
+
+fn seal(value: &[u8]) -> Bytes {
+    [value, &crc32c(value).to_le_bytes()].concat().into()
+}
+
+fn unseal(bytes: &[u8]) -> Result<&[u8], String> {
+    let sealed = bytes.split_last_chunk().filter(|(value, crc)| crc32c(value) == u32::from_le_bytes(**crc));
+    sealed.map(|(value, _)| value).ok_or_else(|| "the checksum is wrong".to_owned())
 }
 
 #[cfg(test)]

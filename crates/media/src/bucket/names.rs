@@ -4,6 +4,7 @@
 //! ```text
 //! identity                      the cluster's id and shard count
 //! master.key                    the key that protects access keys
+//! name                          the operator's name for the cluster
 //! probe/<nonce>-<round>         short-lived objects of the start's probe
 //! node/<id>                     a member's heartbeat
 //! <shard>/claim/<epoch>         the owner of an epoch
@@ -20,6 +21,7 @@ use model::{ShardEpoch, ShardId};
 
 pub const IDENTITY: &str = "identity";
 pub const MASTER_KEY: &str = "master.key";
+pub const CLUSTER_NAME: &str = "name";
 /// The prefix of all heartbeats.
 pub const NODES: &str = "node/";
 

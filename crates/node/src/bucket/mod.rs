@@ -5,6 +5,5 @@ pub mod host;
 pub mod reads;
 mod shard_io;
 mod shard_task;
-#[allow(dead_code, unused_imports)]
 pub mod store;
 pub mod tiering;

@@ -3,6 +3,7 @@
 //!
 //! Owns: the limits that all listeners share.
 
+use crate::bucket::store::Store;
 use crate::heads::{self, HEADS};
 use crate::net::accept::Shared;
 use crate::net::admission::Admission;
@@ -47,7 +48,9 @@ pub fn share(
     limits: Limits,
     open_files_max: u64,
 ) -> Arc<Shared> {
-    let connections_max = settings.connections_max.min(open_files_max.saturating_sub(OTHER_FILES).max(16));
+    // A flood of clients must not take the sockets that the log needs.
+    let other_files = OTHER_FILES + if settings.bucket_url.is_empty() { 0 } else { Store::connections_max() };
+    let connections_max = settings.connections_max.min(open_files_max.saturating_sub(other_files).max(16));
     if connections_max < settings.connections_max {
         tracing::warn!(connections_max, open_files_max, "lowered the connection limit to fit the open-file limit");
     }

@@ -97,6 +97,8 @@ contract::declare_settings! {
         "This node's id in a cluster. auto = the id that this host and data_dir had before, or the lowest free id.";
     node_zone: String = "node.zone", Kind::Text, "", Some(("zone", "NAME")),
         "This node's zone in a cluster. Shards spread over zones, and Kafka clients see the zone as the rack.";
+    cluster_name: String = "cluster.name", Kind::Text, "", None,
+        "The first node stores this name in the bucket, and only nodes with the same name can join.";
     cluster_bind: SocketAddr = "cluster.bind", Kind::Address, "127.0.0.1:0", Some(("cluster", "ADDR")),
         "Address at which the other nodes of the bucket connect, always with mutual TLS. The default serves only \
          nodes on this machine.";

@@ -9,6 +9,7 @@ mod admin;
 mod amqp;
 mod amqp_client;
 mod amqp_parity;
+mod bad_buckets;
 mod bad_peers;
 mod bindings;
 mod bucket;
@@ -33,7 +34,6 @@ mod quotas;
 mod rights;
 mod rocketmq_client;
 mod rocketmq_groups;
-#[allow(dead_code)]
 mod s3;
 mod schema;
 mod service;

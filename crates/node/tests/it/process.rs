@@ -62,6 +62,16 @@ pub fn refused(output: &Output) -> (i32, String) {
     (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
+/// Polls until the condition holds, and fails after [`LONG`].
+#[track_caller]
+pub fn until(mut holds: impl FnMut() -> bool) {
+    let began = std::time::Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < LONG, "waited in vain");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 /// A running node.
 pub struct Node {
     child: Child,

@@ -6,7 +6,7 @@
 
 use super::handle::Store;
 use crate::process::random;
-use media::bucket::identity::{Agreement, SetupError, Shared};
+use media::bucket::identity::{Agreement, ClusterName, SetupError, Shared};
 use media::bucket::probe::{Probe, ProbeError};
 use media::bucket::store::StoreError;
 use media::identity::Identity;
@@ -76,7 +76,15 @@ impl Store {
                  another store, or storage = \"tiered\""
             )));
         }
-        self.identity(Some(Identity { cluster_id: random::bytes(), shard_count, made: true }))
+        let identity = self.identity(Some(Identity { cluster_id: random::bytes(), shard_count, made: true }))?;
+        let own = self.cluster_name();
+        match self.agree(Some(ClusterName(own.to_owned())))? {
+            Some(ClusterName(found)) if found != own => Err(self.refused(&format!(
+                "the prefix belongs to the cluster {found:?}, and this node has cluster.name = {own:?}. Choose an \
+                 unused prefix, or set that name to join the cluster"
+            ))),
+            _ => Ok(identity),
+        }
     }
 
     fn attach(&self, own: Identity) -> Result<Identity, ConnectError> {

@@ -70,7 +70,7 @@ impl Driver {
         self.pump(machine);
     }
 
-    pub fn turn_blocking(&mut self, machine: &mut impl StoreClient) {
+    fn turn_blocking(&mut self, machine: &mut impl StoreClient) {
         self.store.threads(Lane::Control).clone().block_on(self.turn(machine));
     }
 

@@ -23,6 +23,7 @@ use tokio::sync::Semaphore;
 const CLOUD_PUT_RATE_MAX: u32 = 10;
 /// A request fails after waiting this long for its lane, so that no backlog grows while the store is silent.
 const LANE_WAIT_MAX: Duration = Duration::from_secs(30);
+const CLUSTER_NAME_BYTES_MAX: usize = 255;
 
 /// A bucket and a prefix. Clones share connections, budget and counters, and work on any thread or runtime.
 #[derive(Clone)]
@@ -30,6 +31,7 @@ pub struct Store(Arc<Shared>);
 
 struct Shared {
     location: Location,
+    cluster_name: String,
     put_rate_max: Option<u32>,
     metrics: Arc<BucketMetrics>,
     lanes: [Semaphore; Lane::ALL.len()],
@@ -54,6 +56,9 @@ impl Store {
     }
 
     pub(super) fn open_in(environment: AmazonS3Builder, settings: &Settings) -> Result<Store, String> {
+        if settings.cluster_name.len() > CLUSTER_NAME_BYTES_MAX {
+            return Err(format!("cluster.name must have at most {CLUSTER_NAME_BYTES_MAX} bytes"));
+        }
         let account =
             Account::new(environment, &settings.bucket_url, &settings.bucket_endpoint, &settings.bucket_region)?;
         let prices = Prices {
@@ -71,7 +76,8 @@ impl Store {
             None => account.location.charges_for_requests().then_some(CLOUD_PUT_RATE_MAX),
         };
         let lanes = Lane::ALL.map(|lane| Semaphore::new(lane.requests_max()));
-        Ok(Store(Arc::new(Shared { location: account.location, put_rate_max, metrics, lanes, urgent, bulk })))
+        let (location, cluster_name) = (account.location, settings.cluster_name.clone());
+        Ok(Store(Arc::new(Shared { location, cluster_name, put_rate_max, metrics, lanes, urgent, bulk })))
     }
 
     /// Shows this store's requests, cost and trouble on `/metrics`, `/v1/node` and `/readyz`.
@@ -84,11 +90,13 @@ impl Store {
         self.0.put_rate_max
     }
 
-    /// Sends one request once. The request starts at once, and goes on if the future is dropped.
-    pub fn request(&self, request: Request) -> impl Future<Output = Outcome> + Send + use<> {
-        let lane = Lane::of(&request);
-        let task = self.threads(lane).spawn(self.clone().execute(lane, request));
-        async { task.await.unwrap_or_else(|error| Err(StoreError::Unavailable(error.to_string()))) }
+    /// The most connections that a store's requests use at once.
+    pub fn connections_max() -> u64 {
+        Lane::ALL.iter().map(|lane| lane.requests_max() as u64).sum()
+    }
+
+    pub(super) fn cluster_name(&self) -> &str {
+        &self.0.cluster_name
     }
 
     /// The endpoint, with the name that the store gives itself.

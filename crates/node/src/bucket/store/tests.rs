@@ -33,8 +33,13 @@ fn scripted(respond: impl Fn(Message) -> Option<Message> + Send + Sync + 'static
     open("s3://logs/prod".to_owned(), format!("http://{}", wire::serve(respond)))
 }
 
+fn start(store: &Store, request: Request) -> tokio::task::JoinHandle<Outcome> {
+    let lane = Lane::of(&request);
+    store.threads(lane).spawn(store.clone().execute(lane, request))
+}
+
 fn once(store: &Store, request: Request) -> Outcome {
-    store.threads(Lane::Control).block_on(store.request(request))
+    store.threads(Lane::Control).block_on(start(store, request)).unwrap()
 }
 
 fn create(key: &str, body: &'static str) -> Request {
@@ -105,7 +110,7 @@ fn log_puts_leases_and_heartbeats_pass_stalled_segments() {
     let slots = Lane::Background.requests_max();
     // The size gives each stalled put a long timeout.
     let segment = Request::Create { key: names::blob(SEGMENT), parts: vec![vec![0; 4 << 20].into()] };
-    let stalled: Vec<_> = (0..slots + 1).map(|_| store.request(segment.clone())).collect();
+    let stalled: Vec<_> = (0..slots + 1).map(|_| start(&store, segment.clone())).collect();
     (0..slots).for_each(|_| arrivals.recv_timeout(Duration::from_secs(60)).unwrap());
     let (shard, epoch) = (ShardId(0), ShardEpoch(1));
     once(&store, create(&names::wal(shard, epoch, 1), "x")).unwrap();
@@ -114,7 +119,7 @@ fn log_puts_leases_and_heartbeats_pass_stalled_segments() {
     assert!(arrivals.try_recv().is_err(), "the last segment waits for its lane");
     gate.set(()).unwrap();
     for put in stalled {
-        assert_eq!(store.threads(Lane::Control).block_on(put), Ok(Answer::Done));
+        assert_eq!(store.threads(Lane::Control).block_on(put).unwrap(), Ok(Answer::Done));
     }
 }
 
