@@ -157,7 +157,7 @@ pub struct Limits {
 }
 
 /// A command on its way to a shard.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Submission {
     pub shard: ShardId,
     /// The kernel authorizes the command against this context: the connection's, or that of one signed request.

@@ -21,6 +21,7 @@ pub mod properties;
 pub mod read;
 mod registrations;
 pub mod remoting;
+mod resends;
 pub mod send;
 mod settings;
 pub mod tasks;

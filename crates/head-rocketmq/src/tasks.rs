@@ -10,6 +10,7 @@
 
 use crate::coordinator::NUMBER;
 use crate::registrations::Registrations;
+use crate::resends::Resends;
 use crate::settings::Settings;
 use contract::login::{self, Question, Verdict};
 use contract::{Limits, Submission};
@@ -37,6 +38,7 @@ pub struct Tasks<T> {
     settings: Arc<Settings>,
     exchange: Shared<Exchange>,
     registrations: Shared<Registrations>,
+    pub(crate) resends: Resends,
     running: BTreeMap<TaskId, Pin<Box<dyn Future<Output = T> + Send>>>,
 }
 
@@ -112,7 +114,13 @@ impl<T> Tasks<T> {
             questions: VecDeque::new(),
             verdicts: BTreeMap::new(),
         };
-        Tasks { settings, exchange: Shared::new(exchange), registrations: Shared::default(), running: BTreeMap::new() }
+        Tasks {
+            settings,
+            exchange: Shared::new(exchange),
+            registrations: Shared::default(),
+            resends: Resends::default(),
+            running: BTreeMap::new(),
+        }
     }
 
     pub fn spawn<F>(&mut self, ctx: Arc<Ctx>, start: impl FnOnce(Broker) -> F) -> TaskId
@@ -208,7 +216,8 @@ impl<T> Tasks<T> {
         }
     }
 
-    pub fn poll_command(&mut self) -> Option<Submission> {
+    /// Returns a task's command, a resend, or else one of the session's `own` commands.
+    pub fn poll_command(&mut self, own: impl FnOnce() -> Option<Submission>) -> Option<Submission> {
         let exchange = &mut *self.exchange.lock();
         if exchange.wave.is_empty() {
             while exchange.wave.len() < WAVE_READS_MAX
@@ -220,7 +229,16 @@ impl<T> Tasks<T> {
                 }
             }
         }
-        exchange.commands.pop_front()
+        if exchange.commands.is_empty()
+            && let Some(resend) = self.resends.poll_command()
+        {
+            return Some(resend);
+        }
+        let submission = exchange.commands.pop_front().or_else(own)?;
+        if exchange.catalog.nodes().is_cluster() {
+            self.resends.submitted(exchange.now, &submission);
+        }
+        Some(submission)
     }
 
     pub fn poll_question(&mut self) -> Option<(TaskId, Question)> {

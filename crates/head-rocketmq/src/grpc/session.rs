@@ -134,6 +134,7 @@ impl contract::Session for Session {
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         self.tasks.observe(now, catalog);
         match event {
+            Event::Reply(ticket, reply) if self.tasks.resends.absorbs(now, ticket, &reply) => {}
             Event::Reply(ticket, reply) => self.tasks.handle_reply(ticket, reply),
             Event::Wake(number) => self.tasks.handle_wake(number),
             Event::Verdict(verdict) => self.handle_verdict(verdict),
@@ -198,7 +199,7 @@ impl contract::Session for Session {
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
-        self.tasks.poll_command()
+        self.tasks.poll_command(|| None)
     }
 
     fn poll_served(&mut self) -> Option<Served> {

@@ -314,6 +314,7 @@ impl contract::Session for Session {
     fn handle_event(&mut self, now: Now, catalog: &Catalog, event: Event) {
         self.tasks.observe(now, catalog);
         match event {
+            Event::Reply(ticket, reply) if self.tasks.resends.absorbs(now, ticket, &reply) => {}
             Event::Reply(ticket, reply) if ticket.0 >= TICKET_MIN => self.tasks.handle_reply(ticket, reply),
             Event::Reply(ticket, reply) => {
                 self.served.extend(self.appends.handle_reply(now, &self.settings, (ticket, reply), &mut self.output));
@@ -356,7 +357,7 @@ impl contract::Session for Session {
     }
 
     fn poll_command(&mut self) -> Option<Submission> {
-        self.tasks.poll_command().or_else(|| self.appends.poll_command())
+        self.tasks.poll_command(|| self.appends.poll_command())
     }
 
     fn poll_served(&mut self) -> Option<Served> {

@@ -4,7 +4,9 @@
 use super::popping::pop;
 use super::world::*;
 use crate::remoting::wire::code;
-use contract::Session;
+use contract::{Event, Session, Stream};
+use kernel::Reply;
+use kernel::error::PublishError;
 use model::NodeId;
 use model::nodes::{Advertised, NodeEntry, NodeTable, ShardEntry};
 use serde_json::{Value, json};
@@ -94,4 +96,22 @@ fn a_waiting_pull_goes_on_and_a_waiting_pop_ends_without_an_error() {
     assert_eq!(world.write(1, []).iter().map(|popped| popped.code).collect::<Vec<_>>(), [code::POLLING_TIMEOUT]);
     world.ok(send("a", "", ""));
     assert_eq!(world.write(1, []).iter().map(bodies).collect::<Vec<_>>(), ["a"]);
+}
+
+#[test]
+fn a_refused_send_goes_out_again_a_few_times_but_a_send_in_doubt_never_does() {
+    for (error, count, response, stored) in [
+        (PublishError::NotOwner, 3, code::SUCCESS, "a"),
+        (PublishError::NotOwner, 4, code::SYSTEM_BUSY, ""),
+        (PublishError::LogFailed, 1, code::SYSTEM_ERROR, ""),
+    ] {
+        let mut world = cluster(Some(1), &[]);
+        let (now, catalog, session) = (world.shards.now, &world.shards.catalog, &mut world.clients[0].session);
+        session.handle_input(now, catalog, &mut send("a", "", "").to_bytes()[..].into());
+        for _ in 0..count {
+            let ticket = session.poll_command().unwrap().ticket;
+            session.handle_event(now, catalog, Event::Reply(ticket, Reply::Published(Err(error.clone()))));
+        }
+        assert_eq!((world.write(0, [])[0].code, world.stored("").as_str()), (response, stored));
+    }
 }
