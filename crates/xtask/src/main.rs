@@ -56,9 +56,9 @@ cargo xtask COMMAND
   bench fairness [--seconds N]        measure a light user beside a user who publishes at full speed
   bench mqtt [--quick] [--only ROW]   compare with Mosquitto, and measure large fleets
   bench scale [--quick|--large]       measure 100,000 partitions, 10 GB of data, long queues and restarts
-  conformance [SUITE] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer]
+  conformance [SUITE] [--only TEXT] [--list] [--quick] [--rounds N] [--write-page] [--peer|--cluster]
                                       test the broker with real clients; results are in docs/compat/;
-                                      --peer tests the original broker instead
+                                      --peer tests the original broker instead, and --cluster three nodes
   peer rabbitmq [--port N] [--management PORT] [--data DIR]
                                       install RabbitMQ and run it in the foreground (as root)
   stores                              run the bucket tests against a second S3 server and a broken one

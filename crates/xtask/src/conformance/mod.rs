@@ -5,7 +5,7 @@
 //! `install.rs` installs its clients.
 //!
 //! `--peer` runs the same cases against the protocol's original broker. Those results are committed and shown next to
-//! ours.
+//! ours. `--cluster` runs the cases against three nodes (`conformance/cluster.py`).
 
 mod install;
 mod suite;
@@ -63,6 +63,7 @@ pub fn step(workspace: &Workspace, report: &mut Report) {
                 // A suite's page is compared only when that suite skipped nothing, so each suite counts alone.
                 let mut own = Report::default();
                 run(workspace, suite, &Options { quick: suite.long, ..Options::default() }, &mut own);
+                run(workspace, suite, &Options { quick: true, cluster: true, ..Options::default() }, &mut own);
                 report.absorb(own);
             }
         }
@@ -76,9 +77,21 @@ struct Options {
     list: bool,
     write_page: bool,
     peer: bool,
+    cluster: bool,
     quick: bool,
     rounds: Option<String>,
     shown: bool,
+}
+
+impl Options {
+    /// Keeps the files of the three kinds of runs apart.
+    fn prefix(&self) -> &'static str {
+        match self {
+            Options { peer: true, .. } => "peer-",
+            Options { cluster: true, .. } => "cluster-",
+            _ => "",
+        }
+    }
 }
 
 /// `cargo xtask conformance`.
@@ -92,18 +105,21 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
             "--list" => options.list = true,
             "--write-page" => options.write_page = true,
             "--peer" => options.peer = true,
+            "--cluster" => options.cluster = true,
             "--quick" => options.quick = true,
             "--rounds" => options.rounds = Some(words.next().ok_or("--rounds needs a number")?.clone()),
             "--only" => options.only = Some(words.next().ok_or("--only needs a part of a case's name")?.clone()),
             other => match suites.iter().find(|suite| suite.name == other) {
                 Some(suite) => named.push(suite),
                 None => {
-                    let known =
-                        "a folder of conformance/, --list, --only TEXT, --peer, --quick, --rounds N, --write-page";
+                    let known = "a suite, --list, --only TEXT, --peer, --cluster, --quick, --rounds N, --write-page";
                     return Err(format!("what is {other:?}? ({known})"));
                 }
             },
         }
+    }
+    if options.cluster && (options.peer || options.write_page) {
+        return Err("--cluster goes with neither --peer nor --write-page".to_owned());
     }
     if named.is_empty() {
         named.extend(&suites);
@@ -112,7 +128,16 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<bool, Stri
 }
 
 fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Report) {
-    let step = format!("conformance {}", suite.name);
+    let (prefix, flag) = (options.prefix(), if options.cluster { " --cluster" } else { "" });
+    let step = format!("conformance {}{flag}", suite.name);
+    if options.cluster && suite.cluster.is_empty() {
+        return;
+    }
+    let store = match options.cluster.then(|| MINIO.program(workspace)).transpose() {
+        Ok(store) => store,
+        Err(Missing::Absent(why)) => return report.skip(&step, &why),
+        Err(Missing::Broken(why)) => return report.fail(&step, &why),
+    };
     let place = SuiteDirs::new(workspace, &suite.name);
     if let Err(why) = std::fs::create_dir_all(&place.built) {
         return report.fail(&step, &format!("{}: {why}", place.built.display()));
@@ -133,11 +158,11 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
     {
         return report.fail(&format!("{step}: broker build"), &why);
     }
-    let results = place.built.join(if options.peer { "peer.jsonl" } else { "results.jsonl" });
+    let results = place.built.join(format!("{prefix}results.jsonl"));
     let mut command = place.script(&python, "run.py");
     command.arg("--polylog").arg(workspace.program(profile, "polylog")).arg("--results").arg(&results);
-    MINIO.offer(workspace, &mut command);
-    command.arg("--scratch").arg(place.built.join(if options.peer { "peer-scratch" } else { "scratch" }));
+    command.env("CONFORMANCE_MINIO", store.unwrap_or_default());
+    command.arg("--scratch").arg(place.built.join(format!("{prefix}scratch")));
     for client in suite.clients.iter().filter(|client| !(client.nightly && options.quick)) {
         let name = &client.name;
         match install::client(&place, client) {
@@ -149,7 +174,9 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
             }
         };
     }
-    if let Some(only) = &options.only {
+    if let Some(only) =
+        options.only.clone().or_else(|| (options.cluster && options.quick).then(|| suite.cluster.join(",")))
+    {
         command.arg("--only").arg(only);
     }
     if let Some(rounds) = &options.rounds {
@@ -169,7 +196,7 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
         return;
     }
     let shown = options.shown;
-    let kept = process::keep(&mut command, &place.log("cases"), |line| {
+    let kept = process::keep(&mut command, &place.log(&format!("{prefix}cases")), |line| {
         if shown {
             println!("{line}");
         }
@@ -189,7 +216,7 @@ fn run(workspace: &Workspace, suite: &Suite, options: &Options, report: &mut Rep
         if options.write_page {
             report.check(peer, keep_peer(&place, peer, options, &results));
         }
-    } else if options.only.is_none() && !options.quick {
+    } else if options.only.is_none() && !options.quick && !options.cluster {
         page(&place, &python, peer, options, &results, report);
     }
 }

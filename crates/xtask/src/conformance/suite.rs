@@ -13,6 +13,8 @@ pub struct Suite {
     pub long: bool,
     /// The protocol exists in debug builds only.
     pub debug_broker: bool,
+    /// Parts of the names of the cases that a quick run tries against three nodes. Empty = no run against a cluster.
+    pub cluster: Vec<String>,
     pub clients: Vec<Client>,
 }
 
@@ -53,6 +55,7 @@ fn parse(name: &str, json: &Value) -> Option<Suite> {
         peer: text(&json["peer"]),
         long: json["long"] == true,
         debug_broker: json["debug_broker"] == true,
+        cluster: json["cluster"].as_array().into_iter().flatten().map(text).collect::<Option<_>>()?,
         clients: json["clients"].as_array()?.iter().map(client).collect::<Option<_>>()?,
     })
 }
