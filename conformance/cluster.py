@@ -70,7 +70,7 @@ def nodes(command, data_dir, log_path):
 
 def owners(node):
     """The id of each shard's serving node, or -1."""
-    return [shard["node"] if shard["state"] == "serving" else -1 for shard in node.operate("GET", "shards")["items"]]
+    return [shard["node"] if shard["state"] == "serving" else -1 for shard in node.operate("GET", "shards")["shards"]]
 
 
 def await_balance(all_nodes):

@@ -64,7 +64,7 @@ impl RocketMqDialect {
             if let Some((_, outcome)) = tasks.poll_done() {
                 return outcome.map_err(translate);
             }
-            let submissions: Vec<_> = std::iter::from_fn(|| tasks.poll_command()).collect();
+            let submissions: Vec<_> = std::iter::from_fn(|| tasks.poll_command(|| None)).collect();
             if submissions.is_empty() {
                 return Err(AdminError::wrong_reply());
             }

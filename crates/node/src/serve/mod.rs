@@ -38,7 +38,7 @@ use ops::{Health, Metrics};
 use report::Report;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use stop::Signals;
 use threads::Threads;
 use tokio::runtime::Runtime;
@@ -118,8 +118,7 @@ pub fn run(loaded: &Loaded, ready_fd: Option<u32>) -> Result<u8, String> {
     };
     report.announce(settings, ready_fd, &notify)?;
 
-    let drain = Duration::from_millis(settings.shutdown_drain_ms);
-    let code = stop::wait(signals, &shared, threads, member, &notify, drain);
+    let code = stop::wait(signals, &shared, threads, member, &notify, loaded);
     runtime.shutdown_background();
     Ok(code)
 }

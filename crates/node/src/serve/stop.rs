@@ -8,12 +8,15 @@
 
 use super::member::Member;
 use super::threads::Threads;
+use crate::heads;
 use crate::net::accept::Shared;
 use crate::node::Node;
 use crate::process::failure;
 use crate::process::notify::Notify;
+use crate::settings::Loaded;
 use crate::shards::shard_cell::Mail;
 use kernel::Shard;
+use model::nodes::NodeTable;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -27,14 +30,14 @@ const FAILURE_FLUSH: Duration = Duration::from_millis(500);
 /// Poll interval during shutdown.
 pub const STOP_POLL: Duration = Duration::from_millis(5);
 
-/// Blocks until the node has stopped, and returns the exit code. Requests in flight get `drain` to finish.
+/// Blocks until the node has stopped, and returns the exit code.
 pub fn wait(
     mut signals: Signals,
     shared: &Shared,
     threads: Threads,
     member: Option<Member>,
     notify: &Notify,
-    drain: Duration,
+    loaded: &Loaded,
 ) -> u8 {
     let (node, runtime) = (&shared.node, &shared.node.runtime);
     let ending = runtime.block_on(signals.or_failure(node));
@@ -45,9 +48,11 @@ pub fn wait(
             node.health.stopping();
             if let Some(member) = &member {
                 runtime.block_on(member.peers.drain());
+                // A second signal ends the wait.
+                _ = runtime.block_on(signals.unless_stopped(node, outlast_routes(node, loaded)));
             }
             shared.stop.send_replace(true);
-            let asked_at = Instant::now();
+            let (asked_at, drain) = (Instant::now(), Duration::from_millis(loaded.settings.shutdown_drain_ms));
             runtime.block_on(stop_gently(node, drain, asked_at + STOP_MAX - LOG_STOP));
             drop(member);
             if let Some(tiering) = node.tiering.get() {
@@ -102,6 +107,24 @@ impl Signals {
             _why = node.failure.wait() => Ending::Failed,
         }
     }
+}
+
+/// Keeps forwarding for the clients that learn only by polling that this node leaves, if another node stays.
+async fn outlast_routes(node: &Node, loaded: &Loaded) {
+    let began = Instant::now();
+    for protocol in heads::protocols() {
+        let Some(setting) = protocol.setting("stop_delay_ms") else { continue };
+        let (delay_ms, metrics) = (loaded.values.get(setting.name), node.metrics.protocol(protocol.name));
+        let is_needless = || metrics.connections() == 0 || !has_staying_peer(node.catalog.load().nodes());
+        if delay_ms > 0 && !is_needless() {
+            tracing::info!(delay_ms, "serving until {} clients have new routes ({})", protocol.title, setting.name);
+            until(began + Duration::from_millis(delay_ms), is_needless).await;
+        }
+    }
+}
+
+fn has_staying_peer(table: &NodeTable) -> bool {
+    table.nodes.iter().any(|peer| peer.id != table.local && !peer.is_leaving)
 }
 
 async fn stop_gently(node: &Arc<Node>, drain: Duration, deadline: Instant) {

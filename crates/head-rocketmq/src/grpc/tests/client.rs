@@ -284,7 +284,7 @@ impl Client {
             }
             operator.observe(now, &shards.catalog);
             operator.poll_done();
-            std::iter::from_fn(|| session.poll_command().or_else(|| operator.poll_command()))
+            std::iter::from_fn(|| session.poll_command().or_else(|| operator.poll_command(|| None)))
                 .for_each(|one| shards.submit(one));
             for (holder, event) in shards.run() {
                 has_moved = true;
