@@ -41,7 +41,7 @@ def store(scratch):
     switches = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
     with open(f"{folder}.log", "wb") as log:
         command = [MINIO, "server", folder, "--address", address, "--quiet"]
-        process = subprocess.Popen(command, stdout=log, stderr=log, env={"HOME": scratch, **switches})
+        process = subprocess.Popen(command, stdout=log, stderr=log, env={"HOME": scratch, "MINIO_SCANNER_SPEED": "slowest", **switches})
     atexit.register(lambda: (process.kill(), process.wait(), shutil.rmtree(folder, ignore_errors=True)))
 
     def is_ready():

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The cases that need three nodes. The clients know all nodes, and keep their default intervals and retries."""
+"""The cases that need three nodes. The clients know all nodes, and keep their default intervals and retries.
+
+Only the timeouts of requests are longer, for a busy machine.
+"""
 
 import concurrent.futures
 import subprocess

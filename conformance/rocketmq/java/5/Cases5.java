@@ -34,8 +34,10 @@ public class Cases5 extends Cases {
         consumer.setPollNameServerInterval(stock.getPollNameServerInterval());
         consumer.setHeartbeatBrokerInterval(stock.getHeartbeatBrokerInterval());
         consumer.start();
+        stock.setMqClientApiTimeout(DEADLINE_MS);
+        stock.setSendMsgTimeout(DEADLINE_MS);
         stock.start();
-        stock.send(message("first"), DEADLINE_MS);
+        stock.send(message("first"));
         receives("first");
         System.out.println("\nSENDING");
         FutureTask<byte[]> input = new FutureTask<>(System.in::readAllBytes);
