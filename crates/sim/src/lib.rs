@@ -24,6 +24,7 @@ pub mod scenarios;
 pub mod service;
 pub mod shrink;
 pub mod sometimes;
+pub mod tiered;
 pub mod world;
 
 pub use ::checker::{self, history, rng, value};

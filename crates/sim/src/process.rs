@@ -7,6 +7,7 @@
 use crate::clock::Clock;
 use crate::disk::{DiskHandle, SimDisk};
 use crate::rng::Rng;
+use crate::tiered::{DrivenTier, Tiering};
 use head_kafka::coordinator::{GroupSettings, machines};
 use kernel::command::Command;
 use kernel::coordinator::Coordinator;
@@ -18,9 +19,10 @@ use kernel::{Catalog, Ctx, Effect, Reply};
 use media::identity::{self, IdentityError};
 use media::local::blobs::LocalBlobs;
 use media::local::wal::{LocalWal, WalOpenError, WalOptions};
-use model::media::{BlobDone, BlobOp, Blobs, MediaError, Wal, WalDone, WalOpened};
+use media::tiered::{Event, Tier, stub::WithStubs};
+use model::media::{BlobDone, BlobOp, BlobTag, Blobs, MediaError, ShardImage, Wal, WalDone, WalOpened};
 use model::planted::{Bug, planted};
-use model::{HolderId, Lsn, ShardEpoch, ShardId, Ticket};
+use model::{HolderId, Lsn, Now, ShardEpoch, ShardId, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -45,6 +47,8 @@ pub struct Settings {
     pub work_us: u64,
     /// Longest delay of a message between shards.
     pub message_us: u64,
+    /// The world sets this field for each process with tiered storage.
+    pub tiering: Option<Tiering>,
 }
 
 impl Settings {
@@ -59,6 +63,7 @@ impl Settings {
             producers_max: self.producers_max,
             volatile_bytes_max: self.volatile_bytes_max,
             scratch_bytes_max: 64 * self.volatile_bytes_max,
+            is_tiered: self.tiering.is_some(),
             ..ShardConfig::default()
         }
     }
@@ -89,6 +94,7 @@ pub enum StartError {
 }
 
 struct DrivenShard {
+    id: ShardId,
     shard: Shard,
     wal: LocalWal<DiskHandle>,
     blobs: LocalBlobs<DiskHandle>,
@@ -114,7 +120,11 @@ impl DrivenShard {
         let config = settings.shard_config(ShardId(shard));
         let mut blobs = LocalBlobs::new(disk.handle());
         blobs.clean_tmp(ShardId(shard)).map_err(|error| StartError::Open(OpenError::Media(error)))?;
-        let loaded = Loaded::load(&config, &mut blobs).map_err(StartError::Open)?;
+        let loaded = match config.is_tiered {
+            true => Loaded::load(&config, &mut LocalBlobs::new(WithStubs::new(disk.handle()))),
+            false => Loaded::load(&config, &mut blobs),
+        };
+        let loaded = loaded.map_err(StartError::Open)?;
         let from = loaded.wal_from();
         let mut options = WalOptions::new(ShardId(shard), CLUSTER_ID, settings.tail_bytes_max);
         options.slot_bytes = settings.slot_bytes;
@@ -128,11 +138,13 @@ impl DrivenShard {
         let WalOpened { copied_forward, next, .. } = opened;
         let torn = opened.torn_at.is_some();
         let coordinators = settings.all_coordinators();
+        let id = config.shard;
         let shard = Shard::open(config, loaded, opened, coordinators, clock.now()).map_err(StartError::Open)?;
         let recovered = Lsn(next.0 - 1);
         let lent_slots = shard.figures().lent_slots;
         let recovery = Recovery { copied_forward, lent_slots, torn, recovered, state_hash: shard.state_hash(), from };
         let unit = DrivenShard {
+            id,
             shard,
             wal,
             blobs,
@@ -143,6 +155,32 @@ impl DrivenShard {
             prepare_us: 0,
         };
         Ok((unit, recovery))
+    }
+
+    fn submit_blob(&mut self, tier: Option<&mut DrivenTier>, tag: BlobTag, op: BlobOp) {
+        let local = match tier {
+            Some(tier) => tier.submit(self.id, tag, op),
+            None => Some(op),
+        };
+        local.into_iter().for_each(|op| self.blobs.submit(tag, op));
+    }
+
+    /// Passes a result to the shard, or continues the block read that waits for the result.
+    fn blob_done(&mut self, now: Now, mut tier: Option<&mut DrivenTier>, tag: BlobTag, done: BlobDone) {
+        if matches!(done, BlobDone::Put(_) | BlobDone::PutPiece(_)) {
+            self.puts_under_way -= 1;
+        }
+        self.touched = true;
+        let Some(mut read) = self.reads.remove(&tag.0) else { return self.shard.handle_blob(now, tag, done) };
+        read.take(done);
+        tier.iter_mut().for_each(|tier| tier.retry_damaged(&mut read));
+        match read.next_op() {
+            Some(op) => {
+                self.submit_blob(tier, tag, op);
+                self.reads.insert(tag.0, read);
+            }
+            None => self.shard.handle_blocks(now, tag, read.finish()),
+        }
     }
 }
 
@@ -161,6 +199,7 @@ pub struct Recovery {
 /// A running broker process.
 pub struct Process {
     units: Vec<DrivenShard>,
+    tier: Option<DrivenTier>,
     work: Vec<(u64, usize, Work)>,
     messages: VecDeque<(u64, ShardId, ShardId, ShardMessage)>,
     catalog: Catalog,
@@ -202,7 +241,12 @@ impl Process {
         for unit in &mut units {
             unit.shard.hello(clock.now(), epochs.clone());
         }
+        let tier = settings.tiering.as_ref().map(|tiering| {
+            let tier = Tier::open(Box::new(disk.handle()), tiering.options.config(epochs.to_vec(), rng.bits()))?;
+            Ok(tiering.drive(tier, rng.bits()))
+        });
         let process = Process {
+            tier: tier.transpose().map_err(|error| StartError::Open(OpenError::Media(error)))?,
             units,
             work: Vec::new(),
             messages: VecDeque::new(),
@@ -263,10 +307,47 @@ impl Process {
                     return;
                 }
             }
-            if !busy {
+            busy |= self.pump_tier(disk);
+            if !busy || disk.dead() {
                 return;
             }
         }
+    }
+
+    fn pump_tier(&mut self, disk: &SimDisk) -> bool {
+        let (now, mut busy) = (self.clock.now(), false);
+        let Some(mut tier) = self.tier.take() else { return false };
+        while let Some(event) = tier.poll_event(now.mono_us).filter(|_| !disk.dead()) {
+            busy = true;
+            match event {
+                Event::Run { shard, tag, op } => self.units[shard.0 as usize].blobs.submit(tag, op),
+                Event::Done { shard, tag, done } => {
+                    self.units[shard.0 as usize].blob_done(now, Some(&mut tier), tag, done)
+                }
+                Event::Evicted(name) => self.units[name.shard.0 as usize].shard.mark_evicted(name.number),
+                Event::ImagesWanted => tier.handle_images(now.wall_ms, self.images(), self.durable()),
+                Event::CheckpointWanted => self.request_checkpoint(),
+                Event::Refused(refusal) => panic!("the only data directory is refused: {refusal}"),
+                Event::Claimed | Event::Finished | Event::Warning(_) => {
+                    self.clock.note(22, [0; 3], format_args!("tier: {event:?}"))
+                }
+            }
+        }
+        self.tier = Some(tier);
+        busy
+    }
+
+    pub fn images(&self) -> Vec<ShardImage> {
+        self.units.iter().map(|unit| unit.shard.image()).collect()
+    }
+
+    pub fn epochs(&self) -> impl Iterator<Item = ShardEpoch> {
+        self.units.iter().map(|unit| unit.shard.epoch())
+    }
+
+    /// Starts the last backup of a clean stop.
+    pub fn finish_tiering(&mut self) {
+        self.tier.iter_mut().for_each(|driven| driven.tier.finish());
     }
 
     fn pump_unit(&mut self, index: usize) -> bool {
@@ -291,23 +372,12 @@ impl Process {
         }
         while let Some((tag, done)) = unit.blobs.poll_done() {
             self.clock.note(11, [index as u64, tag.0, 0], format_args!("shard {index} blob {} done", tag.0));
-            if matches!(done, BlobDone::Put(_) | BlobDone::PutPiece(_)) {
-                unit.puts_under_way -= 1;
-            }
             busy = true;
-            unit.touched = true;
-            let Some(mut read) = unit.reads.remove(&tag.0) else {
-                unit.shard.handle_blob(now, tag, done);
-                continue;
+            let for_shard = match &mut self.tier {
+                Some(tier) => tier.handle_local(unit.id, tag, done),
+                None => Some(done),
             };
-            read.take(done);
-            match read.next_op() {
-                Some(op) => {
-                    unit.blobs.submit(tag, op);
-                    unit.reads.insert(tag.0, read);
-                }
-                None => unit.shard.handle_blocks(now, tag, read.finish()),
-            }
+            for_shard.into_iter().for_each(|done| unit.blob_done(now, self.tier.as_mut(), tag, done));
         }
         while let Some(at) = self.work.iter().position(|(due, of, _)| *of == index && *due <= now.mono_us) {
             let (_, _, work) = self.work.remove(at);
@@ -402,10 +472,10 @@ impl Process {
                         self.clock.note(17, [name.number, tag.0, 0], format_args!("shard {index} puts {name}"));
                         unit.puts_under_way += 1;
                     }
-                    unit.blobs.submit(tag, op);
+                    unit.submit_blob(self.tier.as_mut(), tag, op);
                 }
                 Effect::Blocks(tag, read) => {
-                    unit.blobs.submit(tag, read.next_op().expect("a read has blocks"));
+                    unit.submit_blob(self.tier.as_mut(), tag, read.next_op().expect("a read has blocks"));
                     unit.reads.insert(tag.0, read);
                 }
                 Effect::Work(work) => {
@@ -440,7 +510,12 @@ impl Process {
         let messages = self.messages.iter().map(|(due, _, _, _)| *due);
         let now_us = self.clock.us();
         let prepare = self.units.iter().map(|unit| unit.prepare_us).filter(move |due| *due > now_us);
-        timers.chain(prepare).chain(work).chain(messages).min()
+        timers
+            .chain(prepare)
+            .chain(work)
+            .chain(messages)
+            .chain(self.tier.as_ref().and_then(DrivenTier::next_due_us))
+            .min()
     }
 
     /// Whether only timers are pending.

@@ -119,6 +119,13 @@ const LOOKED_FOR: &[(&str, &[&str])] = &[
     ("will cancelled by a return", MQTT),
     ("user left with records", QUEUES),
     ("queue with records over a restart", QUEUES),
+    ("evicted segment read", TIERED),
+    ("damaged piece left the cache", TIERED),
+    ("spill waited for an eviction", TIERED),
+    ("backup waited for lent slots", TIERED),
+    ("backup restored", TIERED),
+    ("old copy of the directory refused", TIERED),
+    ("fresh copy of the directory accepted", TIERED),
     ("damage refused at the start", ROT),
     ("damage reported to a reader", ROT),
     ("damage without effect", ROT),
@@ -161,6 +168,7 @@ const MQTT: &[&str] = &["mqtt"];
 const QUEUES: &[&str] = &["queues"];
 const CLUSTER: &[&str] = &["cluster"];
 const STORE: &[&str] = &["bucket", "cluster"];
+const TIERED: &[&str] = &["tiered"];
 const ROT: &[&str] = &["rot"];
 
 /// The paths that a scenario should reach over many seeds.

@@ -13,6 +13,7 @@ use crate::fleet::{self, Fleet, Layout};
 use crate::process::{HashAt, Output, Process, Settings, StartError};
 use crate::rng::Rng;
 use crate::sometimes::Sightings;
+use crate::tiered::audit::Audit;
 use kernel::shard::{OpenError, ShardFigures};
 use media::disk::FileName;
 use media::identity::IdentityError;
@@ -37,6 +38,8 @@ pub struct World {
     pub disk: SimDisk,
     pub sightings: Sightings,
     process: Option<Process>,
+    /// Set if the disk moves its segments to a bucket.
+    pub audit: Option<Audit>,
     /// Replaces the disk and its process.
     pub fleet: Option<Fleet>,
     /// The fleet dies after this many more pumps.
@@ -97,6 +100,7 @@ impl World {
             disk,
             sightings: Sightings::default(),
             process: None,
+            audit: None,
             fleet: None,
             fleet_fuse: None,
             settings,
@@ -202,6 +206,15 @@ impl World {
         }
     }
 
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The hash of a shard's state at a frame, if the run has recorded one.
+    pub fn live_hash(&self, shard: ShardId, lsn: Lsn) -> Option<u64> {
+        self.hashes[shard.0 as usize].get(&lsn).copied()
+    }
+
     /// Starts the process, retrying after crashes during recovery.
     ///
     /// # Errors
@@ -214,6 +227,8 @@ impl World {
         if std::mem::take(&mut self.failing_sync) {
             self.disk.set_knobs(self.knobs.clone());
         }
+        let tiering = self.audit.as_ref().map(|audit| audit.tiering.clone());
+        self.settings.tiering = tiering.filter(|tiering| self.lives >= tiering.options.local_lives);
         for attempt in 0..STARTS_MAX {
             let storm = self.storm_one_in != 0 && attempt < 8 && self.rng.once_in(self.storm_one_in);
             if storm {
@@ -291,6 +306,10 @@ impl World {
 
     /// Restarts one shard alone. Returns false if a disk fault stops the start; the caller then crashes the process.
     pub fn restart_shard(&mut self, shard: ShardId) -> bool {
+        // Tiered shards start only together.
+        if self.audit.is_some() {
+            return false;
+        }
         let restarted = self.process.as_mut().and_then(|process| process.restart_shard(&self.disk, shard).ok());
         let Some(found) = restarted.filter(|_| !self.disk.dead()) else { return false };
         self.sightings.saw("one shard restarted alone");
@@ -366,6 +385,7 @@ impl World {
 
     /// Ends all faults of the disk and the store, and crashes during recovery.
     pub fn heal(&mut self) {
+        self.audit.iter().for_each(|audit| audit.tiering.bucket.heal());
         self.fleet.iter().for_each(|fleet| fleet.bucket().heal());
         self.fleet_fuse = None;
         self.disk.heal();

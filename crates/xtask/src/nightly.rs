@@ -52,7 +52,8 @@ impl Step {
 const STEPS: &[Step] = &[
     step(45, "test"),
     step(10, "sim --planted"),
-    more(10, "sim kernel --require-sometimes", "--seeds", 150_000),
+    more(7, "sim kernel --require-sometimes", "--seeds", 100_000),
+    more(3, "sim tiered --shards 2 --require-sometimes", "--seeds", 3_000),
     more(8, "sim kernel --shards 2 --require-sometimes", "--seeds", 100_000),
     more(6, "sim kafka --require-sometimes", "--seeds", 20_000),
     more(7, "sim groups --shards 2 --require-sometimes", "--seeds", 5_000),

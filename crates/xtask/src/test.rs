@@ -272,6 +272,7 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "groups" | "compaction" | "queues" => [500, 300],
         "kafka" | "leases" => [300, 300],
         "rocketmq" | "mqtt" => [40, 40],
+        "tiered" => [60, 60],
         "meta" => [30, 30],
         _ => [80, 80],
     }

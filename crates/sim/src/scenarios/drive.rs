@@ -21,6 +21,7 @@ use crate::network::Arrival;
 use crate::process::Output;
 use crate::service::Service;
 use crate::sometimes::Sightings;
+use crate::tiered::audit::{self, Audit};
 use crate::world::{Death, Refused, World};
 use head_kafka::Kafka;
 use std::fmt::Debug;
@@ -68,11 +69,13 @@ pub fn play<R: Drive>(
         run.world().clock.trace_lines();
     }
     run.world().clients_alone = setup.clients_alone;
+    run.world().audit = setup.is_tiered.then(|| Audit::new(setup.seed, run.world().clock.clone()));
     if let Some(layout) = setup.layout {
         run.world().move_to_bucket(setup.seed, layout).spares_first_node = !R::REMOTE_CLIENTS;
     }
     let checked = guard(|| {
         how(&mut run, &plan)?;
+        audit::finish(run.world())?;
         let cluster = run.world().fleet.as_mut().filter(|_| setup.layout == Some(Layout::Cluster));
         cluster.map_or(Ok(()), Fleet::come_to_rest)
     });
@@ -124,6 +127,9 @@ pub trait Drive {
             self.run_for(planned.gap_us)?;
             self.world().clock.note(30, [*index as u64, 0, 0], format_args!("#{index} {:?}", planned.step));
             self.step(planned.step)?;
+            if let gap_us @ 1.. = audit::after_step(self.world(), *index)? {
+                self.run_for(gap_us)?;
+            }
             if let Some(gap_us) = self.world().fleet.as_ref().map(|fleet| fleet.gap_after(*index)) {
                 self.run_for(gap_us)?;
                 self.world().fleet.iter_mut().for_each(|fleet| fleet.strike_after(*index));

@@ -16,6 +16,7 @@ pub fn run(setup: &Setup) -> Outcome {
         super::kafka::run,
         super::compaction::run,
         super::rot::run,
+        super::tiered::run,
         super::nodes::bucket,
         super::nodes::cluster,
     ];

@@ -18,6 +18,7 @@ pub mod roaming;
 pub mod rocketmq;
 pub mod rot;
 pub mod shards;
+pub mod tiered;
 pub mod trouble;
 
 use crate::fleet::Layout;
@@ -38,6 +39,8 @@ pub struct Setup {
     pub trace: bool,
     /// Use only the checks that real clients could make.
     pub clients_alone: bool,
+    /// Move segments and backups to a bucket.
+    pub is_tiered: bool,
     /// Puts the log into a bucket that processes share in this way.
     pub layout: Option<Layout>,
 }
@@ -45,7 +48,7 @@ pub struct Setup {
 impl Setup {
     /// A seed's full plan with all checks.
     pub fn of(seed: u64, shard_count: u32) -> Setup {
-        Setup { seed, shard_count, keep: None, trace: false, clients_alone: false, layout: None }
+        Setup { seed, shard_count, keep: None, trace: false, clients_alone: false, is_tiered: false, layout: None }
     }
 
     /// Whether this operation of the plan runs.
@@ -141,6 +144,7 @@ pub const ALL: &[(&str, Run)] = &[
     ("line", line::run),
     ("rot", rot::run),
     ("shards", shards::run),
+    ("tiered", tiered::run),
     ("bucket", nodes::bucket),
     ("owners", nodes::owners),
     ("cluster", nodes::cluster),

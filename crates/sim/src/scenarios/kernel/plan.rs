@@ -170,6 +170,7 @@ pub fn draw_options(seed: u64, shard_count: u32) -> (Options, Rng) {
         volatile_bytes_max: 256 << 20,
         groups: GroupSettings::default(),
         coordinators: Vec::new,
+        tiering: None,
         work_us: rng.pick(&[0, 100, 5000]),
         message_us: rng.pick(&[0, 50, 2000]),
     };
