@@ -49,6 +49,9 @@ impl Shared {
         let (mut stored, mut list_us) = (None, 0);
         loop {
             if list_us <= self.io.now_us() {
+                if let Err(refusal) = self.put_constants().await {
+                    self.give_up(refusal).await;
+                }
                 self.list_blobs().await;
                 // Also store an unchanged backup again, in case somebody has deleted the object.
                 (stored, list_us) = (None, self.io.now_us() + LIST_INTERVAL_US);
@@ -80,16 +83,22 @@ impl Shared {
     async fn take_bucket(&self) -> Result<(), Refusal> {
         self.resume_claims().await?;
         // A cluster may have taken only some shards so far, and a new tiered claim would block the other shards.
-        let check = async |shard| handover::tiered_epoch(&self.io, shard).await.map(drop);
+        let check = async |shard| handover::tiered_epochs(&self.io, shard).await.map(drop);
         together(SHARDS_AT_ONCE, self.config.shards().map(&check)).await?;
         self.renew_claim(None).await;
         together(SHARDS_AT_ONCE, self.config.shards().map(|shard| self.claim_shard(shard))).await?;
         self.state().owns_bucket = true;
         self.emit(Event::Claimed);
+        Ok(())
+    }
+
+    /// Puts the missing objects among those that never change. A lifecycle rule deletes such old objects first.
+    async fn put_constants(&self) -> Result<(), Refusal> {
+        self.io.create(names::IDENTITY, self.identity()).await;
         if let Some(key) = self.config.master_key {
             self.io.create(names::MASTER_KEY, key.encode()).await;
         }
-        Ok(())
+        together(SHARDS_AT_ONCE, self.config.shards().map(|shard| self.claim_shard(shard))).await
     }
 
     async fn release_bucket(&self, contents: &Contents) {

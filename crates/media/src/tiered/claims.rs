@@ -17,6 +17,7 @@ use super::{Event, Refusal, Shared};
 use crate::bucket::names;
 use crate::disk::FileName;
 use crate::identity::{self, Identity};
+use bytes::Bytes;
 use model::planted::{Bug, planted};
 
 const DISK_RETRY_US: u64 = 2_000_000;
@@ -24,7 +25,6 @@ const DISK_RETRY_US: u64 = 2_000_000;
 impl Shared {
     /// Checks that the bucket belongs to this directory, and completes the previous process's last claim.
     pub(super) async fn resume_claims(&self) -> Result<(), Refusal> {
-        let (cluster_id, shard_count) = (self.config.cluster_id, self.config.epochs.len() as u32);
         let has_identity = self.check_identity().await?;
         let newest = formats::newest_claim(&self.io.list(formats::PREFIX).await);
         if planted(Bug::EpochOfCloneAccepted)
@@ -41,14 +41,18 @@ impl Shared {
         if newest + 1 < number {
             return Err(Refusal::OtherBucket);
         }
-        let identity = identity::encode(Identity { cluster_id, shard_count, made: true });
-        if !has_identity && !self.io.create(names::IDENTITY, identity).await {
+        if !has_identity && !self.io.create(names::IDENTITY, self.identity()).await {
             self.check_identity().await?;
         }
         match own {
             Some(own) => self.put_claim(&own).await,
             None => Ok(()),
         }
+    }
+
+    pub(super) fn identity(&self) -> Bytes {
+        let (cluster_id, shard_count) = (self.config.cluster_id, self.config.epochs.len() as u32);
+        identity::encode(Identity { cluster_id, shard_count, made: true })
     }
 
     /// Returns whether the bucket has an identity yet.

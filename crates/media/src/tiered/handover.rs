@@ -10,14 +10,20 @@ use super::{Refusal, Shared};
 use crate::bucket::names::{self, Name};
 use crate::bucket::objects::{Claim, Head, Kind};
 use model::{Lsn, ShardEpoch, ShardId};
+use std::collections::BTreeSet;
 
-/// Returns a shard's highest claimed epoch, or 0, unless a cluster made that claim.
-pub(super) async fn tiered_epoch(io: &Io, shard: ShardId) -> Result<ShardEpoch, Refusal> {
-    let listed = io.list(&names::claims(shard)).await;
-    match listed.iter().rev().find_map(|(key, _)| names::parse(key)) {
-        Some(Name::Claim { epoch, .. }) => check_tiered(io, names::claim(shard, epoch)).await.map(|()| epoch),
-        _ => Ok(ShardEpoch(0)),
+/// Returns a shard's claimed epochs, unless a cluster made the highest claim.
+pub(super) async fn tiered_epochs(io: &Io, shard: ShardId) -> Result<BTreeSet<ShardEpoch>, Refusal> {
+    let mut epochs = BTreeSet::new();
+    for (key, _) in io.list(&names::claims(shard)).await {
+        if let Some(Name::Claim { epoch, .. }) = names::parse(&key) {
+            epochs.insert(epoch);
+        }
     }
+    if let Some(highest) = epochs.last() {
+        check_tiered(io, names::claim(shard, *highest)).await?;
+    }
+    Ok(epochs)
 }
 
 async fn check_tiered(io: &Io, key: String) -> Result<(), Refusal> {
@@ -29,10 +35,10 @@ async fn check_tiered(io: &Io, key: String) -> Result<(), Refusal> {
 }
 
 impl Shared {
-    /// Claims the shard's epoch, and also the epochs of all starts without the bucket, because claims have no gaps.
+    /// Claims the shard's epoch, and fills the gaps that a lifecycle rule or a start without the bucket has left.
     pub(super) async fn claim_shard(&self, shard: ShardId) -> Result<(), Refusal> {
-        let (claimed, own) = (tiered_epoch(&self.io, shard).await?, self.config.epochs[shard.0 as usize]);
-        for epoch in (claimed.0 + 1..=own.0).map(ShardEpoch) {
+        let (claimed, own) = (tiered_epochs(&self.io, shard).await?, self.config.epochs[shard.0 as usize]);
+        for epoch in (1..=own.0).map(ShardEpoch).filter(|epoch| !claimed.contains(epoch)) {
             let (cluster_id, key) = (self.config.cluster_id, names::claim(shard, epoch));
             let claim = Claim { cluster_id, shard, epoch, node: 0, nonce: 0, tiered_epoch: epoch };
             if !self.io.create(&key, claim.encode()).await {

@@ -314,7 +314,8 @@ impl fmt::Display for Refusal {
             }
             Refusal::OtherBucket => {
                 "the bucket lacks this data directory's claims. Set bucket.url to the bucket and prefix that the \
-                 directory used before, and remove any lifecycle rule that deletes objects"
+                 directory used before, and remove any lifecycle rule that deletes objects. If the objects are gone \
+                 for good, delete the directory's file `tier` to go on without the evicted records"
             }
             Refusal::OtherCluster => {
                 "the bucket belongs to another cluster. Choose another prefix, or recover that cluster with \

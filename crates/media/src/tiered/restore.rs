@@ -109,7 +109,7 @@ async fn restore(io: &Io, options: RestoreOptions) -> Result<Restored, RestoreEr
 }
 
 async fn newest_backup(io: &Io) -> Result<(Claim, u64, Vec<ShardImage>), RestoreError> {
-    handover::tiered_epoch(io, ShardId::META).await.map_err(RestoreError::Refused)?;
+    handover::tiered_epochs(io, ShardId::META).await.map_err(RestoreError::Refused)?;
     // A running node can replace its backup between two of these requests.
     for _ in 1..DOWNLOADS_MAX {
         match fetch_backup(io).await {

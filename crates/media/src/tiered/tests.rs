@@ -68,7 +68,7 @@ impl Rig {
             part_bytes: 4_000,
             transfers_max: 2,
             spare_bytes: 1_000,
-            master_key: None,
+            master_key: Some([9; 32]),
             find_index: FIND_INDEX,
             seed: epoch.into(),
         };
@@ -237,6 +237,30 @@ fn the_hourly_listing_reports_an_evicted_segment_that_somebody_deleted() {
 }
 
 #[test]
+fn a_running_node_replaces_every_expired_object_that_the_disk_holds() {
+    let first = Rig::new();
+    let mut rig = first.start(&first.disk, 2);
+    rig.spill(1..2);
+    rig.wait(AGE_US);
+    let expired = [names::IDENTITY, names::MASTER_KEY, &names::claim(SHARD, ShardEpoch(1)), &names::blob(segment(1))]
+        .map(|key| rig.bucket.borrow_mut().objects.remove_entry(key).unwrap());
+    rig.wait(3_600 * SECOND);
+    for (key, object) in expired {
+        assert_eq!(rig.bucket.borrow().objects.get(&key), Some(&object), "{key}");
+    }
+}
+
+#[test]
+fn a_directory_without_its_claim_goes_on_in_an_emptied_bucket_and_names_the_loss() {
+    let mut rig = Rig::new();
+    rig.spill(1..10);
+    rig.bucket.borrow_mut().objects.clear();
+    run(&mut rig.disk, DiskOp::Remove { file: FileName::Tier }).unwrap();
+    let rig = rig.start(&rig.disk, 2);
+    assert!(rig.has_warned(&names::blob(segment(1))) && rig.object(9).is_some());
+}
+
+#[test]
 fn an_object_stays_until_a_backup_no_longer_needs_the_object() {
     let mut rig = Rig::new();
     rig.spill(1..10);
@@ -245,7 +269,7 @@ fn an_object_stays_until_a_backup_no_longer_needs_the_object() {
     rig.wait(10 * SECOND);
     assert_eq!((rig.disk_bytes(), rig.restore(true).unwrap().1.segment_count), (0, 9));
     rig.wait(AGE_US / 2);
-    assert_eq!(rig.bucket.borrow().objects.len(), 4, "the identity, the shard's claim, one claim and one backup");
+    assert_eq!(rig.bucket.borrow().objects.len(), 5, "the identity, the key, two claims and one backup");
 }
 
 #[test]
