@@ -10,6 +10,8 @@ use std::fmt;
 const WORDS_CHARS_MAX: usize = 400;
 /// Status 400 with one of these codes reports a request that was damaged or slow on its way.
 const PASSING_CODES: [&str; 4] = ["RequestTimeout", "IncompleteBody", "BadDigest", "XAmzContentSHA256Mismatch"];
+/// Objects in these storage classes stay readable without a restore.
+const INSTANT_CLASSES: [&str; 4] = ["STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR"];
 
 /// A response other than 2xx. The rest of the body is dropped, because the body may repeat the session token.
 #[derive(Debug)]
@@ -33,6 +35,8 @@ impl Rejection {
             (409, _) => return StoreError::Conflict,
             (404, "") | (408 | 416 | 429 | 499 | 500 | 502.., _) => return StoreError::Unavailable(self.to_string()),
             (_, code) if PASSING_CODES.contains(&code) => return StoreError::Unavailable(self.to_string()),
+            // The key service of an encrypted bucket throttles with status 400.
+            (_, code) if code.ends_with("ThrottlingException") => return StoreError::Unavailable(self.to_string()),
             (_, "NoSuchBucket") => "Create the bucket, or correct bucket.url and bucket.endpoint",
             (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch") => "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
             (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId" | "TokenRefreshRequired") => {
@@ -65,8 +69,11 @@ pub fn harmful_rules(configuration: &str, prefix: &str) -> Vec<String> {
         let scope = element(rule, "Prefix").unwrap_or_default();
         // A rule that selects by tag never matches, because the node sets no tags.
         let applies = (prefix.starts_with(scope) || scope.starts_with(prefix)) && !rule.contains("<Tag>");
-        // Only expirations and transitions of current objects have these two elements.
-        let acts = rule.contains("<Days>") || rule.contains("<Date>");
+        // An expiration without a time removes only delete markers.
+        let expires = |action: &str| action.contains("<Days>") || action.contains("<Date>");
+        let archives = |action: &str| !INSTANT_CLASSES.contains(&element(action, "StorageClass").unwrap_or_default());
+        let acts = sections(rule, "Expiration").into_iter().any(expires)
+            || sections(rule, "Transition").into_iter().any(archives);
         element(rule, "Status") == Some("Enabled") && applies && acts
     };
     let rules = configuration.split("<Rule>").skip(1).filter(is_harmful);
@@ -84,6 +91,12 @@ pub fn printable(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_control()).take(WORDS_CHARS_MAX).collect()
 }
 
+/// The contents of all elements with this name, including their children.
+fn sections<'a>(text: &'a str, name: &str) -> Vec<&'a str> {
+    let (start, end) = (format!("<{name}>"), format!("</{name}>"));
+    text.split(&start).skip(1).filter_map(|rest| Some(rest.split_once(&end)?.0)).collect()
+}
+
 fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
 }
@@ -93,9 +106,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_throttled_key_service_needs_no_operator() {
+        let rejection = Rejection::read(400, b"<Error><Code>KMS.ThrottlingException</Code></Error>");
+        assert!(matches!(rejection.to_error(), StoreError::Unavailable(_)));
+    }
+
+    #[test]
     fn only_rules_that_touch_our_current_objects_are_harmful() {
         let expire = "<Expiration><Days>7</Days></Expiration>";
+        let cool = "<Transition><Days>30</Days><StorageClass>STANDARD_IA</StorageClass></Transition>";
         let rules = [
+            ("cheaper", "Enabled", "", cool),
             ("everything", "Enabled", "", expire),
             ("inside", "Enabled", "prod/0000/", "<Transition><Date>2030-01-01</Date></Transition>"),
             ("neighbour", "Enabled", "production/", expire),
