@@ -9,12 +9,13 @@
 //! Must not know: whether the bucket's value suits this node.
 //! Invariants:
 //! - The first put-if-absent decides, and every node returns the value that the node read from the bucket.
-//! - A bucket with claims never gets a new identity, because the existing log would then look like a stranger's.
+//! - A bucket with claims or heartbeats never gets a new identity, because the existing data would look foreign.
 
 use super::names;
 use super::retry::Retrier;
 use super::store::{Answer, Outcome, Request, RequestId, Span, StoreClient, StoreError};
 use crate::identity::{self, Identity};
+use crate::tiered::formats;
 use bytes::Bytes;
 use model::ShardId;
 use model::crc::crc32c;
@@ -111,6 +112,8 @@ pub struct Agreement<T> {
     proposal: Option<T>,
     /// A claim or a put has shown that the object was written.
     must_exist: bool,
+    /// The unlisted prefixes whose objects would show that the value existed.
+    evidence: Vec<String>,
     reads: u32,
     done: Option<Result<T, SetupError>>,
 }
@@ -119,7 +122,10 @@ impl<T: Shared> Agreement<T> {
     /// Without a `proposal`, the machine writes nothing.
     pub fn new(seed: u64, patience_us: u64, proposal: Option<T>) -> Agreement<T> {
         let requests = Retrier::new(seed, patience_us);
-        let mut agreement = Agreement { requests, proposal, must_exist: false, reads: 0, done: None };
+        // Heartbeats and tiered claims are always young, so they outlast a lifecycle rule.
+        let prefixes = vec![names::NODES.to_owned(), formats::PREFIX.to_owned(), names::shard(ShardId::META)];
+        let evidence = if T::PRECEDES_CLAIMS { prefixes } else { Vec::new() };
+        let mut agreement = Agreement { requests, proposal, evidence, must_exist: false, reads: 0, done: None };
         agreement.read();
         agreement
     }
@@ -135,7 +141,12 @@ impl<T: Shared> Agreement<T> {
         self.requests.send((), Request::Get { key: T::KEY.to_owned(), span: Span::Range { at: 0, len: 4096 } });
     }
 
+    /// Proposes the value once every prefix with evidence has proved empty.
     fn propose(&mut self) -> Result<(), SetupError> {
+        if let Some(prefix) = self.evidence.pop() {
+            self.requests.send((), Request::List { prefix, after: None });
+            return Ok(());
+        }
         let parts = vec![self.proposal.take().ok_or(SetupError::Absent)?.encode()];
         self.requests.send((), Request::Create { key: T::KEY.to_owned(), parts });
         Ok(())
@@ -149,9 +160,6 @@ impl<T: Shared> Agreement<T> {
                 Err(why) => return Err(SetupError::Invalid(why)),
             },
             Answer::Missing if self.must_exist => return Err(SetupError::Deleted),
-            Answer::Missing if T::PRECEDES_CLAIMS => {
-                self.requests.send((), Request::List { prefix: names::shard(ShardId::META), after: None });
-            }
             Answer::Missing => self.propose()?,
             Answer::Listed(objects) if objects.is_empty() => self.propose()?,
             // Listed objects may come from a node that created the value after the first read.
@@ -211,7 +219,7 @@ mod tests {
 
     #[test]
     fn two_nodes_agree_wherever_one_overtakes_the_other() {
-        for overtaken_at in 0..4 {
+        for overtaken_at in 0..6 {
             let (mut store, mut steps, mut rival) = (MemoryStore::new(), 0.., None);
             let mine = agree(Some(cluster(1)), |request| {
                 if steps.next() == Some(overtaken_at) {
@@ -233,6 +241,15 @@ mod tests {
             for proposal in [Some([1; 32]), Some([2; 32]), None] {
                 assert_eq!(agree(proposal), Ok([1; 32]), "seed {seed}");
             }
+        }
+    }
+
+    #[test]
+    fn no_second_cluster_starts_beside_a_node_whose_old_objects_have_expired() {
+        for young in [names::node(0), formats::claim_key(9)] {
+            let mut store = MemoryStore::new();
+            store.objects.insert(young, Bytes::new());
+            assert_eq!(agree(Some(cluster(1)), |request| Ok(store.apply(request))), Err(SetupError::Deleted));
         }
     }
 

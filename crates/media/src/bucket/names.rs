@@ -9,6 +9,7 @@
 //! node/<id>                     a member's heartbeat
 //! <shard>/claim/<epoch>         the owner of an epoch
 //! <shard>/wal/<epoch>/<seq>     a log object
+//! <shard>/mark                  the head of a recent log object
 //! <shard>/ckpt/<epoch>-<count>  a checkpoint
 //! <shard>/seg/<epoch>-<count>   a segment
 //! ```
@@ -68,6 +69,10 @@ pub fn wal_epoch(shard: ShardId, epoch: ShardEpoch) -> String {
 
 pub fn wal(shard: ShardId, epoch: ShardEpoch, seq: u64) -> String {
     format!("{}{seq:016x}", wal_epoch(shard, epoch))
+}
+
+pub fn mark(id: ShardId) -> String {
+    format!("{}mark", shard(id))
 }
 
 /// The prefix of a shard's blobs of one kind.

@@ -14,5 +14,5 @@ pub mod login_queue;
 pub mod logins;
 pub mod operator_token;
 pub mod passwords;
-mod private_file;
+pub mod private_file;
 mod sasl;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 //! Drives the machines of `media::bucket` against a real object store.
 
+pub mod affiliation;
 pub mod host;
 pub mod reads;
 mod shard_io;

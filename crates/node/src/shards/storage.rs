@@ -10,7 +10,8 @@
 //! ```
 //! In a bucket, a start recovers nothing: each shard opens later, on the node that claims the shard.
 
-use crate::bucket::store::{ConnectError, Purpose, Store};
+use crate::bucket::affiliation;
+use crate::bucket::store::{Purpose, Store};
 use crate::heads;
 use crate::process::clock::Clock;
 use crate::process::random;
@@ -185,9 +186,11 @@ impl Storage {
         if let Some(own) = identity::read(&mut disk).map_err(|error| format!("data directory {dir}: {error}"))? {
             check_copied(settings, &own, &store)?;
         }
+        affiliation::check(&settings.data_dir, &store)?;
         let shard_count = settings.shards.unwrap_or(BUCKET_SHARDS_DEFAULT);
         let identity = store.connect(Purpose::Bucket { shard_count }).map_err(|error| error.to_string())?;
         check_shard_count(settings, &identity, &format!("the cluster in {store}"))?;
+        affiliation::remember(&settings.data_dir, &identity.cluster_id)?;
         Ok(Storage {
             cluster_id: base64_url(&identity.cluster_id),
             settings: settings.clone(),
@@ -427,11 +430,10 @@ fn check_shard_count(settings: &StorageSettings, identity: &Identity, place: &st
 
 /// Refuses a directory with data that never reached the bucket. The operator would otherwise find an empty broker.
 fn check_copied(settings: &StorageSettings, own: &Identity, store: &Store) -> Result<(), String> {
-    let finding = match store.connect(Purpose::Read) {
-        Ok(found) if found.cluster_id == own.cluster_id => return Ok(()),
-        Ok(_) => "the prefix belongs to another cluster".to_owned(),
-        Err(ConnectError::Refused(why)) => why,
-        Err(ConnectError::Away(why)) => return Err(why),
+    let finding = match store.find_identity().map_err(|error| error.to_string())? {
+        Some(found) if found.cluster_id == own.cluster_id => return Ok(()),
+        Some(_) => format!("{store} belongs to another cluster"),
+        None => format!("{store} holds no Polylog data"),
     };
     Err(format!(
         "data directory {} holds data that is not in the bucket ({finding}). To move the data, run once with storage = \

@@ -273,10 +273,25 @@ fn a_damaged_shard_is_named_and_claimed_once_while_the_other_shard_serves() {
 }
 
 #[test]
+fn a_node_founds_no_empty_cluster_in_a_prefix_that_lacks_its_cluster() {
+    let (Some(bucket), Some(empty), dir) = (Bucket::new(), Bucket::new(), TestDir::new()) else { return };
+    start(&dir, "node", &bucket).kill();
+    let (code, error) = refused(&command(&dir, "node", empty.env(), 1).output().unwrap());
+    assert!(code == 1 && error.contains("holds no cluster") && empty.keys("").is_empty(), "{code}: {error}");
+    std::fs::remove_file(dir.path().join("node/cluster.id")).unwrap();
+    start(&dir, "node", &empty).kill();
+    let (code, error) = refused(&command(&dir, "node", bucket.env(), 1).output().unwrap());
+    assert!(code == 1 && error.contains("holds the cluster"), "{code}: {error}");
+}
+
+#[test]
 fn a_directory_with_local_data_is_not_mistaken_for_a_new_cluster() {
     let (Some(bucket), dir) = (Bucket::new(), TestDir::new()) else { return };
     assert_eq!(Node::start(&dir.path().join("local")).terminate(), 0);
     let (code, error) = refused(&command(&dir, "local", bucket.env(), 1).output().unwrap());
     assert!(code == 1 && error.contains("holds data that is not in"), "{code}: {error}");
+    let mut stranger = command(&dir, "local", bucket.env(), 1);
+    let (_, error) = refused(&stranger.env("AWS_SECRET_ACCESS_KEY", "wrong").output().unwrap());
+    assert!(error.contains("SignatureDoesNotMatch") && !error.contains("holds data"), "{error}");
     assert!(bucket.keys("").is_empty());
 }

@@ -4,23 +4,25 @@
 //! Owns: the checks before the claim. Must not know: why the shard is wanted.
 //!
 //! ```text
-//! list the later claims, read the current claim -> after a tiered epoch: read its release -> put the claim
+//! list the later claims, read the first and the current claim -> after a tiered epoch: read its release
+//! -> put the claim
 //! ```
 //! Invariant: a claimant with a stale belief writes nothing, so two rivals never depose each other in turn.
 
-use super::requests::{Found, Job, Reply, Requests, deleted};
+use super::requests::{FIRST_EPOCH, Found, Job, Reply, Requests, deleted};
 use super::terms::{End, OwnerConfig};
 use crate::bucket::names::{self, Name};
 use crate::bucket::objects::{Claim, Kind};
 use crate::bucket::store::Request;
 use model::ShardEpoch;
+use std::collections::BTreeSet;
 
 pub(super) struct Claiming {
     after: ShardEpoch,
     mine: Claim,
     /// The claim is sent when this many more checks have passed.
-    checks_left: u8,
-    /// A failed check of the current claim. The failure counts only if no later claim exists.
+    checks_left: usize,
+    /// A failed check of an earlier claim. The failure counts only if no later claim exists.
     objection: Option<End>,
 }
 
@@ -29,11 +31,12 @@ impl Claiming {
         let OwnerConfig { shard, cluster_id, node, nonce, after, .. } = *config;
         let list = Request::List { prefix: names::claims(shard), after: Some(names::claim(shard, after)) };
         requests.send(Job::ListClaims, list);
-        if after.0 > 0 {
-            requests.get_claim(Job::ReadClaim(after), after);
-        }
+        // The first claim expires first, so its absence reveals a log that has expired without a trace.
+        let mut earlier = BTreeSet::from([FIRST_EPOCH.min(after), after]);
+        earlier.remove(&ShardEpoch(0));
+        earlier.iter().for_each(|epoch| requests.get_claim(Job::ReadClaim(*epoch), *epoch));
         let mine = Claim { cluster_id, shard, epoch: config.epoch(), node, nonce, tiered_epoch: ShardEpoch(0) };
-        Claiming { after, mine, checks_left: 1 + u8::from(after.0 > 0), objection: None }
+        Claiming { after, mine, checks_left: 1 + earlier.len(), objection: None }
     }
 
     /// Returns the claim once the claim has landed.
@@ -44,7 +47,7 @@ impl Claiming {
                 Some(Name::Claim { epoch, .. }) => requests.get_claim(Job::ReadClaim(epoch), epoch),
                 _ => self.checked(None, requests)?,
             },
-            (Job::ReadClaim(epoch), found) if epoch == self.after => self.check_current(found, requests)?,
+            (Job::ReadClaim(epoch), found) if epoch <= self.after => self.check_earlier(epoch, found, requests)?,
             (Job::Read(_), found) => self.checked(self.objection_to_tiered(found), requests)?,
             (_, Found::Done) => return Ok(Some(self.mine)),
             (_, Found::Taken) => requests.get_claim(Job::ReadClaim(self.mine.epoch), self.mine.epoch),
@@ -58,8 +61,9 @@ impl Claiming {
         Ok(None)
     }
 
-    fn check_current(&mut self, found: Found, requests: &mut Requests) -> Result<(), End> {
+    fn check_earlier(&mut self, epoch: ShardEpoch, found: Found, requests: &mut Requests) -> Result<(), End> {
         match found {
+            Found::Claim(_) if epoch < self.after => self.checked(None, requests),
             Found::Claim(current) => {
                 self.mine.tiered_epoch = current.tiered_epoch;
                 if current.tiered_epoch != current.epoch {
@@ -69,7 +73,7 @@ impl Claiming {
                 Ok(())
             }
             Found::Damaged(why) => self.checked(Some(End::Damaged(why)), requests),
-            _ => self.checked(Some(self.missing(self.after)), requests),
+            _ => self.checked(Some(self.missing(epoch)), requests),
         }
     }
 

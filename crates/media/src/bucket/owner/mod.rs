@@ -14,6 +14,7 @@
 //! - Every delete waits for a fresh look that finds no later claim (R6), and so does every report of damage (R8).
 //! - The answer windows of two owners of a shard never overlap.
 
+mod canary;
 mod claim;
 mod lease;
 mod requests;
@@ -28,6 +29,7 @@ pub use terms::{End, Event, OwnerConfig, Tuning};
 use super::blobs::BucketBlobs;
 use super::retry::FOREVER;
 use super::store::{Outcome, Request, RequestId, StoreClient, StoreError};
+use canary::Canary;
 use claim::Claiming;
 use lease::Lease;
 use model::media::{BlobName, BlobOp, BlobTag, WalDone, WalOp};
@@ -51,6 +53,7 @@ pub struct Owner {
     requests: Requests,
     blobs: BucketBlobs,
     lease: Lease<Guarded>,
+    canary: Canary,
     resume: Option<Result<Resume, String>>,
     claim_took_us: u64,
     /// Every earlier owner's lease has expired by this time.
@@ -85,6 +88,7 @@ impl Owner {
             requests,
             blobs: BucketBlobs::new(!config.nonce, FOREVER).with_part_bytes(config.tuning.part_bytes),
             lease: Lease::new(&config),
+            canary: Canary::default(),
             resume: None,
             claim_took_us: 0,
             answers_from_us: 0,
@@ -138,12 +142,13 @@ impl Owner {
     /// command wait outside this window.
     pub fn answer_window(&self) -> Range<u64> {
         let is_open = matches!(&self.phase, Phase::Writing(writer) if writer.is_open());
-        if is_open && !self.is_releasing { self.answers_from_us..self.lease.until_us() } else { 0..0 }
+        let until_us = self.lease.until_us().min(self.canary.trusted_until_us);
+        if is_open && !self.is_releasing { self.answers_from_us..until_us } else { 0..0 }
     }
 
     /// The start and the last error of the longest failure among the requests for claims and log objects.
     pub fn trouble(&self) -> Option<&(u64, StoreError)> {
-        self.requests.trouble()
+        self.canary.trouble.as_ref().or(self.requests.trouble())
     }
 
     pub fn poll_event(&mut self) -> Option<Event> {
@@ -184,6 +189,7 @@ impl Owner {
             Phase::TakingOver(_) => self.take_over(now_us).unwrap_or_else(|why| self.doubt(why)),
             Phase::Writing(writer) => {
                 writer.step(now_us, &mut self.requests);
+                self.canary.step(now_us, writer.newest, &mut self.requests);
                 // A release also vouches for the leases of all earlier owners.
                 if self.is_releasing && now_us >= self.answers_from_us {
                     writer.try_release(now_us, &mut self.requests);
@@ -219,9 +225,12 @@ impl Owner {
         match (&mut self.phase, reply.job) {
             (Phase::Ended, _) => {}
             (_, Job::Look(look)) => self.lease.handle(now_us, look, &reply)?,
+            (_, Job::Canary) => self.canary.handle(self.config.shard, reply),
             (Phase::Claiming(claiming), _) => {
-                self.claim_took_us = now_us.saturating_sub(reply.sent_us).min(FIRST_PUT_US_MAX);
+                let sent_us = reply.sent_us;
+                self.claim_took_us = now_us.saturating_sub(sent_us).min(FIRST_PUT_US_MAX);
                 if let Some(claim) = claiming.handle(reply, &mut self.requests)? {
+                    self.canary.trust(sent_us);
                     self.answers_from_us = now_us + self.config.tuning.successor_wait_us;
                     self.phase =
                         Phase::TakingOver(TakeOver::begin(self.config, claim.tiered_epoch, &mut self.requests));

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 const BAD_READS_MAX: u32 = 8;
 /// S3's limit for one request.
 const DELETED_KEYS_MAX: usize = 1_000;
+pub(super) const FIRST_EPOCH: ShardEpoch = ShardEpoch(1);
 
 /// The epoch and the number of a log object.
 pub(super) type Place = (ShardEpoch, u64);
@@ -30,6 +31,10 @@ pub(super) enum Job {
     PutClaim,
     /// Asks for the next epoch's claim. A failed look is not repeated, because the lease sends new looks.
     Look(u64),
+    /// Asks for the first claim. Like a look, a failed attempt is not repeated.
+    Canary,
+    ReadMark,
+    PutMark,
     ListLog,
     Read(Place),
     ReadHead(Place),
@@ -47,7 +52,7 @@ pub(super) enum Found {
     Missing,
     Listed(Vec<(String, u64)>),
     Claim(Claim),
-    /// `ReadHead` brings no frames.
+    /// `ReadHead` and `ReadMark` bring no frames.
     Object(Head, Vec<Bytes>),
     Damaged(String),
     /// One attempt has failed, and the job goes on.
@@ -160,7 +165,7 @@ impl Requests {
             Found::Unknown(error) => {
                 let since_us = self.failing.get(&family(job)).map_or(now_us, |(since_us, _)| *since_us);
                 self.failing.insert(family(job), (since_us, error.clone()));
-                if !matches!(job, Job::Look(_)) {
+                if !matches!(job, Job::Look(_) | Job::Canary) {
                     let failures = failures.saturating_add(1);
                     let due_us = now_us + backoff_us(failures, error, &mut self.random);
                     self.attempts.send_at(due_us, Attempt { failures, ..tag }, request);
@@ -174,7 +179,7 @@ impl Requests {
     fn verify(&self, job: Job, request: &Request, answer: Answer) -> Found {
         let key = request.key();
         match (request, answer) {
-            (Request::Create { .. } | Request::Delete { .. }, Answer::Done) => Found::Done,
+            (Request::Create { .. } | Request::Overwrite { .. } | Request::Delete { .. }, Answer::Done) => Found::Done,
             (Request::Create { .. }, Answer::Taken) => Found::Taken,
             (Request::List { .. }, Answer::Listed(keys)) => Found::Listed(keys),
             (Request::Get { .. }, Answer::Missing) => Found::Missing,
@@ -188,10 +193,11 @@ impl Requests {
     /// Accepts only an object that was written for its key.
     fn decode(&self, job: Job, bytes: &Bytes) -> Option<Found> {
         let home = (self.config.cluster_id, self.config.shard);
-        let head = |place| {
-            Head::decode(bytes).filter(|head| (head.cluster_id, head.shard) == home && (head.epoch, head.seq) == place)
-        };
+        let any_head = || Head::decode(bytes).filter(|head| (head.cluster_id, head.shard) == home);
+        let head = |place| any_head().filter(|head| (head.epoch, head.seq) == place);
         match job {
+            Job::Canary => self.decode(Job::ReadClaim(FIRST_EPOCH), bytes),
+            Job::ReadMark => Some(Found::Object(any_head()?, Vec::new())),
             Job::ReadClaim(epoch) => Claim::decode(bytes)
                 .filter(|claim| (claim.cluster_id, claim.shard) == home && claim.epoch == epoch)
                 .map(Found::Claim),
@@ -208,5 +214,5 @@ fn family(job: Job) -> Job {
 
 /// The report for an object that must exist.
 pub(super) fn deleted(key: &str) -> String {
-    format!("{key} was deleted from the bucket; restore that object, and remove any lifecycle rule from the prefix")
+    format!("{key} was deleted from the bucket; remove any lifecycle rule, and restore all deleted objects")
 }

@@ -17,7 +17,7 @@ use super::requests::{Found, Job, Place, Reply, Requests, deleted};
 use super::terms::OwnerConfig;
 use crate::bucket::names::{self, Name};
 use crate::bucket::objects::{HEAD_BYTES, Head, Kind};
-use crate::bucket::store::Request;
+use crate::bucket::store::{Request, Span};
 use bytes::Bytes;
 use model::planted::{Bug, planted};
 use model::{Lsn, ShardEpoch};
@@ -55,20 +55,28 @@ pub(super) struct TakeOver {
     at: Option<Place>,
     /// The place that was read again after the proof that its object existed.
     reread: Option<Place>,
+    /// The mark proves that the log was unbroken up to this place.
+    mark: Option<Place>,
     log: Inherited,
 }
 
 impl TakeOver {
     pub fn begin(config: OwnerConfig, tiered_epoch: ShardEpoch, requests: &mut Requests) -> TakeOver {
         requests.send(Job::ListLog, Request::List { prefix: names::wals(config.shard), after: None });
-        let (wanted, old_markers, read, log) = Default::default();
-        TakeOver { config, tiered_epoch, requests_open: 1, wanted, old_markers, read, at: None, reread: None, log }
+        requests.send(Job::ReadMark, Request::Get { key: names::mark(config.shard), span: Span::Whole });
+        let (wanted, old_markers, read, at, reread, mark, log) = Default::default();
+        TakeOver { config, tiered_epoch, requests_open: 2, wanted, old_markers, read, at, reread, mark, log }
     }
 
     pub fn handle(&mut self, reply: Reply) -> Result<(), String> {
         match (reply.job, reply.found) {
             (_, Found::Unknown(_)) => return Ok(()),
             (_, Found::Listed(keys)) => self.take_listing(&keys)?,
+            (Job::ReadMark, Found::Object(head, _)) => {
+                self.check_earlier(head.epoch)?;
+                self.mark = Some((head.epoch, head.seq));
+            }
+            (Job::ReadMark, Found::Damaged(why)) => return Err(why),
             (Job::Read(place), Found::Object(head, frames)) => drop(self.read.insert(place, Ok((head, frames)))),
             (Job::Read(place), Found::Damaged(why)) => drop(self.read.insert(place, Err(why))),
             (Job::Put(place), Found::Done) => drop(self.read.insert(place, Ok((self.fence(place), Vec::new())))),
@@ -169,11 +177,11 @@ impl TakeOver {
         Ok(())
     }
 
-    /// Puts a fence at a place without an object, unless the checkpoint or a later object proves that one existed.
+    /// Puts a fence at an empty place, unless the checkpoint, the mark or a later object proves that an object existed.
     fn close_gap(&mut self, place: Place, from: Lsn, requests: &mut Requests) -> Result<(), String> {
         let (epoch, seq) = place;
         let has_witness = self.heads(epoch).any(|head| head.seq.saturating_sub(head.in_flight.into()) > seq);
-        if self.log.next < from || has_witness {
+        if self.log.next < from || has_witness || Some(place) <= self.mark {
             if self.reread.replace(place) == Some(place) {
                 return Err(format!(
                     "{} (the log needs frame {})",

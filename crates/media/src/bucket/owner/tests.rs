@@ -2,6 +2,7 @@
 //! Owners on a store with a fixed latency. `rivals.rs` adds faults, and `contract.rs` runs the WAL's contract.
 
 mod contract;
+mod expiry;
 mod rivals;
 
 use super::*;
@@ -353,9 +354,11 @@ fn a_tiered_bucket_is_taken_over_only_after_a_clean_stop() {
     for next in [Lsn(0), Lsn(8)] {
         let mut world = World { checkpoint: (2, 7), ..World::default() };
         let epoch = ShardEpoch(3);
-        let claim = Claim { cluster_id: CLUSTER, shard: SHARD, epoch, node: 0, nonce: 0, tiered_epoch: epoch };
-        world.store.objects.insert(names::claim(SHARD, epoch), claim.encode());
-        assert!(matches!(world.take_over(3).end, Some(End::Refused(_))) && world.store.objects.len() == 1);
+        for epoch in (1..=epoch.0).map(ShardEpoch) {
+            let claim = Claim { cluster_id: CLUSTER, shard: SHARD, epoch, node: 0, nonce: 0, tiered_epoch: epoch };
+            world.store.objects.insert(names::claim(SHARD, epoch), claim.encode());
+        }
+        assert!(matches!(world.take_over(3).end, Some(End::Refused(_))) && world.store.objects.len() == 3);
         world.store.objects.insert(key(3, 1), Head::marker(Kind::Release, CLUSTER, SHARD, epoch, 1, next).encode());
         assert!(world.write(3, 2).owner.answer_window().contains(&world.now_us));
         assert_eq!(world.take_over(4).inherited(), [8, 9]);

@@ -48,6 +48,8 @@ pub(super) struct Writer {
     puts: VecDeque<Put>,
     /// Each durable object with frames, and the lowest trim that makes the object obsolete.
     stored: VecDeque<(Place, Lsn)>,
+    /// The head of the newest durable object.
+    pub newest: Option<Head>,
     is_spill_wanted: bool,
     /// The kernel has got `Free` since the last put.
     is_offered: bool,
@@ -71,6 +73,7 @@ impl Writer {
             staged: VecDeque::new(),
             puts: VecDeque::new(),
             stored: objects.into_iter().map(|place| (place, next)).collect(),
+            newest: None,
             is_spill_wanted: false,
             is_offered: true,
             gather_until_us: 0,
@@ -210,6 +213,7 @@ impl Writer {
             self.puts.iter_mut().for_each(|put| put.has_landed = true);
         }
         while let Some(Put { head, .. }) = self.puts.pop_front_if(|put| put.has_landed) {
+            self.newest = Some(head);
             match head.kind {
                 Kind::Open => self.events.extend(self.opening.take().map(Event::Opened)),
                 Kind::Frames => {

@@ -64,6 +64,11 @@ impl Store {
         Ok(identity)
     }
 
+    /// Returns `None` for an unused prefix. Blocks, and writes nothing.
+    pub fn find_identity(&self) -> Result<Option<Identity>, ConnectError> {
+        self.agree(None)
+    }
+
     /// Returns the bucket's master key, after storing the `proposal` in a bucket without a key. Blocks.
     pub fn master_key(&self, proposal: Option<[u8; 32]>) -> Result<Option<[u8; 32]>, ConnectError> {
         self.agree(proposal)
