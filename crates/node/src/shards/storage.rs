@@ -12,6 +12,7 @@
 
 use crate::bucket::affiliation;
 use crate::bucket::store::{Purpose, Store};
+use crate::bucket::tiering::Completion;
 use crate::heads;
 use crate::process::clock::Clock;
 use crate::process::random;
@@ -431,8 +432,9 @@ fn check_shard_count(settings: &StorageSettings, identity: &Identity, place: &st
 /// Refuses a directory with data that never reached the bucket. The operator would otherwise find an empty broker.
 fn check_copied(settings: &StorageSettings, own: &Identity, store: &Store) -> Result<(), String> {
     let finding = match store.find_identity().map_err(|error| error.to_string())? {
-        Some(found) if found.cluster_id == own.cluster_id => return Ok(()),
-        Some(_) => format!("{store} belongs to another cluster"),
+        Some(found) if found.cluster_id != own.cluster_id => format!("{store} belongs to another cluster"),
+        Some(_) if Completion::of(&settings.data_dir).is_recorded() => return Ok(()),
+        Some(_) => "the last run did not complete the bucket".to_owned(),
         None => format!("{store} holds no Polylog data"),
     };
     Err(format!(

@@ -161,6 +161,26 @@ fn records_move_from_local_to_tiered_storage_and_from_there_back_or_on_to_a_clus
 }
 
 #[test]
+fn records_from_a_run_without_the_bucket_keep_the_directory_from_joining_a_cluster() {
+    let Some(bucket) = Bucket::new() else { return };
+    let (dir, proxy) = (TestDir::new(), bucket.proxy());
+    let member = || {
+        let mut command = serve(&dir.data());
+        command.args(["--storage", "bucket"]).envs(bucket.env());
+        command
+    };
+    assert_eq!(Node::from(tiered(&dir.data(), bucket.env())).terminate(), 0);
+    proxy.set(Fault::Expired);
+    let mut node = Node::from(tiered(&dir.data(), proxy.env()));
+    produce(&node, 0..1);
+    assert_eq!(node.terminate(), 0);
+    assert_refused(member(), "did not complete the bucket");
+
+    assert_eq!(Node::from(tiered(&dir.data(), bucket.env())).terminate(), 0);
+    assert_has(&Node::from(member()), 1);
+}
+
+#[test]
 fn a_wrong_pair_of_directory_and_bucket_is_refused_with_advice() {
     let Some((bucket, other)) = Bucket::new().zip(Bucket::new()) else { return };
     let dir = TestDir::new();

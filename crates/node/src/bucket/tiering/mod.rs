@@ -8,9 +8,11 @@
 //! Owns: how long a start and a stop wait for the bucket. Must not know: any decision of tiering.
 //! The shards bound their operations, and thereby the thread's queue.
 
+mod completion;
 mod plan;
 mod thread;
 
+pub use completion::Completion;
 pub use plan::Plan;
 
 use super::reads::BucketReads;
@@ -42,6 +44,7 @@ pub struct Tiering {
     inputs: mpsc::UnboundedSender<Input>,
     status: watch::Receiver<Status>,
     reads: BucketReads,
+    completion: Completion,
     is_finishing: AtomicBool,
 }
 
@@ -53,12 +56,19 @@ impl Tiering {
     pub async fn start(node: &Arc<Node>, mut plan: Plan) -> Result<(), String> {
         node.health.starting("claiming the bucket");
         let (store, identity, is_new) = (plan.store.clone(), plan.identity, plan.is_new);
+        let completion = plan.completion.clone();
+        completion.revoke()?;
         store.report_to(&node.metrics);
         plan.config.epochs = node.shards.iter().filter_map(|cell| cell.with(node, Shard::epoch)).collect();
         let ((inputs, inbox), (reporter, status)) = (mpsc::unbounded_channel(), watch::channel(Status::default()));
         let reads = BucketReads::start(&node.runtime, &store, plan.cache_bytes_max, node.metrics.clone());
-        let tiering =
-            node.tiering.get_or_init(|| Tiering { inputs, status, reads, is_finishing: AtomicBool::new(false) });
+        let tiering = node.tiering.get_or_init(|| Tiering {
+            inputs,
+            status,
+            reads,
+            completion,
+            is_finishing: AtomicBool::new(false),
+        });
         thread::spawn(node, plan, inbox, reporter)?;
         match tiering.wait(START_WAIT, START_OUTAGE_US, |status| status.is_claimed).await {
             _ if node.failure.happened() => return Err(node.failure.wait().await),
@@ -78,7 +88,10 @@ impl Tiering {
         self.is_finishing.store(true, Ordering::SeqCst);
         self.send(Input::Finish);
         match self.wait(STOP_WAIT, STOP_OUTAGE_US, |status| status.is_finished).await {
-            Ok(()) => tracing::info!("the bucket is complete"),
+            Ok(()) => {
+                self.completion.record();
+                tracing::info!("the bucket is complete");
+            }
             Err(why) => tracing::warn!(%why, "stopped before the bucket had everything: keep the data directory"),
         }
     }

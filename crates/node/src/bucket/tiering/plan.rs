@@ -3,6 +3,7 @@
 //!
 //! Owns: the division of `tier.local_bytes_max`. Must not know: how the machine runs.
 
+use super::Completion;
 use crate::access::keys;
 use crate::bucket::reads;
 use crate::bucket::store::Store;
@@ -26,6 +27,7 @@ pub struct Plan {
     pub(super) identity: Identity,
     /// The directory has never used a bucket.
     pub(super) is_new: bool,
+    pub(super) completion: Completion,
     pub(super) cache_bytes_max: u64,
     pub(super) config: TierConfig,
 }
@@ -54,7 +56,8 @@ impl Plan {
             seed: random::seed(),
         };
         let is_new = !tiered::is_tiered(&mut disk).map_err(|error| error.to_string())?;
-        Ok(Some(Plan { store: Store::open(settings)?, disk, identity, is_new, cache_bytes_max, config }))
+        let completion = Completion::of(&settings.data_dir);
+        Ok(Some(Plan { store: Store::open(settings)?, disk, identity, is_new, completion, cache_bytes_max, config }))
     }
 }
 
