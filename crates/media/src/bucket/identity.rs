@@ -24,11 +24,6 @@ use std::fmt;
 /// A read may be damaged on its way, so only this many invalid reads show a damaged object.
 const READS_MAX: u32 = 16;
 
-/// Reads or creates the bucket's identity.
-pub type Identify = Agreement<Identity>;
-/// Reads or creates the bucket's master key.
-pub type MasterKey = Agreement<[u8; 32]>;
-
 /// Why a shared value is not known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SetupError {

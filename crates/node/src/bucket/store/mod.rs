@@ -17,6 +17,6 @@ mod tests;
 mod transport;
 mod xml;
 
-pub use connect::{ConnectError, Purpose};
+pub use connect::Purpose;
 pub use driver::{Driver, StoreBlobs, now_us};
 pub use handle::Store;
