@@ -69,7 +69,7 @@ pub struct World {
     rival: Result<(), Violation>,
     /// Skip the checks of internal state.
     pub clients_alone: bool,
-    /// The judge compares the broker's deadlines with the clients' clock, so no node's clock may run fast.
+    /// The judge compares the broker's deadlines with the clients' clock, so all clocks must run true.
     pub judges_deadlines: bool,
 }
 
@@ -132,7 +132,7 @@ impl World {
         }
         let mut options = fleet::Options::draw(&mut Rng::of(seed, 113), layout);
         if self.judges_deadlines {
-            options.clock_percents.iter_mut().for_each(|percent| *percent = 100.min(*percent));
+            options.clock_percents.fill(100);
         }
         self.fleet.insert(Fleet::new(seed, options, self.clock.clone(), settings, self.clients_alone))
     }

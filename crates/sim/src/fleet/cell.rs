@@ -11,10 +11,12 @@ use super::Surroundings;
 use super::jobs::Jobs;
 use super::node::Timepiece;
 use crate::bucket::Port;
+use crate::clock::Clock;
 use crate::process::{CLUSTER_ID, brief};
 use cluster::forward::{Input, Router, first_epochs};
 use kernel::Effect;
 use kernel::log::read::VerifiedBlocks;
+use kernel::queue::Delivery;
 use kernel::shard::{Loaded, Loader, Shard, ShardConfig};
 use kernel::spill::WorkDone;
 use media::bucket::owner::{End, Event, Owner, OwnerConfig};
@@ -22,6 +24,7 @@ use media::bucket::store::StoreClient;
 use model::media::{BlobDone, BlobTag, WalDone, WalOpened};
 use model::{Lsn, Now, ShardEpoch, ShardId};
 use std::collections::VecDeque;
+use std::fmt;
 
 /// An input that waits until the owner may answer.
 pub enum Mail {
@@ -203,11 +206,7 @@ impl Cell {
         shard.finish(now);
         around.inspect(id, shard);
         while let Some(effect) = shard.poll_effect() {
-            if let Effect::Reply { holder, ticket, reply } = &effect {
-                let text =
-                    format_args!("shard {id} epoch {} replies to {holder}: {}", self.owner.epoch(), brief(reply));
-                around.clock.note(71, [holder.0, ticket.0, 0], text);
-            }
+            trace(&around.clock, id, &effect);
             if let Some(effect) = router.handle_effect(now, id, effect) {
                 self.jobs.start(now.mono_us, around, &mut self.owner, effect);
             }
@@ -242,6 +241,22 @@ impl Cell {
         (self.stage, self.hand_over) = (Stage::Vacated, None);
         router.shard_closed(now, self.config.shard);
         self.owner.release();
+    }
+}
+
+fn trace(clock: &Clock, shard: ShardId, effect: &Effect) {
+    match effect {
+        Effect::Reply { holder, ticket, reply } => {
+            let reply = fmt::from_fn(|f| f.write_str(&brief(reply)));
+            clock.note(71, [holder.0, ticket.0, 0], format_args!("shard {shard} replies to {holder}: {reply}"));
+        }
+        Effect::Deliver { holder, deliveries } => {
+            for Delivery { lease, .. } in deliveries {
+                let text = format_args!("shard {shard} delivers to {holder}: {lease:?}");
+                clock.note(78, [holder.0, lease.queue.0, lease.handle.key], text);
+            }
+        }
+        _ => {}
     }
 }
 

@@ -247,6 +247,11 @@ impl<'a> Run<'a> {
                     return Err(format!("the body of message {message} changed"));
                 }
                 self.world.sightings.saw_if(deliver.redelivered, "message delivered again");
+                self.world.clock.note(
+                    47,
+                    [link, message, 0],
+                    format_args!("message {message} comes to connection {link}"),
+                );
                 self.judge.delivered(link, message, deliver.redelivered, life)?;
                 let until_us = now_us + state.rng.magnitude(self.options.work_bits);
                 held.insert(deliver.delivery_tag, (message, until_us));
