@@ -729,6 +729,11 @@ impl Ledger {
         self.held(handle).is_ok()
     }
 
+    /// True if `holder` has this lease.
+    pub fn is_held_by(&self, handle: Handle, holder: HolderId) -> bool {
+        self.lease(handle).is_ok_and(|lease| lease.holder() == Some(holder))
+    }
+
     /// Settles a leased record as processed.
     pub fn ack(&mut self, handle: Handle, out: &mut Vec<Outcome>) -> Result<(), SettleError> {
         let lease = self.held(handle)?;

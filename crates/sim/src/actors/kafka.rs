@@ -87,6 +87,15 @@ pub fn version_of<R: Message>(rng: &mut Rng, lowest: i16) -> i16 {
     min + rng.below((max - min + 1) as u64) as i16
 }
 
+/// The start offset and the high watermark of a fetched partition, as far as the broker vouches for them.
+///
+/// A head answers a caught-up fetch from memory until a wake arrives. In a cluster, that wake can be late.
+pub fn current_marks(answer: &fetch_response::PartitionData, is_cluster: bool) -> (Option<u64>, Option<u64>) {
+    let may_be_stale = is_cluster && answer.error_code == 0 && answer.records.as_ref().is_none_or(Bytes::is_empty);
+    let mark = |mark: i64| u64::try_from(mark).ok().filter(|_| !may_be_stale);
+    (mark(answer.log_start_offset), mark(answer.high_watermark))
+}
+
 impl<T> RequestPipeline<T> {
     /// Encodes a request. Its response comes back with `note`.
     ///

@@ -80,7 +80,7 @@ impl Audit {
         let mut pairs = self.tenures.iter().zip(self.tenures.iter().skip(1));
         match pairs.find(|((_, earlier), (_, later))| later.recovered < earlier.durable) {
             Some(((earlier, Tenure { durable, .. }), (later, Tenure { recovered, .. }))) => Err(format!(
-                "shard {}: epoch {earlier} reported frame {durable} durable, but epoch {later} recovered only {recovered}",
+                "shard {}: epoch {earlier} reported frame {durable} durable; epoch {later} recovered only {recovered}",
                 self.shard
             )),
             None => Ok(()),

@@ -218,7 +218,9 @@ impl Cell {
         let (Some((step, deadline_us)), Some(shard)) = (self.hand_over, self.shard()) else { return false };
         let is_done = match step {
             _ if !self.mailbox.is_empty() => false,
-            HandOver::Checkpoint { count_before } => shard.idle() || shard.figures().checkpoints > count_before,
+            HandOver::Checkpoint { count_before } => {
+                (shard.idle() || shard.figures().checkpoints > count_before) && !self.owner.is_trimming()
+            }
             HandOver::Quiesce => shard.is_quiet(),
         };
         match step {

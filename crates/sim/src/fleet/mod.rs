@@ -327,3 +327,6 @@ impl Surroundings {
         });
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,6 +14,7 @@ use crate::subscription::{Attach, AttachError, ConsumerId, Release, SettleReason
 use crate::survey::Flow;
 use model::planted::{Bug, planted};
 use model::{HolderId, Now, PartitionId, Ticket};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -152,7 +153,7 @@ impl QueueOps<'_> {
         // Resume the pools first. Otherwise the settling consumer lines up first and takes the freed credit again.
         let pauses = self.queues.consumer_table.ended(ctx.holder, &settle.leases);
         self.pause(&pauses);
-        for leases in settle.leases.chunk_by(|one, next| one.queue == next.queue) {
+        for leases in self.own_leases(ctx, &settle.leases).chunk_by(|one, next| one.queue == next.queue) {
             let Some(live) = leases.first().and_then(|lease| self.queue_with_turn(lease.queue)) else { continue };
             let (ledger, decided) = (&mut live.ledger, &mut live.decided);
             let mut ended = 0;
@@ -170,14 +171,26 @@ impl QueueOps<'_> {
         }
     }
 
+    /// Leaves out the leases that the sender does not hold. In a bucket, a session can outlive the shard's owner, and
+    /// the next owner gives the same lease numbers to other holders.
+    pub(super) fn own_leases<'l>(&self, ctx: &Ctx, leases: &'l [Lease]) -> Cow<'l, [Lease]> {
+        let is_own =
+            |lease: &Lease| self.queue(lease.queue).is_none_or(|live| live.ledger.is_held_by(lease.handle, ctx.holder));
+        match !self.journal.config().is_in_bucket || leases.iter().all(is_own) {
+            true => Cow::Borrowed(leases),
+            false => leases.iter().copied().filter(is_own).collect(),
+        }
+    }
+
     /// Advances two-step acknowledgements. Repeating a step changes nothing.
     pub(super) fn handshake(&mut self, ctx: &Ctx, handshake: &Handshake) -> Outcome<Vec<u64>> {
         let id = self.find_queue(ctx, &handshake.queue, Action::Read)?;
         let pauses = self.queues.consumer_table.ended(ctx.holder, &handshake.received);
         self.pause(&pauses);
+        let received = self.own_leases(ctx, &handshake.received);
         let live = self.queue_with_turn(id).ok_or(QueueError::NoQueue)?;
         let (ledger, decided) = (&mut live.ledger, &mut live.decided);
-        for lease in handshake.received.iter().filter(|lease| lease.queue == id) {
+        for lease in received.iter().filter(|lease| lease.queue == id) {
             let _was_held = ledger.half(lease.handle, 0, decided);
         }
         let mut acked = 0;

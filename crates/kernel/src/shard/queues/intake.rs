@@ -267,7 +267,8 @@ impl QueueOps<'_> {
         // The holder may have disconnected while parked, which aborts the group. Leases of a deleted queue do not abort
         // it.
         let is_held = |lease: &Lease| self.queue(lease.queue).is_none_or(|live| live.ledger.is_held(lease.handle));
-        if !leases.clone().all(is_held) {
+        let is_own = |leases: &[Lease]| self.own_leases(ctx, leases).len() == leases.len();
+        if !leases.clone().all(is_held) || !atomic.settles.iter().all(|settle| is_own(&settle.leases)) {
             return Err(QueueError::Unsupported);
         }
         // Earlier outcomes of these queues are logged first, so that the group holds only this commit.

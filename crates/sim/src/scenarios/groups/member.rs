@@ -9,6 +9,7 @@
 
 use super::judge::{Assignment, Checked, Credentials, PriorFacts};
 use super::{Committing, Key, Note, Recalling, Run, Uuid, group_name, name_of, number, text, topic_of};
+use crate::actors::kafka::current_marks;
 use crate::history::{Event, Op};
 use crate::rng::Rng;
 use crate::scenarios::drive::Wired;
@@ -1043,8 +1044,7 @@ impl Run<'_> {
                 self.history.push(now_us, Event::ReadFail { op });
                 continue;
             };
-            let mark = |mark: i64| u64::try_from(mark).ok();
-            let (start, high) = (mark(answer.log_start_offset), mark(answer.high_watermark));
+            let (start, high) = current_marks(answer, self.world.is_cluster());
             let mut next = Some(from);
             match answer.error_code {
                 0 => {

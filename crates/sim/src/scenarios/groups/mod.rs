@@ -128,6 +128,8 @@ struct Client {
     line: RequestPipeline<Note>,
     /// The client backs off until this time.
     not_before_us: u64,
+    /// The life in which the client sent its last request.
+    asked_life: u64,
     rng: Rng,
 }
 
@@ -165,6 +167,8 @@ struct Run<'a> {
     /// Groups that have no reason to rebalance, with their expected generation.
     steady: BTreeMap<u32, i32>,
     life_began_us: u64,
+    /// The life in which the judge got its last answer.
+    judged_life: u64,
 }
 
 /// Client indexes: administrator, observer, producer, standalone committers, then members.
@@ -214,6 +218,7 @@ impl<'a> Run<'a> {
             parting: false,
             steady: BTreeMap::new(),
             life_began_us: 0,
+            judged_life: 0,
         }
     }
 
@@ -386,6 +391,7 @@ impl<'a> Run<'a> {
             [id, R::KEY as u64, version as u64],
             format_args!("client {client} asks {} v{version}: {note:?}", R::KEY),
         );
+        self.clients[client].asked_life = self.world.lives();
         let bytes: Bytes = self.clients[client].line.ask(now_us, version, request, note);
         self.service.send(&self.world, id, bytes);
     }
@@ -598,6 +604,12 @@ impl Wired for Run<'_> {
 
     fn answered(&mut self, client: usize, note: Note, answer: Answer) -> Checked {
         self.world.clock.note(46, [client as u64, 0, 0], format_args!("client {client} hears {answer:?}"));
+        // A cluster changes owners under open connections, and an answer may come from the previous owner.
+        let lives = self.world.lives();
+        if self.world.is_cluster() && std::mem::replace(&mut self.judged_life, lives) < lives {
+            self.judge.restarted();
+        }
+        let may_be_old = self.world.is_cluster() && self.clients[client].asked_life < lives;
         match (note, answer) {
             (Note::Versions, Answer::Versions(versions)) => {
                 if versions.error_code != 0 || versions.api_keys.is_empty() {
@@ -622,7 +634,11 @@ impl Wired for Run<'_> {
             (Note::Fetch(reads), Answer::Fetched(fetched)) => self.fetched(client, reads, &fetched),
             (Note::Task(task), answer) => self.task_answered(client, task, answer),
             (note, answer) => Err(format!("{note:?} was answered with {answer:?}")),
+        }?;
+        if may_be_old {
+            self.judge.restarted();
         }
+        Ok(())
     }
 
     fn lost(&mut self, client: usize) {
@@ -667,7 +683,7 @@ impl Wired for Run<'_> {
 impl Client {
     fn new(kind: Kind, number: u32, seed: u64) -> Client {
         let rng = Rng::of(seed, 2000 + u64::from(number));
-        Client { kind, number, link: None, line: RequestPipeline::default(), not_before_us: 0, rng }
+        Client { kind, number, link: None, line: RequestPipeline::default(), not_before_us: 0, asked_life: 0, rng }
     }
 
     fn due_us(&self, limit_us: u64) -> Option<u64> {

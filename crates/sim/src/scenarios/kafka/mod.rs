@@ -14,7 +14,7 @@ mod stranger;
 use super::drive::{Checked, Drive, SETTLE_US_MAX, Wired, judge, play};
 use super::trouble::Fault;
 use super::{Outcome, Setup};
-use crate::actors::kafka::{Answer, RequestPipeline, version_of};
+use crate::actors::kafka::{Answer, RequestPipeline, current_marks, version_of};
 use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::history::{Event, History, Op, Producer as Sender};
 use crate::network::Arrival;
@@ -671,20 +671,18 @@ impl<'a> Run<'a> {
                 self.history.push(now_us, Event::ReadFail { op });
                 continue;
             };
-            let mark = |mark: i64| u64::try_from(mark).ok();
+            let (start, high) = current_marks(answer, self.world.is_cluster());
             match answer.error_code {
                 0 => {
                     let pieces: Vec<Bytes> = answer.records.iter().cloned().collect();
                     let next = records::note_saw(&mut self.history, now_us, op, from, &pieces);
-                    let (start, high) = (mark(answer.log_start_offset), mark(answer.high_watermark));
                     self.history.push(now_us, Event::ReadOk { op, start, high });
                     positions.insert(key, next);
-                    if let Some(high) = high {
+                    if let Ok(high) = u64::try_from(answer.high_watermark) {
                         highs.insert(key, high);
                     }
                 }
                 1 => {
-                    let (start, high) = (mark(answer.log_start_offset), mark(answer.high_watermark));
                     self.history.push(now_us, Event::ReadOutOfRange { op, start, high });
                     // The start offset has moved. Look it up again.
                     *located = false;
