@@ -273,6 +273,8 @@ fn seed_counts(scenario: &str) -> [u32; 2] {
         "kafka" | "leases" => [300, 300],
         "rocketmq" | "mqtt" => [40, 40],
         "tiered" => [60, 60],
+        "bucket" => [1000, 200],
+        "cluster" => [1000, 50],
         "meta" => [30, 30],
         _ => [80, 80],
     }

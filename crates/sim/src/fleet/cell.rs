@@ -66,8 +66,9 @@ enum HandOver {
     Quiesce,
 }
 
-/// Each step of a hand-over gets this long.
-pub const STEP_US_MAX: u64 = 2_000_000;
+/// The deadlines of the two steps of a hand-over.
+const CHECKPOINT_US_MAX: u64 = 2_000_000;
+pub const QUIESCE_US_MAX: u64 = 10_000_000;
 
 impl Cell {
     pub fn claim(around: &mut Surroundings, node: usize, shard: ShardId, after: ShardEpoch) -> Cell {
@@ -98,14 +99,15 @@ impl Cell {
         self.hand_over.is_none() && self.owner.answer_window().contains(&now_us)
     }
 
-    /// Begins a hand-over. A shard whose lease has expired cannot finish its commands, and is released at once.
+    /// Begins a hand-over. A shard whose lease has expired skips the checkpoint.
     pub fn release(&mut self, now: Now, router: &mut Router) {
-        match self.shard().filter(|_| now.mono_us < self.owner.answer_window().end) {
+        match self.shard().map(|shard| shard.figures().checkpoints) {
             _ if self.hand_over.is_some() => {}
-            Some(shard) => {
-                let step = HandOver::Checkpoint { count_before: shard.figures().checkpoints };
-                self.begin(now, step, Mail::Checkpoint);
+            Some(count_before) if now.mono_us < self.owner.answer_window().end => {
+                self.hand_over = Some((HandOver::Checkpoint { count_before }, now.mono_us + CHECKPOINT_US_MAX));
+                self.mailbox.push_back(Mail::Checkpoint);
             }
+            Some(_) => self.quiesce(now, router),
             None => self.vacate(now, router),
         }
     }
@@ -225,18 +227,16 @@ impl Cell {
         };
         match step {
             _ if !is_done && now.mono_us < deadline_us => return false,
-            HandOver::Checkpoint { .. } => {
-                router.shard_releasing(now, self.config.shard);
-                self.begin(now, HandOver::Quiesce, Mail::Quiesce);
-            }
+            HandOver::Checkpoint { .. } => self.quiesce(now, router),
             HandOver::Quiesce => self.vacate(now, router),
         }
         true
     }
 
-    fn begin(&mut self, now: Now, step: HandOver, mail: Mail) {
-        self.hand_over = Some((step, now.mono_us + STEP_US_MAX));
-        self.mailbox.push_back(mail);
+    fn quiesce(&mut self, now: Now, router: &mut Router) {
+        router.shard_releasing(now, self.config.shard);
+        self.hand_over = Some((HandOver::Quiesce, now.mono_us + QUIESCE_US_MAX));
+        self.mailbox.push_back(Mail::Quiesce);
     }
 
     fn vacate(&mut self, now: Now, router: &mut Router) {

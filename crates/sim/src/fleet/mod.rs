@@ -14,7 +14,7 @@ mod node;
 mod options;
 mod role;
 
-pub use cell::STEP_US_MAX;
+pub use cell::QUIESCE_US_MAX;
 pub use options::{Layout, Options};
 
 use crate::broker::{Broker, Seat};

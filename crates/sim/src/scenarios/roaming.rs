@@ -11,7 +11,7 @@ use super::kernel::plan::draw_options;
 use super::{Outcome, Setup};
 use crate::actors::outbox::{Outbox, PendingBatch};
 use crate::broker::Seat;
-use crate::fleet::{Layout, STEP_US_MAX};
+use crate::fleet::{Layout, QUIESCE_US_MAX};
 use crate::history::{Event, History, Op, Producer as Sender};
 use crate::process::Output;
 use crate::rng::Rng;
@@ -32,7 +32,7 @@ const SETTLE_US_MAX: u64 = 120_000_000;
 const RETRY_US: u64 = 200_000;
 const READER: u32 = 0;
 /// A clock may run 5 % fast.
-const HAND_OVER_US_MIN: u64 = STEP_US_MAX * 9 / 10;
+const HAND_OVER_US_MIN: u64 = QUIESCE_US_MAX * 9 / 10;
 
 /// `pick` chooses the partition, and wraps around.
 #[derive(Clone, Copy, Debug)]

@@ -83,6 +83,13 @@ pub struct Judge {
     groups: BTreeMap<u32, Group>,
 }
 
+impl Group {
+    /// The generation that had begun before a request, unless a change of owner has since undone that generation.
+    fn floor(&self, before: PriorFacts) -> i32 {
+        before.generation.min(self.told)
+    }
+}
+
 impl Judge {
     fn group(&mut self, group: u32) -> &mut Group {
         self.groups.entry(group).or_default()
@@ -118,7 +125,7 @@ impl Judge {
     pub fn joined(&mut self, who: &Credentials, before: PriorFacts) -> Checked {
         let group = self.group(who.group);
         let anchored = !group.anchors.is_empty();
-        if anchored && before.epoch == Some(group.epoch) && who.generation < before.generation {
+        if anchored && before.epoch == Some(group.epoch) && who.generation < group.floor(before) {
             return Err(format!(
                 "a generation never goes back: group {} was at {}, {} joined {}",
                 who.group, before.generation, who.member_id, who.generation
@@ -211,7 +218,7 @@ impl Judge {
                 who.member_id, who.generation, who.group
             ));
         }
-        if before.epoch == Some(group.epoch) && !group.anchors.is_empty() && who.generation < before.generation {
+        if before.epoch == Some(group.epoch) && !group.anchors.is_empty() && who.generation < group.floor(before) {
             return Err(format!(
                 "fencing failed: {what} of {} in generation {} of group {} was accepted, generation {} had begun",
                 who.member_id, who.generation, who.group, before.generation
