@@ -10,6 +10,7 @@ import os
 import subprocess
 import sys
 
+import cluster
 from broker import Broker
 from case import Case, Skip, expect
 
@@ -27,6 +28,8 @@ MISSING = {
     "test_producer_integration.py::test_transactional_producer_messages": "transactions",
     "test_producer_integration.py::test_transactional_producer_offsets": "transactions",
 }
+if cluster.IS_ON:
+    MISSING["test_admin_integration.py::test_alter_partition_reassignments"] = "a replica on every broker"
 
 
 def own_tests(shared):

@@ -830,8 +830,9 @@ public final class ApiCases {
         equal(replicas.containsKey(place(1)), leader(1).equals(node), "the broker has the second partition");
         check(replicas.get(place(0)).size() > 0, "a written partition has no bytes");
         check(!replicas.get(place(0)).isFuture(), "it is about to come");
-        check(folder.getValue().totalBytes().orElse(0) > 0, "the folder has no size");
-        check(folder.getValue().usableBytes().orElse(0) > 0, "the folder has no room");
+        // A cluster keeps its records in a bucket, which has no size.
+        equal(folder.getValue().totalBytes().orElse(0) > 0, brokers.size() == 1, "the folder has a size");
+        equal(folder.getValue().usableBytes().orElse(0) > 0, brokers.size() == 1, "the folder has room");
         var replica = new org.apache.kafka.common.TopicPartitionReplica(name, 0, node.id());
         equal(
             admin.describeReplicaLogDirs(List.of(replica)).all().get().get(replica).getCurrentReplicaLogDir(), folder.getKey(),

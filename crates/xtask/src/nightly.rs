@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 240;
+const MINUTES_MAX: u64 = 300;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -74,6 +74,7 @@ const STEPS: &[Step] = &[
     more(9, "torture bucket --unrecorded", "--percent", 40),
     step(10, "torture flood"),
     step(10, "conformance amqp"),
+    step(60, "conformance --cluster"),
     more(16, "torture soak", "--minutes", 12),
     more(16, "fuzz", "--seconds", 60),
     more(12, "mutants --minutes 5", "--count", 50),
