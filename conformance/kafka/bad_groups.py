@@ -31,7 +31,8 @@ def bad(run):
 def settled(wire, group="g"):
     """Creates a one-member group in generation 1 with committed offsets. Returns the member id."""
     wire.made("t", 2)
-    joined = wire.join(group, protocols=[("range", b"topics")])
+    # The member sends no heartbeats while a case runs.
+    joined = wire.join(group, protocols=[("range", b"topics")], session_ms=600_000)
     equal((joined.error, joined.generation), (0, 1), "the join")
     equal(wire.sync(group, 1, joined.member, {joined.member: b"all"}), (0, b"all"), "the assignment")
     equal(wire.commit(group, {("t", 0): 7}, 1, joined.member), {("t", 0): 0}, "the commit")

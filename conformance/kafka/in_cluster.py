@@ -13,7 +13,7 @@ from group_wire import GroupWire
 from records import Record
 from tools import CLUSTER, TOPICS, KafkaTools
 
-TOPIC, PARTITIONS = "rolling", 3
+TOPIC = "rolling"
 
 
 def brokers_and_racks(shared):
@@ -29,30 +29,36 @@ def brokers_and_racks(shared):
 
 
 def rolling_restart(shared, kind):
-    """An idempotent producer sees no error, and a group member receives each record once and in order."""
+    """An idempotent producer sees no error, and its records are stored once and in order. A group member reads them all.
+
+    The member commits nothing, so a client that rejoins after losing its coordinator reads the same offsets again.
+    """
     if kind.name in shared.absent:
         raise Skip(shared.absent[kind.name])
+    # One kcat process writes to one partition.
+    count = 1 if kind.name == "kcat" else 3
     with contextlib.ExitStack() as stack:
         broker = stack.enter_context(shared.fresh())
         wire = stack.enter_context(GroupWire(broker.host_port))
-        wire.made(TOPIC, PARTITIONS)
+        wire.made(TOPIC, count)
         client = stack.enter_context(contextlib.closing(kind(broker.address)))
         group = stack.enter_context(Group(Fixture(broker, client, TOPIC, wire)))
         member = group.join(session_ms=30_000)
-        group.shared_out(every(TOPIC, PARTITIONS))
+        group.shared_out(every(TOPIC, count))
         producer = stack.enter_context(contextlib.closing(client.producer(idempotent=True, linger_ms=1)))
         values = []
 
         def send():
             values.append(b"%d" % len(values))
-            for partition in range(PARTITIONS):
+            for partition in range(count):
                 producer.send(TOPIC, partition, Record(value=values[-1]))
 
         cluster.rolling_restart(broker, send)
         equal([outcome for outcome in producer.finish(120) if isinstance(outcome, Exception)], [], "the failed sends")
-        came = collected([member], {(TOPIC, partition, len(values) - 1) for partition in range(PARTITIONS)})
-        for partition in range(PARTITIONS):
-            equal([record.value for record in came if record.partition == partition], values, f"partition {partition}")
+        came = collected([member], {(TOPIC, partition, len(values) - 1) for partition in range(count)})
+        for partition in range(count):
+            seen = dict.fromkeys((record.offset, record.value) for record in came if record.partition == partition)
+            equal(list(seen), list(enumerate(values)), f"partition {partition}")
 
 
 def cases(shared):
