@@ -109,7 +109,8 @@ impl Partition<'_> {
             leader.send_fetch(topic, &[(index, from)], bounds)?;
             let fetched = *leader.receive_fetch()?.first().ok_or(wrong(Api::Fetch, "the partition is missing"))?;
             fetched.error.check(Api::Fetch)?;
-            if fetched.high_watermark != end {
+            // An empty answer during a take-over may repeat an old watermark.
+            if fetched.high_watermark != end && !fetched.records.is_empty() {
                 return Err(wrong(Api::Fetch, "the log does not end at the last acknowledged record"));
             }
             match check_records(fetched.records, index, from).map_err(|why| wrong(Api::Fetch, why))? {

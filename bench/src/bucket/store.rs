@@ -61,12 +61,19 @@ impl Store {
         eventually(|| Ok(http::page(self.address, "/minio/health/cluster").map(drop)?))
     }
 
-    /// The variables that point a broker at this store.
+    /// The variables that point a broker at this store, whichever store or proxy the caller's environment names.
     pub fn environment(&self) -> Vec<(String, String)> {
         let endpoint = format!("http://{}", self.address);
-        [("AWS_ENDPOINT_URL", &*endpoint), ("AWS_ACCESS_KEY_ID", CREDENTIAL), ("AWS_SECRET_ACCESS_KEY", CREDENTIAL)]
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .into()
+        [
+            ("AWS_ENDPOINT_URL", &*endpoint),
+            ("AWS_ACCESS_KEY_ID", CREDENTIAL),
+            ("AWS_SECRET_ACCESS_KEY", CREDENTIAL),
+            ("AWS_ENDPOINT_URL_S3", ""),
+            ("AWS_SESSION_TOKEN", ""),
+            ("NO_PROXY", "127.0.0.0/8"),
+        ]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into()
     }
 
     pub fn cpu_seconds(&self) -> Outcome<f64> {

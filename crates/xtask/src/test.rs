@@ -320,6 +320,9 @@ fn torture(Run { workspace, seed, .. }: &Run, report: &mut Report) {
     for (name, arguments) in rigs {
         let arguments = arguments.map(str::to_string);
         let mut command = programs::bench_command(workspace, &programs::broker(workspace), &arguments);
+        if name == "torture bucket" && !provide(workspace, &MINIO, &mut command, report) {
+            continue;
+        }
         command.arg(format!("--seed={seed}"));
         report.check(name, process::keep(&mut command, &workspace.log(name), |_| {}).into_check());
     }

@@ -17,8 +17,8 @@ use std::time::Duration;
 /// An order may get lost on the way, so the node repeats the order. All attempts end before the CLI's time limit.
 const ATTEMPT_TIME: Duration = Duration::from_millis(500);
 const ATTEMPTS_MAX: u32 = 50;
-/// A node that has just joined needs a moment until its beats flow.
-const UNREACHABLE_ATTEMPTS_MAX: u32 = 4;
+/// A node that has just joined may need a look-up of 3 s and a second dial until its beats flow.
+const UNREACHABLE_ATTEMPTS_MAX: u32 = 10;
 
 pub fn describe(node: &Node) -> Cluster {
     let peers = node.peers.get();

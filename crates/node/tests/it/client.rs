@@ -13,7 +13,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 use model::batch::{self, Header, NewRecord, Numbering, Records};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const PRODUCE_VERSION: i16 = 9;
 pub const FETCH_VERSION: i16 = 12;
@@ -81,11 +81,12 @@ impl Client {
     pub fn make_topic(&mut self, topic: &str) -> MetadataResponse {
         let wanted = MetadataRequestTopic::default().with_name(Some(name(topic).into()));
         let request = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(true);
+        let began = Instant::now();
         loop {
             let answer = self.call(METADATA_VERSION, &request);
             match answer.topics[0].error_code {
                 0 => return answer,
-                3 | 5 => {}
+                3 | 5 if began.elapsed() < LONG => {}
                 code => panic!("{topic}: error {code}"),
             }
         }

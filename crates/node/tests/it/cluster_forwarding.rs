@@ -94,7 +94,8 @@ fn a_move_closes_only_the_sessions_of_the_moved_shard(nodes: &[Node; 3], success
     sessions[2].publish("kept", b"through a move");
     let mut bystander = AmqpClient::connect_to(nodes[0].amqp(), "one");
     bystander.declare("q");
-    assert_eq!(cli(&nodes[2], &format!("shard move 0 --to {successor}")).0, 0);
+    // A stalled store makes the node refuse an order for a moment.
+    until(json!(0), || json!(cli(&nodes[2], &format!("shard move 0 --to {successor}")).0));
     sessions.iter_mut().for_each(assert_is_forced_to_close);
     bystander.publish("q", b"undisturbed");
 }

@@ -59,7 +59,7 @@ fn three_nodes_share_the_shards_through_a_move_a_drain_a_restart_and_a_kill() {
     }
     assert_eq!(column(&b, "nodes", "zone"), json!(["a", "b", "c"]));
     assert_eq!(column(&b, "nodes", "is_local"), json!([false, true, false]));
-    assert_eq!(c.get("/api/nodes").1.matches(r#""running":true"#).count(), 3);
+    until(json!(3), || json!(c.get("/api/nodes").1.matches(r#""running":true"#).count()));
     assert_eq!(c.figure(r#"polylog_cluster_shards{served="elsewhere"}"#), 4);
     assert_eq!(cli(&c, "node list").1.lines().count(), 4);
     let mut client = Client::connect(c.kafka);

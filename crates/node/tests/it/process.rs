@@ -151,9 +151,13 @@ impl Node {
         self.child.id()
     }
 
+    /// Sends a signal such as `-STOP`.
+    pub fn signal(&self, flag: &str) {
+        assert!(Command::new("kill").args([flag, &self.pid().to_string()]).status().unwrap().success());
+    }
+
     pub fn terminate(&mut self) -> i32 {
-        let status = Command::new("kill").args(["-TERM", &self.pid().to_string()]).status().unwrap();
-        assert!(status.success());
+        self.signal("-TERM");
         self.child.wait().unwrap().code().unwrap_or(-1)
     }
 

@@ -3,13 +3,13 @@
 
 use crate::amqp_client::AmqpClient;
 use crate::client::{Client, FETCH_VERSION, fetch_request};
-use crate::process::{LONG, Node, TestDir, polylog, refused, run, serve};
+use crate::process::{Node, TestDir, polylog, refused, run, serve, until};
 use crate::s3::{Bucket, Fault};
 use std::io::{BufRead, BufReader};
 use std::ops::Range;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 const TOPIC: &str = "t";
 const KAFKA_STORAGE_ERROR: i16 = 56;
@@ -40,15 +40,6 @@ fn produce(node: &Node, numbers: Range<u8>) {
 fn assert_has(node: &Node, count: u8) {
     let found = Client::connect(node.kafka).fetch_all(TOPIC, 0);
     assert!(found.into_iter().eq((0..count).map(record)), "the topic lacks the records 0..{count}");
-}
-
-#[track_caller]
-fn until(mut is_met: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !is_met() {
-        assert!(started.elapsed() < LONG, "the condition never holds");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }
 
 fn restore(bucket: &Bucket, data: &Path, flags: &[&str]) -> Result<serde_json::Value, (i32, String)> {
