@@ -6,8 +6,8 @@ set -euo pipefail
 demo=target/cluster-demo
 bucket=s3://demo/polylog
 export AWS_ENDPOINT_URL=http://127.0.0.1:9000 AWS_ACCESS_KEY_ID=demo AWS_SECRET_ACCESS_KEY=demo-secret
-export AWS_ENDPOINT_URL_S3='' AWS_SESSION_TOKEN='' NO_PROXY=127.0.0.1
-unset AWS_SESSION_TOKEN
+export NO_PROXY=127.0.0.1
+unset AWS_SESSION_TOKEN AWS_ENDPOINT_URL_S3
 
 fail() {
     echo "$1" >&2
