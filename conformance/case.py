@@ -73,7 +73,7 @@ def selected(cases, only):
     return [case for case in cases if any(part in case.name for part in (only or "").split(","))]
 
 
-# Cases in this lane run alone, because they measure memory or open very many sockets.
+# Cases in this lane run alone, because they measure memory, open very many sockets, or must get their ports back.
 ALONE = "alone"
 
 

@@ -59,7 +59,7 @@ def nodes(command, data_dir, log_path):
     """Three nodes on a prefix of their own. Each node will own one shard."""
     with STORE_LOCK:
         endpoint = store(os.path.dirname(log_path))
-    environment = {"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "NO_PROXY": "*"}
+    environment = {"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET, "NO_PROXY": "127.0.0.0/8"}
     bucket = ["--storage", "bucket", "--bucket", f"s3://{BUCKET}/{os.path.basename(data_dir)}", "--shards", "3"]
     for number, zone in enumerate(ZONES):
         own = ["--node-id", str(number), "--zone", zone]

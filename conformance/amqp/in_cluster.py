@@ -5,7 +5,7 @@ import itertools
 
 import cluster
 import pika
-from case import Case, equal, until
+from case import ALONE, Case, equal, until
 
 CONNECTION_FORCED = 320
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
@@ -48,4 +48,4 @@ def rolling_restart(shared):
 
 
 def cases(shared):
-    return [Case("amqp/cluster/rolling restart", "pika", "", "", lambda: rolling_restart(shared), "cluster")] if cluster.IS_ON else []
+    return [Case("amqp/cluster/rolling restart", "pika", "", "", lambda: rolling_restart(shared), ALONE)] if cluster.IS_ON else []

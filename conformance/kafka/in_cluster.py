@@ -6,7 +6,7 @@ import functools
 
 import clients
 import cluster
-from case import Case, Skip, equal
+from case import ALONE, Case, Skip, equal
 from features import Fixture
 from features.groups import Group, collected, every
 from group_wire import GroupWire
@@ -67,4 +67,4 @@ def cases(shared):
         for kind in clients.ALL:
             if not {"idempotent_restarts", "group_alone"} & set(kind.cannot):
                 run = functools.partial(rolling_restart, shared, kind)
-                yield Case(f"kafka/cluster/rolling restart/{kind.name}", kind.name, "", "", run)
+                yield Case(f"kafka/cluster/rolling restart/{kind.name}", kind.name, "", "", run, ALONE)

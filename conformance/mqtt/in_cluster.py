@@ -4,7 +4,7 @@
 import types
 
 import cluster
-from case import equal
+from case import equal, until
 from client import Client
 from paho_client import Paho
 
@@ -50,6 +50,8 @@ def wills(broker):
     reader.expect("will/first", "gone")
     owner.process.kill()
     equal(second.driver.ask("ending"), SERVER_SHUTTING_DOWN, "the reason of the second close")
+    survivors = [broker.nodes.index(node) for node in (one, other)]
+    until(lambda: cluster.owners(other)[0] in survivors, 120, "a survivor serves the vhost")
     reader = connected(other, "reader", durable=True)
     # The acknowledgement of the first will may have died with the owner.
     while reader.receive()["topic"] != "will/second":

@@ -15,7 +15,7 @@ import in_cluster
 import programs
 from broker import Broker, Served
 from brokers import Mosquitto, Polylog
-from case import Case, Skip, run_all, selected
+from case import ALONE, Case, Skip, run_all, selected
 from client import Client
 from paho_client import Paho
 from program import Program
@@ -113,7 +113,7 @@ class Run:
                 yield Case(f"mqtt/programs/{case.__name__}", title, "", case.__doc__, run)
         for case in in_cluster.ALL:
             name = f"mqtt/cluster/{case.__name__}"
-            yield Case(name, "Paho Python", "", "", functools.partial(self.alone, case), lane=name)
+            yield Case(name, "Paho Python", "", "", functools.partial(self.alone, case), ALONE)
 
     def alone(self, case):
         with self.kind().demoted() as broker:
