@@ -20,7 +20,7 @@ pub fn outage(trial: &mut Trial) -> Outcome {
     const BUDGET_BYTES: f64 = 64e6;
     let duration = trial.scaled_seconds(600);
     trial.table(format!("tiered: the store is gone for {} s, with a disk budget of 64 MB", duration.as_secs()));
-    let settings = [("STORAGE", "tiered"), ("TIER_LOCAL_BYTES_MAX", &*BUDGET_BYTES.to_string())];
+    let settings = [("STORAGE", "tiered"), ("TIER_LOCAL_BYTES_MAX", &*format!("{BUDGET_BYTES}B"))];
     let nodes = Nodes::begin(trial, "outage", 1, &settings)?;
     let mut partitions = partition::create(&nodes, "outage", 1)?;
     (0..80).try_for_each(|_| partitions[0].append(4, 250))?;

@@ -21,7 +21,7 @@ const BUDGET_BYTES_MIN: u64 = 64_000_000;
 pub fn run(trial: &mut Trial) -> Outcome {
     let bytes = trial.scaled(10_000_000_000);
     let budget = (bytes / 10).max(BUDGET_BYTES_MIN);
-    let settings = [("STORAGE", "tiered"), ("TIER_LOCAL_BYTES_MAX", &*budget.to_string())];
+    let settings = [("STORAGE", "tiered"), ("TIER_LOCAL_BYTES_MAX", &*format!("{budget}B"))];
     let nodes = Nodes::begin(trial, "history", 1, &settings)?;
     let mut old = partition::create(&nodes, "old", PARTITIONS)?;
     let mut live = partition::create(&nodes, "live", 1)?;
