@@ -230,8 +230,7 @@ impl Shard {
 
     /// Handles a WAL completion.
     ///
-    /// After `Failed`, each command that waits for the log gets the error for an unknown outcome. `MediaError::Lost`
-    /// emits no [`Effect::Fatal`]. A driver that then drops the shard answers open reads and coordinator waits itself.
+    /// After `Failed`, each command that waits for the log gets the error for an unknown outcome.
     pub fn handle_wal(&mut self, now: Now, done: WalDone) {
         self.journal.handle_wal(done);
         if self.journal.has_failed() {

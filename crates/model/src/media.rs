@@ -225,17 +225,13 @@ pub enum MediaError {
     Io { name: String, why: String },
     /// The medium was closed or has failed before.
     Closed,
-    /// The shard has another owner, or was released. The medium is sound, and the process may go on.
-    Lost,
 }
 
 impl MediaError {
     /// Classifies the error by who must act.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            MediaError::NoSpace { .. } | MediaError::Io { .. } | MediaError::Closed | MediaError::Lost => {
-                ErrorKind::Storage
-            }
+            MediaError::NoSpace { .. } | MediaError::Io { .. } | MediaError::Closed => ErrorKind::Storage,
             MediaError::Exists { .. } => ErrorKind::Invalid,
             MediaError::Missing { .. } => ErrorKind::NotFound,
             MediaError::Corrupt(_) => ErrorKind::Corrupt,
@@ -252,7 +248,6 @@ impl fmt::Display for MediaError {
             MediaError::Corrupt(corrupt) => corrupt.fmt(f),
             MediaError::Io { name, why } => write!(f, "{name}: {why}"),
             MediaError::Closed => f.write_str("the medium is closed after an earlier failure"),
-            MediaError::Lost => f.write_str("this node no longer owns the shard"),
         }
     }
 }

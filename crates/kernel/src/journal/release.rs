@@ -236,9 +236,7 @@ impl Journal {
         if std::mem::replace(&mut self.failed, true) {
             return;
         }
-        if error != MediaError::Lost {
-            self.effects.push_back(Effect::Fatal(error));
-        }
+        self.effects.push_back(Effect::Fatal(error));
         for waiting in std::mem::take(&mut self.release.waiting) {
             self.answer_failed(waiting.what.effect());
         }

@@ -3,10 +3,10 @@
 
 use super::client::replies;
 use super::faults::{declared, declared_with_tail, publish};
-use super::system::{Out, System};
+use super::system::System;
 use crate::Reply;
 use crate::error::PublishError;
-use model::media::{MediaError, WalDone};
+use model::media::WalDone;
 
 /// One frame is in flight, and the next frame is open.
 fn busy() -> System {
@@ -37,14 +37,6 @@ fn a_long_log_gets_a_spill() {
     system.tell_wal(0, WalDone::SpillWanted);
     system.pump();
     assert!(system.members[0].wal.durable.is_empty());
-}
-
-#[test]
-fn a_lost_shard_leaves_its_publishes_in_doubt_and_spares_the_process() {
-    let mut system = busy();
-    system.tell_wal(0, WalDone::Failed(MediaError::Lost));
-    assert!(!system.out.contains(&Out::Fatal));
-    assert_eq!(replies(&mut system), vec![(2, Reply::Published(Err(PublishError::LogFailed))); 2]);
 }
 
 #[test]
