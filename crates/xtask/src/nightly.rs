@@ -19,7 +19,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Total time limit, including resumed runs.
-const MINUTES_MAX: u64 = 300;
+const MINUTES_MAX: u64 = 360;
 /// Time between interrupting a step and killing it.
 const GRACE_S: u64 = 60;
 
@@ -52,11 +52,11 @@ impl Step {
 const STEPS: &[Step] = &[
     step(45, "test"),
     step(10, "sim --planted"),
-    more(7, "sim kernel --require-sometimes", "--seeds", 100_000),
+    more(25, "sim kernel --require-sometimes", "--seeds", 400_000),
     more(3, "sim tiered --shards 2 --require-sometimes", "--seeds", 3_000),
     more(8, "sim kernel --shards 2 --require-sometimes", "--seeds", 100_000),
     more(6, "sim kafka --require-sometimes", "--seeds", 20_000),
-    more(7, "sim groups --shards 2 --require-sometimes", "--seeds", 5_000),
+    more(10, "sim groups --shards 2 --require-sometimes", "--seeds", 8_000),
     more(5, "sim compaction --shards 2 --require-sometimes", "--seeds", 15_000),
     more(4, "sim rot --require-sometimes", "--seeds", 50_000),
     more(6, "sim queues --require-sometimes", "--seeds", 40_000),
@@ -65,7 +65,7 @@ const STEPS: &[Step] = &[
     more(2, "sim owners --shards 2", "--seeds", 2_000),
     more(6, "sim cluster --require-sometimes", "--seeds", 8_000),
     more(4, "sim meta", "--seeds", 1_000),
-    more(7, "torture kill", "--rounds", 100),
+    more(12, "torture kill", "--rounds", 200),
     more(8, "torture power", "--cuts", 10),
     step(1, "torture kill-mqtt --rounds 50"),
     step(5, "torture rot --count 1000"),
@@ -76,8 +76,8 @@ const STEPS: &[Step] = &[
     step(10, "conformance amqp"),
     step(60, "conformance --cluster"),
     more(16, "torture soak", "--minutes", 12),
-    more(16, "fuzz", "--seconds", 60),
-    more(12, "mutants --minutes 5", "--count", 50),
+    more(25, "fuzz", "--seconds", 120),
+    more(17, "mutants --minutes 10", "--count", 100),
 ];
 
 /// How a step ended.
