@@ -30,6 +30,9 @@ pub fn outage(trial: &mut Trial) -> Outcome {
     trial.store.kill()?;
     beside(&mut partitions, PACE, |partition| partition.append(1, 25), lasting(duration))?;
     trial.row("publishes refused", partitions[0].retries as f64, "", Some(0.0));
+    if partitions[0].retries > 0 {
+        return Err("the node refused publishes although its disk had room".into());
+    }
     trial.row("the longest publish", partition::take_longest(&mut partitions), "s", None);
     trial.row("local data at the end of the outage", nodes.metric("polylog_tier_local_bytes")? / 1e6, "MB", None);
 

@@ -29,7 +29,7 @@ impl Head for Amqp {
         origin: crate::ORIGIN,
         settings: Declared::LIST,
         is_example: false,
-        start_note: "AMQP 0-9-1; user guest, password guest, from this machine",
+        start_note: "AMQP 0-9-1; by default user guest, password guest, from this machine",
         try_it: &[
             "amqp-declare-queue -u amqp://{address} -d -q hello",
             "amqp-publish -u amqp://{address} -p -r hello -b 'it works'",

@@ -289,6 +289,10 @@ fn serve(matches: &ArgMatches) -> ExitCode {
         Ok(loaded) => loaded,
         Err(error) => return usage(&error),
     };
+    let storage = loaded.settings.storage.as_str();
+    if matches!(storage, "tiered" | "bucket") && loaded.settings.bucket_url.is_empty() {
+        return usage(&format!("storage = \"{storage}\" needs bucket.url, such as --bucket s3://name/prefix"));
+    }
     if let Err(why) = crate::process::planted::switch_on() {
         return usage(&why);
     }

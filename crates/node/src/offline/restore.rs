@@ -32,7 +32,7 @@ pub fn run(store: &Store, target: &Path, is_detached: bool) -> Result<RestoreRep
     let mut entries = std::fs::read_dir(target).map_err(|error| cannot(&error))?;
     // A new volume has `lost+found`.
     if !entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lock" || entry.file_name() == "lost+found")) {
-        return Err(cannot(&"the directory is not empty"));
+        return Err(cannot(&"the directory is not empty. Name a new directory, or move this one away"));
     }
     // The key precedes the identity, which marks the directory as finished.
     if let Some(key) = store.master_key(None).map_err(|error| cannot(&error))? {

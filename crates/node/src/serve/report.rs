@@ -63,6 +63,9 @@ impl Report {
             _ => format!("{} (synced before anything is acknowledged)", settings.data_dir.display()),
         };
         let mut rows = vec![("data", kept)];
+        if self.storage == "tiered" {
+            rows.push(("bucket", format!("{} (old segments and a backup)", settings.bucket_url)));
+        }
         if self.storage == "bucket" {
             rows.push(("node", format!("{} (`polylog node list` shows the nodes and their shards)", self.node_id)));
         }

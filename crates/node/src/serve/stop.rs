@@ -27,6 +27,8 @@ const STOP_MAX: Duration = Duration::from_millis(4_500);
 const LOG_STOP: Duration = Duration::from_millis(500);
 /// Time to flush responses after a fatal error.
 const FAILURE_FLUSH: Duration = Duration::from_millis(500);
+/// Tells automation that the disk holds the only copy of some records (`EX_TEMPFAIL`).
+const EXIT_WITHOUT_BACKUP: u8 = 75;
 /// Poll interval during shutdown.
 pub const STOP_POLL: Duration = Duration::from_millis(5);
 
@@ -55,12 +57,14 @@ pub fn wait(
             let (asked_at, drain) = (Instant::now(), Duration::from_millis(loaded.settings.shutdown_drain_ms));
             runtime.block_on(stop_gently(node, drain, asked_at + STOP_MAX - LOG_STOP));
             drop(member);
-            if let Some(tiering) = node.tiering.get() {
-                runtime.block_on(tiering.finish());
-            }
+            let lacks_backup = node.tiering.get().is_some_and(|tiering| !runtime.block_on(tiering.finish()));
             threads.stop(node, (asked_at + STOP_MAX).max(Instant::now() + LOG_STOP));
             // A WAL failure during shutdown must not look like a clean exit.
-            if node.failure.happened() { failure::EXIT_CODE } else { 0 }
+            match node.failure.happened() {
+                true => failure::EXIT_CODE,
+                false if lacks_backup => EXIT_WITHOUT_BACKUP,
+                false => 0,
+            }
         }
         Ending::Failed => {
             shared.stop.send_replace(true);

@@ -72,7 +72,6 @@ fn wrong_credentials_and_a_missing_bucket_stop_the_start_with_advice() {
         ("AWS_ACCESS_KEY_ID", "stranger", ["InvalidAccessKeyId", "Check AWS_ACCESS_KEY_ID"]),
         ("AWS_ACCESS_KEY_ID", "pasted\n", ["AWS_ACCESS_KEY_ID", "line breaks"]),
         ("POLYLOG_BUCKET_URL", "s3://absent/x", ["s3://absent/x", "Create the bucket"]),
-        ("POLYLOG_BUCKET_URL", "", ["--bucket", "s3://NAME"]),
     ] {
         assert_refused(member(&dir, bucket.env()).env(variable, value), &words);
     }
@@ -83,6 +82,12 @@ fn wrong_credentials_and_a_missing_bucket_stop_the_start_with_advice() {
         &["ExpiredToken", "new credentials"],
     );
     assert_eq!(bucket.keys(""), [""; 0]);
+}
+
+#[test]
+fn bucket_storage_without_a_bucket_is_an_invalid_setting() {
+    let (code, text) = refused(&member(&TestDir::new(), Vec::new()).output().unwrap());
+    assert!(code == 2 && text.contains("--bucket"), "{text}");
 }
 
 #[test]

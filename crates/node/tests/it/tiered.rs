@@ -164,7 +164,7 @@ fn records_from_a_run_without_the_bucket_keep_the_directory_from_joining_a_clust
     proxy.set(Fault::Expired);
     let mut node = Node::from(tiered(&dir.data(), proxy.env()));
     produce(&node, 0..1);
-    assert_eq!(node.terminate(), 0);
+    assert_eq!(node.terminate(), 75, "the bucket lacks a record");
     assert_refused(member(), "did not complete the bucket");
 
     assert_eq!(Node::from(tiered(&dir.data(), bucket.env())).terminate(), 0);

@@ -62,6 +62,7 @@ pub struct Owner {
     events: VecDeque<Event>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "a shard has only one phase")]
 enum Phase {
     Claiming(Claiming),
     TakingOver(TakeOver),

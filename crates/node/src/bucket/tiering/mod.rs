@@ -83,17 +83,17 @@ impl Tiering {
         Ok(())
     }
 
-    /// Completes the bucket. Call after the last connection has closed.
-    pub async fn finish(&self) {
+    /// Completes the bucket, and returns false if the bucket still lacks data. Call after the last connection's end.
+    pub async fn finish(&self) -> bool {
         self.is_finishing.store(true, Ordering::SeqCst);
         self.send(Input::Finish);
-        match self.wait(STOP_WAIT, STOP_OUTAGE_US, |status| status.is_finished).await {
-            Ok(()) => {
-                self.completion.record();
-                tracing::info!("the bucket is complete");
-            }
-            Err(why) => tracing::warn!(%why, "stopped before the bucket had everything: keep the data directory"),
+        if let Err(why) = self.wait(STOP_WAIT, STOP_OUTAGE_US, |status| status.is_finished).await {
+            tracing::warn!(%why, "stopped before the bucket had everything: keep the data directory");
+            return false;
         }
+        self.completion.record();
+        tracing::info!("the bucket is complete");
+        true
     }
 
     /// True once the node must acknowledge nothing more.
