@@ -35,6 +35,8 @@ struct Lane {
     number_last: u64,
     /// Unanswered records at an owner on another node.
     in_flight_bytes: usize,
+    /// Unanswered records for queues, at any owner.
+    routed_bytes: usize,
     streams: BTreeMap<HolderId, Stream>,
     /// The end of the wait of each stream with waiting commands.
     deadlines: BTreeSet<(u64, HolderId)>,
@@ -79,12 +81,34 @@ impl Gateway {
         self.lanes.iter().filter(|lane| lane.owner.is_some()).map(Lane::tenure).collect()
     }
 
-    /// Each peer gets an equal share of the bound. The bound therefore also holds for all that one owner receives.
     pub(super) fn is_congested(&self, port: &Port) -> bool {
-        let share = port.config.bytes_max / port.peers.len().max(1);
-        let lanes_to = |peer: NodeId| self.lanes.iter().filter(move |lane| lane.owner == Some(peer));
-        let is_over = |peer: &NodeId| lanes_to(*peer).map(|lane| lane.in_flight_bytes).sum::<usize>() > share;
-        port.figures.in_flight_bytes > share && port.peers.iter().any(is_over)
+        self.has_peer_above(port, peer_bytes_max(port))
+    }
+
+    pub(super) fn has_backlog(&self, port: &Port) -> bool {
+        self.lanes.iter().any(|lane| lane.is_window_full(port)) || self.has_peer_above(port, peer_bytes_max(port) / 2)
+    }
+
+    fn has_peer_above(&self, port: &Port, bytes: usize) -> bool {
+        port.figures.in_flight_bytes > bytes && port.peers.iter().any(|peer| self.bytes_at(*peer) > bytes)
+    }
+
+    /// The senders of a backlog pause at half of the peer's share, which leaves room for the other sessions.
+    pub(super) fn must_pause(&self, port: &Port, holder: HolderId) -> bool {
+        if self.lanes.iter().any(|lane| lane.is_window_full(port) && lane.has_sent(holder, routed_bytes)) {
+            return true;
+        }
+        let bytes_max = peer_bytes_max(port);
+        let has_records = |lane: &Lane| lane.has_sent(holder, |command| lane.flight_bytes(port, command));
+        port.peers.iter().any(|peer| self.bytes_at(*peer) > bytes_max / 2 && self.lanes_to(*peer).any(has_records))
+    }
+
+    fn lanes_to(&self, peer: NodeId) -> impl Iterator<Item = &Lane> {
+        self.lanes.iter().filter(move |lane| lane.owner == Some(peer))
+    }
+
+    fn bytes_at(&self, peer: NodeId) -> usize {
+        self.lanes_to(peer).map(|lane| lane.in_flight_bytes).sum()
     }
 
     pub(super) fn submit(
@@ -226,6 +250,7 @@ impl Lane {
         port.send(owner, Message::Request(request));
         port.figures.sent += u64::from(!is_local);
         let bytes = self.flight_bytes(port, &submitted.command);
+        self.routed_bytes += routed_bytes(&submitted.command);
         self.in_flight_bytes += bytes;
         port.figures.in_flight_bytes += bytes;
         let stream = self.streams.entry(ctx.holder).or_default();
@@ -246,8 +271,19 @@ impl Lane {
         }
     }
 
+    fn is_window_full(&self, port: &Port) -> bool {
+        self.routed_bytes * (port.peers.len() + 1) > port.config.routed_bytes_max
+    }
+
+    /// Whether the holder has an unanswered command that `bytes_of` counts.
+    fn has_sent(&self, holder: HolderId, bytes_of: impl Fn(&Command) -> usize) -> bool {
+        let mut sent = self.streams.get(&holder).into_iter().flat_map(|stream| &stream.sent);
+        sent.any(|(_, submitted)| bytes_of(&submitted.command) > 0)
+    }
+
     fn end_flight(&mut self, port: &mut Port, command: &Command) {
         let bytes = self.flight_bytes(port, command);
+        self.routed_bytes -= routed_bytes(command);
         self.in_flight_bytes -= bytes;
         port.figures.in_flight_bytes -= bytes;
     }
@@ -344,6 +380,19 @@ impl Stream {
 impl Submitted {
     fn answered(&self, reply_to: fn(&Command) -> Option<Reply>) -> Option<(Ticket, Reply)> {
         Some((self.ticket, reply_to(&self.command)?))
+    }
+}
+
+/// Each peer gets an equal share of the bound. The bound therefore also holds for all that one owner receives.
+fn peer_bytes_max(port: &Port) -> usize {
+    port.config.bytes_max / port.peers.len().max(1)
+}
+
+/// The clients of logs repeat a refused `Publish`, so those clients need no window.
+fn routed_bytes(command: &Command) -> usize {
+    match command {
+        Command::Publish(_) => 0,
+        _ => batch_bytes(command).map_or(0, |bytes| size_of::<Request>() + bytes),
     }
 }
 

@@ -44,6 +44,9 @@ pub struct Config {
     /// Bounds the unanswered records at other nodes, where sessions pause. Separately bounds the commands that wait for
     /// an owner, where commands are refused.
     pub bytes_max: usize,
+    /// The window of unanswered records for one shard's queues, which the nodes share equally. Senders pause at a full
+    /// window, so that a slow store makes the shard refuse nothing.
+    pub routed_bytes_max: usize,
     /// A command waits this long for an owner, and is then refused.
     pub wait_ms_max: u64,
     /// A reply waits this long until every peer has applied the catalog that the reply reports, and then leaves.
@@ -53,7 +56,14 @@ pub struct Config {
 impl Config {
     /// The wait covers two take-overs of five seconds.
     pub fn new(node: NodeId, shard_count: u32) -> Config {
-        Config { node, shard_count, bytes_max: 64 << 20, wait_ms_max: 10_000, confirm_ms_max: 3_000 }
+        Config {
+            node,
+            shard_count,
+            bytes_max: 64 << 20,
+            routed_bytes_max: 16 << 20,
+            wait_ms_max: 10_000,
+            confirm_ms_max: 3_000,
+        }
     }
 }
 
@@ -198,7 +208,17 @@ impl Router {
         self.gateway.take_loss(holder, shard)
     }
 
-    /// True while sessions should read no further requests.
+    /// True if the session is part of a backlog, and should read nothing before its next reply.
+    pub fn must_pause(&self, holder: HolderId) -> bool {
+        self.gateway.must_pause(&self.port, holder)
+    }
+
+    /// False if no session must pause, so that a driver need not ask for each session.
+    pub fn has_backlog(&self) -> bool {
+        self.gateway.has_backlog(&self.port)
+    }
+
+    /// True while all sessions should read no further requests.
     pub fn is_congested(&self) -> bool {
         self.gateway.is_congested(&self.port)
     }

@@ -20,11 +20,11 @@ use crate::settings::{ListenerLogin, Settings};
 use crate::shards::asker::ShardClient;
 use contract::users::{self, GUEST};
 use hmac::{Hmac, KeyInit, Mac};
-use kernel::auth::Access;
 use kernel::auth::facts::{Account, Fact, FactKey};
 use kernel::auth::registry::{self, ACCESS, Change, Changed};
+use kernel::auth::{Access, Principal};
 use kernel::{Command, Reply};
-use model::ShardId;
+use model::{NamespaceId, ShardId};
 use ops::admin::AdminError;
 use parking_lot::Mutex;
 use sha2::Sha256;
@@ -207,7 +207,17 @@ fn upgrade(node: Arc<Node>, name: Arc<str>, seen: Account, account: Account) {
 /// # Errors
 /// The registry or the log rejected the changes, or no reply came in time.
 pub async fn change_access(node: &Arc<Node>, seen: &[Change], changes: &[Change]) -> Result<Vec<Changed>, AdminError> {
-    let mut asker = ShardClient::join_as_system(node, TIMEOUT);
+    change_access_as(node, (Principal::System, NamespaceId::DEFAULT), seen, changes).await
+}
+
+/// Like [`change_access`], but the meta shard checks the caller's rights against the newest tables.
+pub(super) async fn change_access_as(
+    node: &Arc<Node>,
+    (caller, namespace): (Principal, NamespaceId),
+    seen: &[Change],
+    changes: &[Change],
+) -> Result<Vec<Changed>, AdminError> {
+    let mut asker = ShardClient::join_in(node, caller, namespace, TIMEOUT);
     let ask = Command::Coordinator { which: ACCESS, input: registry::ask(seen, changes) };
     let Reply::Coordinated(answer) = asker.ask(ShardId::META, ask).await? else {
         return Err(AdminError::wrong_reply());

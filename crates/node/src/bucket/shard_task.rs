@@ -57,7 +57,7 @@ pub(super) async fn run(host: Arc<Host>, shard: ShardId, claimant: Claimant, ord
         config: &resources.configs[shard.0 as usize],
         order,
         owner,
-        driver: Driver::new(&resources.store),
+        driver: Driver::for_log(&resources.store, node.metrics.clone()),
         io: ShardIo::new(&host, shard),
         effect_sender,
         effects,

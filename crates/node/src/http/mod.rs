@@ -248,7 +248,7 @@ fn readyz(pages: &Pages) -> Response {
         };
     }
     if phase == Phase::Ready
-        && let Some(trouble) = pages.node.get().and_then(|node| node.trouble())
+        && let Some(trouble) = pages.node.get().and_then(|node| node.trouble().or_else(|| node.peers.get()?.trouble()))
     {
         // The node still serves the other shards.
         return format!("degraded: {trouble}\n").into_response();

@@ -653,6 +653,11 @@ impl<S: Stream> Connection<S> {
             || self.node.forwarding.get().is_some_and(|forwarding| forwarding.is_congested())
     }
 
+    /// A reply ends this wait, so the connection need not poll.
+    fn has_backlog(&self) -> bool {
+        self.node.forwarding.get().is_some_and(|forwarding| forwarding.must_pause(self.driver.session.ctx().holder))
+    }
+
     fn next_timeout_us(&self) -> u64 {
         if let Some((_, give_up_us)) = &self.closing {
             // The session's expired timeouts are no longer handled and would make the loop spin.
@@ -726,7 +731,8 @@ impl<S: Stream> Connection<S> {
         if self.sealed.is_empty() {
             self.sealed = BytesMut::new();
         }
-        let wants_read = !self.input_ended && self.may_take_input() && !self.driver.is_paused(now);
+        let wants_read =
+            !self.input_ended && self.may_take_input() && !self.driver.is_paused(now) && !self.has_backlog();
         let step_bytes = if self.driver.is_limited() { READ_BYTES_MIN } else { usize::MAX };
         let wants_write = !self.output.is_empty();
         let Connection { driver, stream, tls, sealed, share, fetch, input, stop_seen, read_bytes, read_held, .. } =

@@ -30,6 +30,8 @@ use tokio::sync::Notify;
 
 /// A peer's commands wait while the link to that peer has more unsent bytes than this.
 const LINK_BYTES_MAX: usize = 8 << 20;
+/// Even the smallest shard parks twice this size.
+const ROUTED_BYTES_MIN: usize = 2 << 20;
 /// A full link is checked again after this time.
 const FULL_LINK_MS: u64 = 2;
 /// A starting node waits this long for the other cells' catalogs. One damaged shard must not keep every node down.
@@ -39,6 +41,7 @@ pub struct Forwarding {
     node: Weak<Node>,
     state: Mutex<State>,
     is_congested: AtomicBool,
+    has_backlog: AtomicBool,
     timeout_earlier: Notify,
     catalog_changed: Notify,
 }
@@ -83,12 +86,16 @@ impl Forwarding {
     /// If the node has a router already.
     pub fn start(node: &Arc<Node>, id: NodeId, loaded: &Loaded) -> Arc<Forwarding> {
         let mut config = Config::new(id, node.shards.len() as u32);
-        config.bytes_max = config.bytes_max.min(budget::divide(&loaded.settings).limits.request_bytes_max as usize);
+        let limits = budget::divide(&loaded.settings).limits;
+        config.bytes_max = config.bytes_max.min(limits.request_bytes_max as usize);
+        // A shard parks half of its tail. The window leaves half of that room for each sender's last read.
+        config.routed_bytes_max = (limits.tail_bytes_max as usize / node.shards.len() / 4).max(ROUTED_BYTES_MIN);
         let router = Router::new(config, &heads::coordinators(&loaded.values));
         let forwarding = Arc::new(Forwarding {
             node: Arc::downgrade(node),
             state: Mutex::new(State { router, wires: BTreeMap::new(), armed_us: None }),
             is_congested: AtomicBool::new(false),
+            has_backlog: AtomicBool::new(false),
             timeout_earlier: Notify::new(),
             catalog_changed: Notify::new(),
         });
@@ -127,6 +134,11 @@ impl Forwarding {
     /// True while connections should read no further requests.
     pub fn is_congested(&self) -> bool {
         self.is_congested.load(Ordering::Relaxed)
+    }
+
+    /// See [`Router::must_pause`].
+    pub fn must_pause(&self, holder: HolderId) -> bool {
+        self.has_backlog.load(Ordering::Relaxed) && self.state.lock().router.must_pause(holder)
     }
 
     pub fn levels(&self) -> ForwardLevels {
@@ -172,6 +184,7 @@ impl Forwarding {
             }
             state.carry_out(node, output, &mut deferred);
         }
+        self.has_backlog.store(state.router.has_backlog(), Ordering::Relaxed);
         self.is_congested.store(state.router.is_congested(), Ordering::Relaxed);
         if let Some(due_us) = state.due_us(now).filter(|due_us| *due_us < state.armed_us.unwrap_or(u64::MAX)) {
             state.armed_us = Some(due_us);

@@ -118,6 +118,14 @@ impl Peers {
         self.published.borrow().view.clone()
     }
 
+    /// Names a node that holds shards but exchanges no beats with this node.
+    pub fn trouble(&self) -> Option<String> {
+        let view = &self.published.borrow().view;
+        let holds_shards = |id: NodeId| view.shards.iter().any(|shard| shard.node == Some(id));
+        let (id, _) = view.nodes.iter().find(|(id, node)| !node.is_reachable && holds_shards(**id))?;
+        Some(format!("cannot reach node {id}, which holds shards"))
+    }
+
     /// Runs `call` with the machine and the time. Returns `None` if the task has ended.
     pub async fn ask<T: Send + 'static>(
         &self,

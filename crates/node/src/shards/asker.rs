@@ -46,6 +46,7 @@ pub struct ShardClient {
 
 impl ShardClient {
     /// Creates a client with system privileges.
+    #[cfg(test)]
     pub fn join_as_system(node: &Arc<Node>, time_limit: Duration) -> ShardClient {
         ShardClient::join_in(node, Principal::System, NamespaceId::DEFAULT, time_limit)
     }

@@ -81,7 +81,9 @@ fn a_restart_with_an_empty_directory_finds_records_and_access_keys() {
     let mut first = Node::from(command(&dir, "first", bucket.env(), 2));
     let mut client = Client::connect(first.kafka);
     client.make_topic("t");
+    let flush_count = first.figure("polylog_wal_flush_seconds_count");
     client.produce("t", &[b"one", b"two"]);
+    assert!(first.figure("polylog_wal_flush_seconds_count") > flush_count);
     let secret = operate(&dir, "first", &["user", "key", "create", "guest", "k"]);
     assert_eq!(first.terminate(), 0);
     let last_kind = || {

@@ -66,7 +66,7 @@ impl Admin {
             credentials.remove(at.ok_or_else(|| AdminError::not_found("key", name))?);
             Ok(())
         };
-        registry::update(&*self.host, FactKey::User(user.into()), edit).await
+        registry::update(self, FactKey::User(user.into()), edit).await
     }
 
     async fn put_key(&self, user: &str, stored: Arc<str>) -> Result<()> {
@@ -77,6 +77,6 @@ impl Admin {
                 false => Err(AdminError::conflict(format!("a user has at most {KEYS_MAX} keys and tokens"))),
             }
         };
-        registry::update(&*self.host, FactKey::User(user.into()), edit).await
+        registry::update(self, FactKey::User(user.into()), edit).await
     }
 }

@@ -106,7 +106,7 @@ impl Admin {
             namespace.get_or_insert_default().settings.extend(given);
             Ok(Saved { created })
         };
-        let saved = registry::update(&*self.host, FactKey::Namespace(name.into()), edit).await?;
+        let saved = registry::update(self, FactKey::Namespace(name.into()), edit).await?;
         // The operator has no account. On a developer's machine, `guest` stands in.
         let user = if self.is_operator() { GUEST } else { user };
         if saved.created && self.account(user).is_ok_and(|account| is_administrator(&account)) {
@@ -127,13 +127,13 @@ impl Admin {
         let scope = Scope::system(&self.host, name)?;
         close_connections(&scope).await;
         // Clients reconnect at once and declare their queues again. No command reaches a queue after the row is gone.
-        registry::remove_grants(&*self.host, scope.ctx.namespace).await?;
+        registry::remove_grants(self, scope.ctx.namespace).await?;
         close_connections(&scope).await;
         delete_contents(&scope).await?;
         delete_all(&scope, self.host.purges()).await?;
         self.forget_limits(Limited::Namespace(name)).await?;
         let edit = |namespace: &mut Option<facts::Namespace>| Ok(namespace.take());
-        registry::update(&*self.host, FactKey::Namespace(name.into()), edit).await.map(drop)
+        registry::update(self, FactKey::Namespace(name.into()), edit).await.map(drop)
     }
 
     /// A monitoring user sees a namespace's own row without a permission in that namespace.

@@ -217,6 +217,6 @@ impl Admin {
             grant.take_if(|grant| *grant == Grant::default());
             Ok(outcome)
         };
-        registry::update(&*self.host, key, edit).await
+        registry::update(self, key, edit).await
     }
 }

@@ -5,14 +5,15 @@
 //! fields of one record must both take effect.
 //!
 //! Owns: the only path from administration to the registry.
-//! Must not know: the meaning of a field, or who may change it.
+//! Must not know: the meaning of a field.
 
 use super::host::{Host, Lock};
-use super::{AdminError, Result};
+use super::{Admin, AdminError, Result, Right};
 use kernel::auth::facts::{Account, Fact, FactKey, Grant, Namespace, Settings};
+use kernel::auth::registry::{Change, Changed};
 use model::NamespaceId;
 
-/// The lock excludes other operators. Only a login that upgrades a password hash can still interfere, and only once.
+/// The lock excludes this node's other operators. Other nodes, and logins that upgrade a hash, can still interfere.
 const ATTEMPTS_MAX: usize = 3;
 
 /// One kind of record in the registry.
@@ -37,9 +38,36 @@ macro_rules! records {
 
 records!(Account in User, Namespace in Namespace, Grant in Grant);
 
+/// Applies `changes` only if the caller is still an administrator when the registry decides.
+///
+/// This node's tables can be old, and a request can wait. A deleted caller must not leave a new user behind.
+pub(super) async fn change_as(admin: &Admin, seen: Vec<Change>, changes: Vec<Change>) -> Result<Vec<Changed>> {
+    let key = FactKey::User(admin.user.clone());
+    let current = || (!admin.is_operator()).then(|| (key.clone(), admin.host.catalog().access.fact(&key)));
+    for _ in 0..ATTEMPTS_MAX {
+        let caller = current();
+        admin.require(Right::Administer)?;
+        let seen = [seen.as_slice(), caller.as_slice()].concat();
+        match admin.host.change_registry(seen, changes.clone()).await {
+            Err(_) if current() != caller => {}
+            result => return result,
+        }
+    }
+    Err(AdminError::conflict("other requests keep changing the caller's account"))
+}
+
 /// Lets `edit` change the newest version of a record and stores the result. `None` stands for an absent record.
 pub(super) async fn update<R: Record, T>(
+    admin: &Admin,
+    key: FactKey,
+    edit: impl Fn(&mut Option<R>) -> Result<T>,
+) -> Result<T> {
+    update_with(&*admin.host, |seen, changes| change_as(admin, seen, changes), key, edit).await
+}
+
+async fn update_with<R: Record, T, F: Future<Output = Result<Vec<Changed>>>>(
     host: &dyn Host,
+    store: impl Fn(Vec<Change>, Vec<Change>) -> F,
     key: FactKey,
     edit: impl Fn(&mut Option<R>) -> Result<T>,
 ) -> Result<T> {
@@ -50,7 +78,7 @@ pub(super) async fn update<R: Record, T>(
         let mut record = seen.clone().and_then(R::from_fact);
         let outcome = edit(&mut record)?;
         let change = (key.clone(), record.map(R::into_fact));
-        match host.change_registry(vec![(key.clone(), seen.clone())], vec![change]).await {
+        match store(vec![(key.clone(), seen.clone())], vec![change]).await {
             Err(_) if current() != seen => {}
             result => return result.map(|_| outcome),
         }
@@ -68,14 +96,14 @@ pub(super) async fn update_namespace<T>(
         Some(namespace) => edit(&mut namespace.settings),
         None => Err(AdminError::not_found("namespace", name)),
     };
-    update(host, FactKey::Namespace(name.into()), edit).await
+    update_with(host, |seen, changes| host.change_registry(seen, changes), FactKey::Namespace(name.into()), edit).await
 }
 
 /// Removes every grant and rule in a namespace, so that no client can enter the namespace.
-pub(super) async fn remove_grants(host: &dyn Host, namespace: NamespaceId) -> Result<()> {
-    let _guard = host.lock(Lock::Registry).await;
-    let access = host.catalog().access.clone();
+pub(super) async fn remove_grants(admin: &Admin, namespace: NamespaceId) -> Result<()> {
+    let _guard = admin.host.lock(Lock::Registry).await;
+    let access = admin.host.catalog().access.clone();
     let mut removals: Vec<_> = access.rules(namespace).map(|rule| rule.remove(namespace)).collect();
     removals.extend(access.grants_in(namespace).map(|(user, _)| (FactKey::Grant(namespace, user.clone()), None)));
-    host.change_registry(Vec::new(), removals).await.map(drop)
+    change_as(admin, Vec::new(), removals).await.map(drop)
 }

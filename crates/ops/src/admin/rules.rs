@@ -107,7 +107,7 @@ impl Admin {
         self.require(Right::Administer)?;
         let namespace = Scope::system(&self.host, namespace)?.ctx.namespace;
         let change = change(&rule.parse().map_err(AdminError::invalid)?, namespace);
-        self.host.change_registry(Vec::new(), vec![change]).await
+        super::registry::change_as(self, Vec::new(), vec![change]).await
     }
 }
 

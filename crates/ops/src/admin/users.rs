@@ -140,14 +140,14 @@ impl Admin {
             }
             Ok(Saved { created })
         };
-        registry::update(&*self.host, FactKey::User(name.into()), edit).await
+        registry::update(self, FactKey::User(name.into()), edit).await
     }
 
     /// Deletes a user together with the user's permissions.
     pub async fn delete_user(&self, name: &str) -> Result<()> {
         self.require(Right::Administer)?;
         let edit = |account: &mut Option<Account>| account.take().ok_or_else(|| AdminError::not_found("user", name));
-        registry::update(&*self.host, FactKey::User(name.into()), edit).await?;
+        registry::update(self, FactKey::User(name.into()), edit).await?;
         self.forget_limits(Limited::User(name)).await
     }
 

@@ -299,7 +299,7 @@ impl Scrape {
 
     fn log(&self, page: &mut Page<'_, '_>) -> fmt::Result {
         let metrics = &*self.metrics;
-        page.durations("wal_flush", "Duration of one WAL write and fsync", one(&metrics.wal_flush))?;
+        page.durations("wal_flush", "Duration of one WAL write and fsync, or log put", one(&metrics.wal_flush))?;
         page.durations("wal_append", "Time from submitting a WAL frame until it is durable", one(&metrics.wal_append))?;
         page.counts("wal_frames", Measure::Count, "Frames submitted to the WAL", one(metrics.wal_frames.get()))?;
         page.counts(

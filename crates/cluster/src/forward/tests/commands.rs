@@ -184,7 +184,7 @@ fn the_wait_for_an_owner_is_bounded_in_time_and_in_bytes() {
 }
 
 #[test]
-fn a_full_link_stops_the_peers_commands_and_then_the_peers_sessions() {
+fn a_full_link_stops_the_peers_commands_then_its_publishers_and_then_all_its_sessions() {
     let mut rig = Rig::new();
     let ([_, at], client) = (rig.topic(), rig.client(2));
     rig.at(1, |router, now| router.set_link_full(now, NodeId(2), true));
@@ -192,14 +192,34 @@ fn a_full_link_stops_the_peers_commands_and_then_the_peers_sessions() {
     rig.run();
     assert_eq!(rig.events(&client), []);
     let count = (BYTES_MAX / 2 / batch(0).bytes().len()) as u64;
+    let bystander = rig.client(2);
     for number in 1..=count {
         assert!(!rig.routers[2].is_congested());
+        assert_eq!(rig.routers[2].has_backlog(), number > count / 2);
+        assert_eq!(rig.routers[2].must_pause(client.ctx.holder), number > count / 2);
+        assert!(!rig.routers[2].must_pause(bystander.ctx.holder));
         rig.submit(&client, number, publish(at, number));
     }
     assert!(rig.routers[2].is_congested());
     rig.at(1, |router, now| router.set_link_full(now, NodeId(2), false));
     assert_eq!(rig.stored(at), Vec::from_iter(0..=count));
     assert!(!rig.routers[2].is_congested());
+}
+
+#[test]
+fn a_slow_shard_pauses_the_local_and_remote_senders_to_its_queues() {
+    for node in [0, 2] {
+        let mut rig = Rig::new();
+        let (sender, bystander) = (rig.client(node), rig.client(node));
+        let route = Route::plain("".into(), vec!["q".into()], batch(0), Origin::of_head(2));
+        for number in 0..BYTES_MAX / NODES / batch(0).bytes().len() {
+            rig.submit(&sender, number as u64, (ShardId::META, Command::Route(Box::new(route.clone()))));
+        }
+        assert!(rig.routers[node].has_backlog() && rig.routers[node].must_pause(sender.ctx.holder));
+        assert!(!rig.routers[node].must_pause(bystander.ctx.holder));
+        rig.run();
+        assert!(!rig.routers[node].has_backlog());
+    }
 }
 
 #[test]

@@ -11,10 +11,12 @@ use super::handle::Store;
 use super::lanes::Lane;
 use crate::process::random;
 use media::bucket::blobs::BucketBlobs;
-use media::bucket::store::{Outcome, RequestId, StoreClient, StoreError};
+use media::bucket::store::{Answer, Outcome, Request, RequestId, StoreClient, StoreError};
 use model::media::{BlobDone, BlobOp, BlobTag, Blobs};
+use ops::Metrics;
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{Id, JoinError, JoinSet};
 
@@ -29,11 +31,18 @@ pub struct Driver {
     store: Store,
     running: JoinSet<Outcome>,
     ids: HashMap<Id, RequestId>,
+    /// Gets the duration of each successful put of a log object.
+    log_metrics: Option<Arc<Metrics>>,
 }
 
 impl Driver {
     pub fn new(store: &Store) -> Driver {
-        Driver { store: store.clone(), running: JoinSet::new(), ids: HashMap::new() }
+        Driver { store: store.clone(), running: JoinSet::new(), ids: HashMap::new(), log_metrics: None }
+    }
+
+    /// A driver that counts each stored log object as one flush of the WAL.
+    pub fn for_log(store: &Store, metrics: Arc<Metrics>) -> Driver {
+        Driver { log_metrics: Some(metrics), ..Driver::new(store) }
     }
 
     /// Hands over the outcomes that have arrived, and sends the requests that are due. Never waits.
@@ -49,7 +58,7 @@ impl Driver {
         has_moved |= machine.poll_timeout().is_some_and(|due_us| due_us <= now_us);
         while let Some((id, request)) = machine.poll_request(now_us) {
             let lane = Lane::of(&request);
-            let task = self.running.spawn_on(self.store.clone().execute(lane, request), self.store.threads(lane));
+            let task = self.running.spawn_on(self.execute(lane, request), self.store.threads(lane));
             self.ids.insert(task.id(), id);
             has_moved = true;
         }
@@ -68,6 +77,18 @@ impl Driver {
             () = tokio::time::sleep(wait.unwrap_or(Duration::MAX)) => {}
         }
         self.pump(machine);
+    }
+
+    fn execute(&self, lane: Lane, request: Request) -> impl Future<Output = Outcome> + use<> {
+        let (store, started_us) = (self.store.clone(), now_us());
+        let metrics = self.log_metrics.clone().filter(|_| lane == Lane::Log);
+        async move {
+            let outcome = store.execute(lane, request).await;
+            if let (Some(metrics), Ok(Answer::Done)) = (metrics, &outcome) {
+                metrics.wal_flush.add_us(now_us() - started_us);
+            }
+            outcome
+        }
     }
 
     fn turn_blocking(&mut self, machine: &mut impl StoreClient) {
