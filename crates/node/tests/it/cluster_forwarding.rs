@@ -12,7 +12,10 @@ use crate::s3::Bucket;
 use head_amqp::wire::Method;
 use serde_json::json;
 
-/// Starting a cluster is the slow part, so all cases share one cluster.
+/// `ann:secret` in base64.
+const ANN: &str = "YW5uOnNlY3JldA==";
+
+/// Starting a cluster is the slow part, so these cases share one cluster.
 #[test]
 fn every_node_serves_the_shards_of_the_other_nodes() {
     let Some(bucket) = Bucket::new() else { return };
@@ -31,6 +34,41 @@ fn every_node_serves_the_shards_of_the_other_nodes() {
     a_deleted_user_loses_an_idle_connection_on_another_node(&nodes);
     a_move_closes_only_the_sessions_of_the_moved_shard(&nodes, (owner + 1) % 3);
     a_dead_nodes_deliveries_return_to_their_queue(&mut nodes);
+}
+
+/// Both requests pass the check of their own node, whose tables cannot change while the owner stands still.
+#[test]
+fn two_administrators_cannot_delete_each_other() {
+    let Some(bucket) = Bucket::new() else { return };
+    let dir = TestDir::new();
+    let [owner, second, third] = ["a", "b", "c"].map(|name| Node::from(member(&bucket, &dir, name, 1)));
+    must(&owner, r#"PUT users/ann {"password":"secret","tags":"administrator"}"#);
+    let requests = [(&second, "DELETE users/ann", GUEST), (&third, "DELETE users/guest", ANN)];
+    requests.iter().for_each(|(node, _, user)| until(json!(200), || json!(ask(node, "GET whoami", user).0)));
+    let sent = |node: &Node| node.figure(r#"polylog_forward_commands_total{direction="sent"}"#);
+    let before = [sent(&second), sent(&third)];
+    owner.signal("-STOP");
+    let statuses = std::thread::scope(|scope| {
+        let asking = requests.map(|(node, request, user)| scope.spawn(move || ask(node, request, user).0));
+        until(json!(true), || json!(sent(&second) > before[0] && sent(&third) > before[1]));
+        owner.signal("-CONT");
+        asking.map(|thread| thread.join().unwrap())
+    });
+    assert_ne!(statuses, [204, 204]);
+    until(json!(1), || json!([GUEST, ANN].iter().filter(|user| ask(&owner, "GET whoami", user).0 == 200).count()));
+}
+
+#[test]
+fn the_health_check_names_an_owner_whose_beats_do_not_arrive() {
+    let Some(bucket) = Bucket::new() else { return };
+    let (dir, silent) = (TestDir::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [mut owner, mut deaf] = ["a", "b"].map(|name| member(&bucket, &dir, name, 1));
+    // The lower id dials the data link, so the node with the wrong address can still start.
+    owner.args(["--node-id", "1"]);
+    deaf.args(["--node-id", "0"]).env("POLYLOG_CLUSTER_ADVERTISE", silent.local_addr().unwrap().to_string());
+    let [owner, deaf] = [owner, deaf].map(Node::from);
+    until(json!([200, "degraded: cannot reach node 1, which holds shards\n"]), || json!(deaf.get("/readyz")));
+    until(json!("ready\n"), || json!(owner.get("/readyz").1));
 }
 
 fn a_new_object_is_usable_through_another_node_at_once(nodes: &[Node; 3]) {
