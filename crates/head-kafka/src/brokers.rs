@@ -35,6 +35,9 @@ pub struct Brokers<'a> {
 #[derive(Debug, Default)]
 pub struct LedShards {
     shards: BTreeSet<ShardId>,
+    /// The shards for which this connection has sent an idempotent batch away. Such a shard can lose its leader or
+    /// return here. A pipelined batch would then overtake the retry, because a new producer may start at any sequence.
+    pub redirected: BTreeSet<ShardId>,
     observed: Option<Arc<NodeTable>>,
 }
 

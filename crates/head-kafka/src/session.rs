@@ -531,7 +531,7 @@ impl Session {
             login: &mut self.login,
             random: &mut self.random,
             fetches: &mut self.fetches,
-            led: &self.led,
+            led: &mut self.led,
             commands: &mut self.commands,
             sequence: self.front.wrapping_add(at as u32),
             correlation_id: queued.correlation_id,

@@ -140,6 +140,9 @@ impl Shard {
         if !self.peers().owns(ctx, &command)
             && let Some(reply) = Reply::not_owner(&command)
         {
+            if let Command::Publish(publish) = &command {
+                self.producers.note_refusal(self.journal.state(), publish);
+            }
             return self.journal.reply_now(ctx.holder, ticket, reply);
         }
         match self.gate.judge(now, &self.journal, &self.queues, ctx, &command) {

@@ -10,8 +10,9 @@ use kafka_protocol::messages::{
 };
 use kernel::error::{CoordinatorError, PublishError};
 use kernel::{Command, Reply};
+use model::batch::{NewRecord, Numbering, build};
 use model::nodes::{Advertised, NodeEntry, NodeTable, ShardEntry};
-use model::{NodeId, ShardEpoch, ShardId};
+use model::{NodeId, ProducerEpoch, ProducerId, ShardEpoch, ShardId};
 use std::sync::Arc;
 
 const NOT_LEADER: i16 = 6;
@@ -117,4 +118,22 @@ fn no_batch_follows_a_batch_that_was_lost_with_its_shard() {
     client.send(9, &produce_request("t", 0, -1, Some(batch_of(&["next"]))));
     assert!(client.closed.is_some());
     assert_eq!(client.kernel.partition("t", 0).high(), 0);
+}
+
+#[test]
+fn no_batch_overtakes_a_redirected_batch_when_the_leader_changes_again() {
+    let request = |base_sequence| {
+        let numbering = Numbering { producer_id: ProducerId(1), producer_epoch: ProducerEpoch(0), base_sequence };
+        produce_request("t", 0, -1, Some(build(&[NewRecord::default()], numbering).bytes().clone()))
+    };
+    for next_owner in [None, Some(0)] {
+        let mut client = owned_by(Some(0));
+        client.produce("t", 0, &["a"]);
+        assign(&mut client, Some(1));
+        assert_eq!(client.call(9, &request(0)).responses[0].partition_responses[0].error_code, NOT_LEADER);
+        assign(&mut client, next_owner);
+        client.send(9, &request(1));
+        assert!(client.closed.is_some());
+        assert_eq!(client.kernel.partition("t", 0).high(), 1);
+    }
 }

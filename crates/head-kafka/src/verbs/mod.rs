@@ -81,7 +81,7 @@ pub struct Cx<'a> {
     pub login: &'a mut Login,
     pub random: &'a mut Random,
     pub fetches: &'a mut FetchState,
-    pub led: &'a LedShards,
+    pub led: &'a mut LedShards,
     pub commands: &'a mut VecDeque<(ShardId, Ticket, Command, Sender)>,
     /// The request's sequence number on this connection.
     pub sequence: u32,

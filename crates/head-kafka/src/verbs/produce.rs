@@ -11,13 +11,15 @@ use super::{Cx, Outcome, first_error};
 use crate::map::{self, PreparedPublish, Refusal};
 use crate::wire::ErrorCode;
 use crate::wire::messages::produce::{
-    PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
+    PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
+    TopicProduceResponse,
 };
 use kernel::Command;
 use kernel::auth::Action;
 use kernel::command::Condition;
 use kernel::error::PublishError;
 use kernel::reply::Published;
+use model::batch::Header;
 
 /// A Produce request in flight.
 pub struct Running {
@@ -27,6 +29,8 @@ pub struct Running {
     /// The remaining decompression budget, out of `map::INFLATED_HERE_MAX`.
     inflated_left: usize,
     holds_back: bool,
+    /// A batch was held back to keep its order. After a reconnect the client resends all open batches in order.
+    must_reconnect: bool,
 }
 
 /// The context for one partition's reply.
@@ -45,6 +49,7 @@ pub fn start(cx: &mut Cx<'_>, request: ProduceRequest) -> Result<Running, Outcom
         sent: PendingReplies::none(),
         inflated_left: map::INFLATED_HERE_MAX,
         holds_back: false,
+        must_reconnect: false,
     };
     for topic in request.topic_data {
         let partition_responses = if matches!(running.acks, -1..=1) {
@@ -78,11 +83,8 @@ impl Running {
         let mut responses = Vec::with_capacity(topic.partition_data.len());
         for partition in &topic.partition_data {
             let publishing = found.and_then(|topic| Ok((topic, map::place(cx.catalog, topic, partition.index)?)));
-            // A producer without acknowledgements would never resend its batch, so that batch is forwarded.
-            if let Some(leader) = publishing.ok().filter(|_| self.acks != 0).and_then(|(_, at)| cx.new_leader(&at)) {
-                let refused = map::unpublished(partition.index, Refusal::new(ErrorCode::NotLeaderOrFollower, ""));
-                responses.push(PartitionProduceResponse { current_leader: Some(leader), ..refused });
-                self.response.node_endpoints.get_or_insert_with(|| cx.node_endpoints());
+            if let Some(refused) = publishing.ok().and_then(|(_, place)| self.redirect(cx, &place, partition)) {
+                responses.push(refused);
                 continue;
             }
             let publishing = match publishing {
@@ -110,6 +112,32 @@ impl Running {
         responses
     }
 
+    /// Refuses a batch that belongs to this broker's successor, or that could overtake such a batch.
+    fn redirect(
+        &mut self,
+        cx: &mut Cx<'_>,
+        place: &map::PartitionRef,
+        partition: &PartitionProduceData,
+    ) -> Option<PartitionProduceResponse> {
+        // A producer without acknowledgements would never resend its batch, so that batch is forwarded.
+        if self.acks == 0 {
+            return None;
+        }
+        let current_leader = cx.new_leader(place);
+        if current_leader.is_some() {
+            self.response.node_endpoints.get_or_insert_with(|| cx.node_endpoints());
+            if partition.records.as_deref().and_then(Header::read).is_some_and(|header| header.idempotent()) {
+                cx.led.redirected.insert(place.shard);
+            }
+        } else if cx.led.redirected.contains(&place.shard) {
+            self.must_reconnect = true;
+        } else {
+            return None;
+        }
+        let refused = map::unpublished(partition.index, Refusal::new(ErrorCode::NotLeaderOrFollower, ""));
+        Some(PartitionProduceResponse { current_leader, ..refused })
+    }
+
     pub fn reply(&mut self, cx: &mut Cx<'_>, part: u32, result: Result<Published, PublishError>) -> Option<Outcome> {
         let place = self.sent.take(part)?;
         let topic = self.response.responses.get_mut(place.topic_at as usize)?;
@@ -132,6 +160,9 @@ impl Running {
     fn finished(&self, cx: &Cx<'_>) -> Option<Outcome> {
         if !self.sent.all_replied() {
             return None;
+        }
+        if self.must_reconnect {
+            return Some(Outcome::Close("a partition's leader changed again after a redirected batch".to_owned()));
         }
         let partitions = self.response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let error_code = first_error(partitions.map(|partition| partition.error_code));
