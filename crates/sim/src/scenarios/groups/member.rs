@@ -73,6 +73,8 @@ pub struct Member {
     found: bool,
     /// A connection broke during a join. That join may arrive after the next join and fence it.
     lost_join: bool,
+    /// A join was lost at any time. A node of a cluster holds such a join until the node reaches the coordinator.
+    has_ever_lost_join: bool,
     /// Set for a leader: the members by id and instance.
     followers: Option<Vec<(String, Option<String>)>>,
     /// Send time of the last successful request in this generation.
@@ -102,6 +104,7 @@ impl Member {
             looked: false,
             found: false,
             lost_join: false,
+            has_ever_lost_join: false,
             followers: None,
             contact_us: 0,
             secure: false,
@@ -144,6 +147,7 @@ impl Member {
             Phase::Joining => {
                 self.phase = Phase::Out;
                 self.lost_join = true;
+                self.has_ever_lost_join = true;
             }
             Phase::Out | Phase::Joined | Phase::Stable | Phase::Away => {}
         }
@@ -646,8 +650,10 @@ impl Run<'_> {
         let grace_us = self.grace_us();
         let steady = self.steady.get(&who.group).copied();
         let alive_us = self.life_began_us;
+        let is_cluster = self.world.is_cluster();
         let Some(member) = self.member(client).filter(|member| member.who == *who) else { return Ok(()) };
-        let secure = member.secure && now_us < member.contact_us + grace_us;
+        let is_own_fence = is_cluster && code == 82 && member.has_ever_lost_join;
+        let secure = member.secure && !is_own_fence && now_us < member.contact_us + grace_us;
         match code {
             14 | 15 | 16 | 7 | 56 => {
                 self.clients[client].not_before_us = now_us + 10_000;
