@@ -18,6 +18,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 const PRODUCE_VERSION: i16 = 9;
 pub const FETCH_VERSION: i16 = 12;
 const METADATA_VERSION: i16 = 9;
+const NOT_LEADER: i16 = 6;
 
 pub struct Client {
     pub stream: TcpStream,
@@ -94,7 +95,19 @@ impl Client {
 
     /// Appends to partition 0 and returns the first record's offset.
     pub fn produce(&mut self, topic: &str, values: &[&[u8]]) -> i64 {
-        self.try_produce(topic, values).unwrap()
+        let began = Instant::now();
+        loop {
+            match self.try_produce(topic, values) {
+                Err(NOT_LEADER) => self.reconnect(began),
+                outcome => return outcome.unwrap(),
+            }
+        }
+    }
+
+    /// A node redirects the connections that may take that node for the leader, and forwards for new connections.
+    fn reconnect(&mut self, began: Instant) {
+        assert!(began.elapsed() < LONG, "the node keeps redirecting");
+        *self = Client::connect(self.stream.peer_addr().unwrap());
     }
 
     /// Like `produce`, but returns the error code on failure.
@@ -112,10 +125,14 @@ impl Client {
 
     /// Reads partition 0 from `offset` to the end.
     pub fn fetch_all(&mut self, topic: &str, mut offset: i64) -> Vec<Bytes> {
-        let mut values = Vec::new();
+        let (mut values, began) = (Vec::new(), Instant::now());
         loop {
             let answer = self.call(FETCH_VERSION, &fetch_request(topic, offset));
             let partition = &answer.responses[0].partitions[0];
+            if partition.error_code == NOT_LEADER {
+                self.reconnect(began);
+                continue;
+            }
             assert_eq!(partition.error_code, 0, "{answer:?}");
             let mut records = partition.records.clone().unwrap_or_default();
             while let Some(header) = Header::read(&records) {
