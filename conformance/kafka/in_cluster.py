@@ -35,8 +35,8 @@ def rolling_restart(shared, kind):
     """
     if kind.name in shared.absent:
         raise Skip(shared.absent[kind.name])
-    # One kcat process writes to one partition.
-    count = 1 if kind.name == "kcat" else 3
+    # One kcat process writes to one partition. kafkajs retries several partitions wrongly (docs/compat/cluster.md).
+    count = 1 if kind.name in ("kcat", "kafkajs") else 3
     with contextlib.ExitStack() as stack:
         broker = stack.enter_context(shared.fresh())
         wire = stack.enter_context(GroupWire(broker.host_port))
